@@ -6,7 +6,7 @@ optional may be empty, or come from an earlier release.
 
 from __future__ import annotations
 
-from typing import Any, TypedDict
+from typing import Any, NotRequired, TypedDict
 
 
 class RoleEntry(TypedDict, total=False):
@@ -48,8 +48,11 @@ class ChildError(TypedDict, total=False):
     hint: str
 
 
-CertificateStamp = TypedDict("CertificateStamp", {"version": int, "for": str, "at": float, "files": dict[str, str]})
-"""pki/checked.json: for which settings and when the certificates were checked, and the digests of their files."""
+CertificateStamp = TypedDict(
+    "CertificateStamp", {"version": int, "for": str, "at": float, "files": dict[str, str], "due": NotRequired[bool]}
+)
+"""pki/checked.json: for which settings and when the certificates were checked, the digests of their files, and whether
+a node has to renew them."""
 
 
 class SignedRotation(TypedDict):

@@ -112,13 +112,14 @@ def read_owner_mark() -> OwnerMark | None:
 
 def read_state(bridge: str, holds_cluster: Callable[[str], bool]) -> NamespaceState:
     """The state of the current thread's namespace."""
-    mark = read_owner_mark()
+    links = {link["ifname"]: link for link in list_links("show")}
+    mark = OwnerMark.parse(str(links.get(LINK, {}).get("ifalias", "")))
     return NamespaceState(
         mark,
         bound=is_agent_socket_bound(),
         data=mark is not None and holds_cluster(mark.directory),
-        used=bool(list_links("show", "master", bridge)),
-        empty=not list_links("show", "dev", LINK) and not list_links("show", "dev", bridge),
+        used=any(link.get("master") == bridge for link in links.values()),
+        empty=LINK not in links and bridge not in links,
     )
 
 

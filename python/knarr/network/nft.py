@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import ctypes
-import ctypes.util
 import errno
 import logging
 import os
@@ -81,7 +80,7 @@ class NftError(Exception):
 def load_libnftables() -> ctypes.CDLL:
     """Load libnftables. Raises NftError."""
     try:
-        loaded = ctypes.CDLL(ctypes.util.find_library("nftables") or "libnftables.so.1")
+        loaded = ctypes.CDLL("libnftables.so.1")
     except OSError as cause:
         raise NftError(f"libnftables is missing: {cause}") from None
     loaded.nft_ctx_new.restype = ctypes.c_void_p

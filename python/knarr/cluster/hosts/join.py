@@ -25,7 +25,6 @@ from knarr.cluster.hosts.join_request import (
     join_as_node,
     save_identity,
 )
-from knarr.cluster.hosts.rejoin import rejoin
 from knarr.cluster.hosts.tokens import TOKEN
 from knarr.cluster.pki.prepare import make_data_dir, remove_partial_cluster
 from knarr.cluster.refusal import Refusal
@@ -51,6 +50,8 @@ def join(
         raise Refusal(f"--ca-hash {ca_hash!r} is invalid; a hash looks like sha256:HEX", NEW_COMMAND_HINT)
     directory = resolve_data_dir(data_dir)
     if saved_settings(directory):
+        from knarr.cluster.hosts.rejoin import rejoin  # It loads much that a first join does not need.
+
         known = load(directory)
         rejoin(known, JoinTarget(url, token, ca_hash), master, {**given, **_move_to_vpn(known, url, given)}, say)
         return

@@ -112,6 +112,15 @@ def member_certificate_spec(config: Config, file: str) -> CertificateSpec:
     return CertificateSpec(file, f"knarr:member:{config.node_name}", "knarr:masters", (config.node_ip,), both=True)
 
 
+def is_renewal_due(config: Config) -> bool:
+    """Whether a node's certificates expire soon, were issued for an earlier address, or cannot be revoked yet."""
+    own = {name: read_certificate(config.paths.pki / f"{name}.crt") for name in credentials.NODE_FILES}
+    if not host_of(own["proxy"]) or not has_names(own["kubelet"], (config.node_ip,)):
+        return True
+    now = datetime.datetime.now(datetime.UTC)
+    return any((each.not_valid_after_utc - now).days < LEAF_DAYS / 3 for each in own.values())
+
+
 def ensure(config: Config, anew: bool = False) -> None:
     """Create or replace missing and outdated certificates, keys and kubeconfigs. With `anew`, a master replaces its
     valid certificates too."""

@@ -178,6 +178,15 @@ def certificates_current(config: Config) -> bool:
         return False
 
 
+def may_need_renewal(config: Config) -> bool:
+    """False if `prepare` has found that this node's certificates are not due. That spares its start a process."""
+    try:
+        stamp: CertificateStamp = json.loads((config.paths.pki / STAMP).read_bytes())
+        return stamp["due"]
+    except (OSError, ValueError, KeyError, TypeError):
+        return True
+
+
 def credential_digests(config: Config) -> dict[str, str]:
     """The current certificates, keys and kubeconfigs: path to digest. Raises OSError if one is missing."""
     import hashlib  # Imported late, so that only the child loads OpenSSL.
@@ -207,4 +216,6 @@ def ensure_certificates(config: Config) -> None:
         "at": time.time(),
         "files": credential_digests(config),
     }
+    if not config.master:
+        stamp["due"] = host_certificates.is_renewal_due(config)
     write_private(config.paths.pki / STAMP, json.dumps(stamp).encode())

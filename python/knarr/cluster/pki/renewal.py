@@ -16,9 +16,10 @@ from knarr.cluster.config import Config, write_private
 from knarr.cluster.pki import extension, host_certificates, keyring
 from knarr.cluster.pki.authorities import read_certificate, read_key
 from knarr.cluster.pki.credentials import NODE_FILES as NODE_FILES
+from knarr.cluster.pki.host_certificates import is_renewal_due as is_renewal_due
 from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.refusal import JOIN_AGAIN, Refusal
-from knarr.kits.crypto.certificates import LEAF_DAYS, create_signing_request, host_of, is_issued_by
+from knarr.kits.crypto.certificates import create_signing_request, is_issued_by
 
 if TYPE_CHECKING:
     from knarr.cluster.documents import RenewalReply, RenewalRequest
@@ -55,15 +56,6 @@ def renew(config: Config, due: bool) -> list[str]:
             request_renewal(config)
             host_certificates.ensure(config)
     return sorted(path.stem for path in config.paths.pki.glob("*.crt") if path.read_bytes() != before.get(path))
-
-
-def is_renewal_due(config: Config) -> bool:
-    """Whether a node's certificates expire soon, were issued for an earlier address, or cannot be revoked yet."""
-    if not host_of(read_certificate(config.paths.pki / "proxy.crt")):
-        return True
-    if not host_certificates.has_names(read_certificate(config.paths.pki / "kubelet.crt"), (config.node_ip,)):
-        return True
-    return any(each.days < LEAF_DAYS / 3 for each in list_certificates(config) if each.name in NODE_FILES)
 
 
 def has_current_issuer(config: Config) -> bool:

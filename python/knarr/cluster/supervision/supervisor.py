@@ -34,6 +34,7 @@ from typing import TYPE_CHECKING, cast
 
 from knarr.cluster.child import run_in_child
 from knarr.cluster.config import Config, write_private
+from knarr.cluster.pki.prepare import may_need_renewal
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision import failures, handover, host_watch, log_level, notify, stop_notice, systemd
 from knarr.cluster.supervision.failures import last_log_line
@@ -113,7 +114,7 @@ class Supervisor:
         self.renewal: subprocess.Popen[bytes] | None = None
         self.renewal_at = time.monotonic() + RENEWAL_SECONDS  # The next check's time, or the running check's deadline.
         self.renewal_failures = 0
-        self.renews_when_ready = not config.master  # a master checks its certificates before it starts
+        self.renews_when_ready = not config.master and may_need_renewal(config)  # A master renews before it starts.
         self.clock_watch = host_watch.ClockWatch()
         self.address_watch = host_watch.AddressWatch()
         self.notifier: NotifierTimer | None = None

@@ -9,6 +9,7 @@ import signal
 
 import pytest
 from knarr.cluster.config import load
+from knarr.cluster.pki import host_certificates, prepare
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision import failures, handover, host_watch, processes, supervisor, systemd
 from knarr.cluster.supervision.supervisor import Supervisor
@@ -226,6 +227,15 @@ def test_a_node_checks_its_certificates_when_ready_and_again_after_failures(mach
     run(config, (150, lambda: counts.append(config.paths.renewal_failures.read_text())), until=185)
     assert machine.start_times("certs") == pytest.approx([0, 80, 181], abs=1.5) and counts == ["2"]
     assert not machine.running("certs")
+
+
+@pytest.mark.parametrize("is_due", [False, True])
+def test_a_starting_node_renews_only_certificates_that_were_found_due(machine, tmp_path, run, monkeypatch, is_due):
+    monkeypatch.setattr(host_certificates, "is_renewal_due", lambda _config: is_due)
+    config = new_node(tmp_path / "node")
+    prepare.ensure_certificates(config)
+    run(config, until=5)
+    assert len(machine.start_times("certs")) == is_due
 
 
 def test_large_logs_are_rotated(config, run, monkeypatch):
