@@ -6,6 +6,7 @@
 #   why kubernetes|knarr                                                     likewise; -s prints each diagnosis
 #   coverage [PATH ...]                                                      these tests instead of tests/unit
 #   tutorial                                                                 likewise; -s prints the session
+#   hosts N                                                                  this many nodes join three masters
 #   helm, macos, metrics_server, monitoring                                  no arguments
 #   devices, user_namespaces                                                 no arguments
 #   controllers [SCENARIO ...], gateway [FLAG OF THE SUITE ...], manifests [COUNT | --record]
@@ -172,6 +173,11 @@ test_history() {
     use_cluster
     use_etcd
     $PYTEST "$@"
+}
+
+test_hosts() {
+    use_containers
+    without_disk_pressure python -m tests.manual.hosts "$@"
 }
 
 use_traefik() {

@@ -70,6 +70,7 @@ jobs:
           - helm
           - histories
           - history
+          - hosts 50
           - instructions
           - keys
           - kubelet

@@ -65,6 +65,7 @@ PARTS = {
     "restart": "bench.scale.restart:measure",
     "largest": "bench.scale.largest:measure",
     "images": "bench.images:measure",
+    "hosts": "bench.hosts:measure",
     "install": "bench.install.measure:measure",
     "build": "bench.build:measure",
 }
