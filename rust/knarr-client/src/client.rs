@@ -206,8 +206,7 @@ impl Client {
             let code = response.status().as_u16();
             let retry_after = retry_after(&response);
             self.record_warnings(response.headers());
-            let is_leaving = response.headers().contains_key(LEAVING) && server == self.inner.pool.current_server();
-            self.inner.pool.is_server_leaving.store(is_leaving, Ordering::Relaxed);
+            self.record_leaving(response.headers(), server);
             let body = match response.into_body().collect().await {
                 Ok(body) => body.to_bytes(),
                 Err(_) if call.method == Method::GET && broken < BROKEN_RETRIES => {
@@ -229,6 +228,22 @@ impl Client {
             }
             return Ok(ApiResponse { code, retry_after, body });
         }
+    }
+
+    /// Sends a request, and returns the status and headers of the first response. Errors: there was none.
+    pub fn request_head<'a>(&'a self, call: &'a ApiRequest) -> BoxFuture<'a, Result<Response<()>, Error>> {
+        let exchange = async move {
+            let (response, guard, server) = self.send(call).await?;
+            self.record_leaving(response.headers(), server);
+            let (head, body) = response.into_parts();
+            body.collect().await.map_err(|error| Error::broken(&call.method, &call.path, &error))?;
+            self.release_connection(guard);
+            Ok(Response::from_parts(head, ()))
+        };
+        Box::pin(async move {
+            let late = |_| Error::timeout(&call.method, &call.path, call.timeout);
+            tokio::time::timeout(call.timeout, exchange).await.map_err(late)?
+        })
     }
 
     /// Sends a GET and streams its body. A status of 400 or higher gives `Ok(Err(response))`.
@@ -348,8 +363,16 @@ impl Client {
 
     /// Returns a client on the same connections whose requests also have these headers.
     #[must_use]
-    pub fn with_headers(&self, headers: HeaderMap) -> Self {
+    pub fn with_headers(&self, mut headers: HeaderMap) -> Self {
+        for (name, value) in self.extra_headers.iter().flat_map(|earlier| earlier.iter()) {
+            headers.append(name, value.clone());
+        }
         Self { inner: Arc::clone(&self.inner), extra_headers: (!headers.is_empty()).then(|| Arc::new(headers)) }
+    }
+
+    fn record_leaving(&self, headers: &HeaderMap, server: usize) {
+        let is_leaving = headers.contains_key(LEAVING) && server == self.inner.pool.current_server();
+        self.inner.pool.is_server_leaving.store(is_leaving, Ordering::Relaxed);
     }
 
     fn record_warnings(&self, headers: &HeaderMap) {

@@ -2,7 +2,9 @@
 //! prefer.
 
 use std::io;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use base64::Engine;
@@ -33,11 +35,13 @@ const CONNECT_PERMIT_HOLD_MAX: Duration = Duration::from_millis(100);
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of requests on one HTTP/2 connection; then another one is opened. Servers written in Go allow 100.
-pub const STREAMS_MAX: usize = 100;
+const STREAMS_MAX: usize = 100;
+/// The same if the server allows this many, as a master does for a node.
+const GENEROUS_STREAMS_MAX: usize = 1_000;
 /// HTTP/2: flow control window for one response. It is large, because lists are.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 /// A connection's window holds those of all its streams, so that unread watches never block other responses.
-const CONNECTION_WINDOW_BYTES: u32 = STREAMS_MAX as u32 * STREAM_WINDOW_BYTES;
+const CONNECTION_WINDOW_BYTES: u32 = GENEROUS_STREAMS_MAX as u32 * STREAM_WINDOW_BYTES;
 /// The maximum size of a proxy's response to CONNECT.
 const PROXY_ANSWER_BYTES_MAX: usize = 8 << 10;
 
@@ -51,7 +55,8 @@ pub type Body = Full<Bytes>;
 /// A connection that accepts requests.
 pub enum Sender {
     Http1(http1::SendRequest<Body>),
-    Http2(http2::SendRequest<Body>),
+    /// With the number of requests that it may carry at once. That can rise when the server's settings arrive.
+    Http2(http2::SendRequest<Body>, Arc<AtomicUsize>),
 }
 
 /// The settings with which a client connects to its servers.
@@ -130,7 +135,7 @@ impl Dialer {
         let (transport, multiplexed) = self.connect_stream(server, &self.multiplexed).await?;
         let failed = |error: hyper::Error| Error::Unreachable(format!("{server}: {}", describe_with_causes(&error)));
         if multiplexed {
-            let (sender, connection) = http2::Builder::new(TokioExecutor::new())
+            let (sender, mut connection) = http2::Builder::new(TokioExecutor::new())
                 .timer(TokioTimer::new())
                 .keep_alive_interval(PING_INTERVAL)
                 .keep_alive_timeout(PING_TIMEOUT)
@@ -139,8 +144,15 @@ impl Dialer {
                 .handshake(TokioIo::new(transport))
                 .await
                 .map_err(failed)?;
-            tokio::spawn(connection); // its error also appears in the running requests
-            return Ok(Sender::Http2(sender));
+            let streams_max = Arc::new(AtomicUsize::new(STREAMS_MAX));
+            let allowed = streams_max.clone();
+            // Each request polls the connection. Its error also appears in the running requests.
+            tokio::spawn(std::future::poll_fn(move |context| {
+                let is_generous = connection.current_max_send_streams() >= GENEROUS_STREAMS_MAX;
+                allowed.store(if is_generous { GENEROUS_STREAMS_MAX } else { STREAMS_MAX }, Ordering::Relaxed);
+                Pin::new(&mut connection).poll(context)
+            }));
+            return Ok(Sender::Http2(sender, streams_max));
         }
         let (sender, connection) = http1::handshake(TokioIo::new(transport)).await.map_err(failed)?;
         tokio::spawn(connection);

@@ -9,7 +9,7 @@ use tokio::sync::watch;
 
 use crate::Error;
 use crate::config::ServerAddress;
-use crate::dial::{Body, Dialer, STREAMS_MAX, Sender};
+use crate::dial::{Body, Dialer, Sender};
 
 /// Opens and reuses the connections to a client's servers.
 pub struct Pool {
@@ -32,6 +32,7 @@ pub struct Pool {
 struct SharedConnection {
     sender: http2::SendRequest<Body>,
     active: Arc<AtomicUsize>,
+    streams_max: Arc<AtomicUsize>,
     server: usize,
 }
 
@@ -121,8 +122,9 @@ impl Pool {
         let mut shared = self.shared.lock();
         let current = self.current.load(Ordering::Relaxed);
         shared.retain(|each| each.server == current && !each.sender.is_closed());
-        let free = shared.iter().find(|each| each.active.load(Ordering::Relaxed) < STREAMS_MAX);
-        if let Some(SharedConnection { sender, active, server }) = free {
+        let free =
+            shared.iter().find(|each| each.active.load(Ordering::Relaxed) < each.streams_max.load(Ordering::Relaxed));
+        if let Some(SharedConnection { sender, active, server, .. }) = free {
             active.fetch_add(1, Ordering::Relaxed);
             return Some(PooledConnection::Http2 {
                 sender: sender.clone(),
@@ -153,11 +155,12 @@ impl Pool {
                     self.is_http1.store(true, Ordering::Relaxed);
                     return Ok(PooledConnection::Http1 { sender, server });
                 }
-                Ok(Sender::Http2(sender)) => {
+                Ok(Sender::Http2(sender, streams_max)) => {
                     let active = Arc::new(AtomicUsize::new(1));
                     self.shared.lock().push(SharedConnection {
                         sender: sender.clone(),
                         active: active.clone(),
+                        streams_max,
                         server,
                     });
                     return Ok(PooledConnection::Http2 { sender, slot: StreamSlot(active), server });

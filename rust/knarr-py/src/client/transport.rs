@@ -189,6 +189,14 @@ pub fn parse_header(text: &str) -> PyResult<HeaderValue> {
     HeaderValue::from_str(text).map_err(|_| PyValueError::new_err(format!("{text:?} cannot be a header")))
 }
 
+fn parse_headers(pairs: Vec<(String, String)>) -> PyResult<http::HeaderMap> {
+    let mut headers = http::HeaderMap::new();
+    for (name, value) in pairs {
+        headers.append(http::HeaderName::try_from(name).map_err(value_error)?, parse_header(&value)?);
+    }
+    Ok(headers)
+}
+
 /// The body of a request: bytes are used as they are, everything else is encoded as JSON.
 fn encode_body(object: Option<&Bound<'_, PyAny>>) -> PyResult<Bytes> {
     let Some(object) = object else { return Ok(Bytes::new()) };
@@ -278,6 +286,11 @@ impl Transport {
         self.client.set_token(token).map_err(value_error)
     }
 
+    /// A transport on the same connections, whose requests also have these headers.
+    fn with_headers(&self, headers: Vec<(String, String)>) -> PyResult<Self> {
+        Ok(Self { client: self.client.with_headers(parse_headers(headers)?), factories: self.factories.clone() })
+    }
+
     fn close(&self) {
         self.client.close();
     }
@@ -303,10 +316,6 @@ impl Transport {
         headers: Vec<(String, String)>,
     ) -> PyResult<Py<PyAny>> {
         let form = ResponseForm::parse(form)?;
-        let mut extra = http::HeaderMap::new();
-        for (name, value) in headers {
-            extra.append(http::HeaderName::try_from(name).map_err(value_error)?, parse_header(&value)?);
-        }
         let call = ApiRequest {
             method: Method::from_bytes(method.as_bytes()).map_err(value_error)?,
             path,
@@ -315,7 +324,7 @@ impl Transport {
             accept: parse_header(accept)?,
             timeout: to_duration(timeout)?,
         };
-        let client = self.client.with_headers(extra);
+        let client = self.client.with_headers(parse_headers(headers)?);
         run_call(py, on, &self.factories, async move {
             client.request(&call).await.map_or_else(Outcome::Failed, |answer| form.decode_response(answer))
         })
