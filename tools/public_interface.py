@@ -188,6 +188,8 @@ def _arguments(function: Any) -> list[str]:
             arguments.append("*args")
         elif parameter.kind is parameter.VAR_KEYWORD:
             arguments.append("**kwargs")
+        elif parameter.kind is parameter.KEYWORD_ONLY and parameter.name.startswith("_"):
+            continue  # It is private.
         elif parameter.name != "self":
             if parameter.kind is parameter.KEYWORD_ONLY and not {"*", "*args"} & set(arguments):
                 arguments.append("*")

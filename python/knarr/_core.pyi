@@ -133,6 +133,9 @@ class Store:
     def revision(self) -> int:
         """The revision of the cluster's key space."""
 
+    def count_nodes(self) -> int:
+        """The number of Nodes that this member has. It needs no leader. Raises OSError."""
+
     def close(self) -> None:
         """Finish all proposed writes and release the directory. A second call does nothing."""
 
@@ -501,6 +504,9 @@ class Gateway:
     def providers(self) -> list[tuple[str, int, str]]:
         """For each OIDC provider: its issuer, the number of its keys, and why the last fetch failed, or ""."""
 
+    def set_lease_interval(self, seconds: int) -> None:
+        """Tell nodes in /readyz how often to renew their Leases."""
+
     def set_group(self, header: str) -> None:
         """Set the header `knarr-group` of /readyz: ID/RECOVERIES/FOUNDED/MEMBER. Raises ValueError."""
 
@@ -794,6 +800,15 @@ class Forwarder:
     def set_serving(self, masters: Sequence[str]) -> None:
         """Set the masters that are serving, over which nodes spread their connections. Raises ValueError."""
 
+    def share_connection(self, transport: Transport) -> None:
+        """Probe the chosen master on the connection of a transport that uses this forwarder."""
+
+    def request_probe(self) -> None:
+        """Probe the chosen master now."""
+
+    def lease_interval(self) -> int | None:
+        """The seconds between two renewals of a node's Lease, as the masters have last announced them."""
+
     def set_group(self, id: str, recoveries: int, founded: int) -> None:
         """Use only masters of this group or a later one. Call it before `serve`."""
 
@@ -852,6 +867,9 @@ class Transport:
         ca_file: str = ...,
     ) -> Transport: ...
     def set_token(self, token: str) -> None: ...
+    def with_headers(self, headers: Sequence[tuple[str, str]]) -> Transport:
+        """A transport on the same connections, whose requests also have these headers. Raises ValueError."""
+
     def close(self) -> None: ...
     def warnings(self) -> list[str]:
         """The warnings that servers have sent since the last call, for the user."""
@@ -920,7 +938,7 @@ class HollowNodes:
         *,
         name: str,
         labels: str,
-        renewal: float,
+        renewal: float | None,
         pod_start: float,
         watches: Sequence[str],
         connections: int,
@@ -928,7 +946,7 @@ class HollowNodes:
         node_address_base: int,
         own_pods: tuple[str, Sequence[str]] | None = None,
         listed: bool = False,
-        agent_connections: Sequence[int] | None = None,
+        agent: bool = False,
     ) -> HollowNodes: ...
     def add(self, on: _On, node: str, first: int, count: int) -> Any:
         """Register `count` nodes, starting with a number. node: the object, in JSON."""
@@ -1209,8 +1227,11 @@ class Lens:
         """The rows whose list at a path has an item with this string in a member. The first call builds an index."""
 
     def revision(self) -> int: ...
-    def names_without_newer(self, other: Lens, namespace: str, revision: int) -> list[str]:
-        """The names of the rows whose namesake in `other` is missing, or has not changed after `revision`."""
+    def names_without_newer(
+        self, other: Lens, namespace: str, revision: int, field: str, exceptions: Sequence[tuple[str, int]]
+    ) -> list[str]:
+        """The names of the rows whose namesake in `other` is missing, or has not changed after `revision`. exceptions:
+        other revisions, for the namesakes with a certain JSON text in `field`."""
 
     def owned_by(self, uid: str) -> list[Any]: ...
     def controlled_by(self, uid: str) -> list[Any]: ...

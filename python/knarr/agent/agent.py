@@ -98,7 +98,7 @@ class Agent:
         self._supervise("service-watch", network.service_watch.run, critical=True)
         await self._wait_for("the API server to register the node", base.registration)
         # The Lease comes first: on a slow host, the first status can take longer than the node's grace period.
-        self._supervise("node-lease", partial(self.node.heartbeat.run, base.connections.own))
+        self._supervise("node-lease", partial(self.node.heartbeat.run, base.connections.lease))
         if (monitor := self.parts.runtime.runtime_monitor) is not None:
             self._supervise("runtime-monitor", monitor.run)
             await monitor.checked.wait(SLOW_SECONDS)  # A broken node must not begin as Ready.

@@ -14,6 +14,8 @@ from knarr.kits.system.paths import short_id
 from knarr.logs.settings import LogSettings
 from knarr.network.virtual.pool import VirtualConfig
 
+from .forwarder import Forwarder
+
 SHUTDOWN_SIGNAL = signal.SIGUSR1
 """Tells the agent that the host shuts down: it stops its pods and exits."""
 CRASH_BACKOFF_MAX = 300
@@ -77,6 +79,7 @@ class AgentConfig(CheckedFields):
     routed_cidrs: tuple[str, ...] = ()  # pod ranges that the network routes to the nodes: they are not masqueraded
     directories: tuple[Directory, ...] = ()  # those that this host writes to; the agent reports their faults
     shared_settings: Mapping[str, str] = field(default_factory=dict)  # see conventions/shared_settings.py
+    _forwarder: Forwarder | None = None  # that of a cluster's host, which both kubeconfigs name as their server
 
     @property
     def real(self) -> bool:

@@ -1,16 +1,16 @@
-"""The agent's connections to the API server. Each costs a TLS handshake when the node moves to another master.
+"""The agent's two connections to the API server. Each costs a TLS handshake when the node moves to another master.
 
-    own       the Lease, and the watches of the node's pods and its Node
-    requests  all other requests of the node, and the watches of single ConfigMaps and Secrets
-    proxy     the network's watches, with the credentials of the service proxy
+    lease     the Lease, and the forwarder's probes of the master
+    requests  all other requests and watches
 
-The Lease's connection carries no uploads, so a renewal never waits behind the statuses of many pods.
+So a renewal never waits behind the statuses of many pods, or behind a large list.
 Hollow nodes imitate all this (knarr.load.nodes).
 """
 
 from __future__ import annotations
 
 import asyncio
+import logging
 import random
 import time
 from collections.abc import AsyncIterator, Callable
@@ -19,11 +19,15 @@ from pathlib import Path
 from typing import Any
 
 from knarr.client import Connection, HttpClient, load_kubeconfig
-from knarr.client.errors import ApiError, ConnectionFailed
+from knarr.client.errors import ApiError, ConnectionFailed, Forbidden
 from knarr.client.protocol import Object, Params
 
+from .forwarder import Forwarder
 from .pools import USER_AGENT, slots
 
+log = logging.getLogger(__name__)
+
+PROXY_USER = "system:kube-proxy"
 PODS_WAIT_SECONDS_MAX = 30.0
 """How long other watches wait for their turn after a lost connection."""
 TURN_FACTOR = 20
@@ -36,22 +40,32 @@ NODES_PER_SECOND = 300
 class Connections:
     """The agent's clients. After a lost connection the watch of `pods` resumes first, so that new pods start early."""
 
-    def __init__(self, connection: Connection, proxy_kubeconfig: Path | None) -> None:
+    def __init__(
+        self, connection: Connection, proxy_kubeconfig: Path | None, forwarder: Forwarder | None = None
+    ) -> None:
         self._pods_resumed = resumed = asyncio.Event()
         resumed.set()
+        self.lease = _AgentClient(connection, resumed)
+        self.requests = _FairClient(connection, resumed, share=64)
         self.own = _AgentClient(connection, resumed)
         self.pods = _PodWatchClient(connection, resumed)
-        self.requests = _FairClient(connection, resumed, share=64)
         self.objects = _FairClient(connection, resumed, share=8)
-        self.pods.transport = self.own.transport
-        self.objects.transport = self.requests.transport
+        for client in (self.own, self.pods, self.objects):
+            client.transport = self.requests.transport
         self._proxy_kubeconfig = proxy_kubeconfig
         self._proxy: HttpClient | None = None
+        self._is_cluster_host = forwarder is not None
+        if forwarder is not None:
+            forwarder.share_connection(self.lease.transport)
 
     def proxy(self) -> HttpClient:
         """The service proxy's client, or the node's if the proxy has no credentials. Raises ConfigError."""
         if self._proxy is None and self._proxy_kubeconfig is not None:
-            self._proxy = _AgentClient(load_kubeconfig(self._proxy_kubeconfig), self._pods_resumed)
+            connection = load_kubeconfig(self._proxy_kubeconfig)
+            if self._is_cluster_host:
+                self._proxy = _ProxyClient(connection, self._pods_resumed, self.requests)
+            else:  # The kubeconfig may name any user, and any server.
+                self._proxy = _AgentClient(connection, self._pods_resumed)
         return self._proxy or self.requests
 
     def notice_pod(self, pod: Object | None) -> None:
@@ -61,7 +75,7 @@ class Connections:
             self._pods_resumed.set()
 
     async def close(self) -> None:
-        for client in filter(None, (self.own, self.requests, self._proxy)):
+        for client in filter(None, (self.lease, self.requests, self._proxy)):
             await client.close()
 
 
@@ -145,3 +159,40 @@ class _FairClient(_AgentClient):
     async def request(self, *arguments: Any, **keywords: Any) -> bytes:
         async with self._slots.hold():
             return await super().request(*arguments, **keywords)
+
+
+class _ProxyClient(_AgentClient):
+    """Impersonates the service proxy's user on the node's connection. If the cluster forbids that, as before release
+    0.6, it uses the proxy's own credentials from then on, which takes a third connection."""
+
+    def __init__(self, connection: Connection, pods_resumed: asyncio.Event, node: HttpClient) -> None:
+        super().__init__(connection, pods_resumed)
+        self._separate = self.transport
+        self.transport = node.transport.with_headers([("Impersonate-User", PROXY_USER)])
+
+    async def stream(self, path: str, **options: Any) -> AsyncIterator[bytes]:
+        while True:
+            was_separate = self.transport is self._separate
+            try:
+                async for chunk in super().stream(path, **options):
+                    yield chunk
+                    del chunk  # Free it while the watch is idle.
+            except Forbidden as error:  # It comes before the first chunk.
+                if was_separate:
+                    raise
+                self._stop_impersonating(error)
+            else:
+                return
+
+    async def _send(self, *arguments: Any, **options: Any) -> Any:
+        if self.transport is not self._separate:
+            try:
+                return await super()._send(*arguments, **options)
+            except Forbidden as error:
+                self._stop_impersonating(error)
+        return await super()._send(*arguments, **options)
+
+    def _stop_impersonating(self, error: Forbidden) -> None:
+        if self.transport is not self._separate:
+            log.info("the service proxy uses a connection of its own", extra={"reason": error})
+            self.transport = self._separate

@@ -23,6 +23,7 @@ _ADDRESS: Final = ("", "v1", "configmaps", _NAMESPACE, _NAME)
 _FEATURES: Final = {
     5: ("the encryption of Secrets", "the rotation of keys", "the masters' own CA", "pods with hostUsers: false"),
     6: ("the kinds and fields of Kubernetes that knarr 0.4 has added",),
+    7: ("longer intervals of the nodes' Leases",),
 }
 
 

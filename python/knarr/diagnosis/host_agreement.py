@@ -1,6 +1,6 @@
 """Compares the hosts' clocks and shared settings, and names each host that differs from the majority.
 
-A host's clock is in its Lease, which it renews every ten seconds. But the Lease of a host that has just died looks like
+A host's clock is in its Lease, which it renews regularly. But the Lease of a host that has just died looks like
 that of a slow clock, until its Node is marked. So a difference counts only if the order of the writes
 proves it, or if the Lease is renewed during a wait.
 """
@@ -8,10 +8,11 @@ proves it, or if the Lease is renewed during a wait.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Final
 
 from knarr.client.resources import LEASES, NODES
+from knarr.conventions import node_leases
 from knarr.conventions.faults import FaultType, Finding, host_ref
 from knarr.conventions.node_faults import CLOCK_DIFFERS, is_reporting
 from knarr.conventions.shared_settings import settings_of
@@ -24,10 +25,8 @@ from knarr.kits.text.wording import format_names
 SETTING_DIFFERS: Final = FaultType("SettingDiffers")
 MINOR_SETTING_DIFFERS: Final = FaultType("SettingDiffers", "warning")
 
-LEASE_NAMESPACE: Final = "kube-node-lease"
-RENEWAL_SECONDS: Final = 12.0
-CLOCK_SECONDS_MAX: Final = 60.0 + RENEWAL_SECONDS
-"""A join allows a minute, and two Leases are renewed at different moments."""
+CLOCK_SECONDS_MAX: Final = 60.0
+"""A join allows this difference. That of two Leases can be larger, because they are renewed at different moments."""
 _ESSENTIAL_SETTINGS: Final = frozenset({"cluster-cidr", "service-cidr", "cluster-domain", "service-node-port-range"})
 """The cluster works while hosts differ in any other."""
 _MASTER: Final = "node-role.kubernetes.io/control-plane"
@@ -72,11 +71,11 @@ def setting_findings(nodes: Sequence[Object]) -> Iterator[Finding]:
                 )
 
 
-def clock_findings(times: Mapping[str, float]) -> list[Finding]:
-    """times: when each host renewed its Lease, by its own clock; the most senior host first."""
+def clock_findings(times: Mapping[str, float], tolerance: float) -> list[Finding]:
+    """times: when each host renewed its Lease, by its own clock; the most senior host first. tolerance: in seconds."""
     groups: list[list[str]] = []
     for name in sorted(times, key=times.__getitem__):
-        if not groups or times[name] - times[groups[-1][-1]] > CLOCK_SECONDS_MAX:
+        if not groups or times[name] - times[groups[-1][-1]] > tolerance:
             groups.append([])
         groups[-1].append(name)
     if len(groups) < 2:
@@ -98,10 +97,11 @@ def clock_findings(times: Mapping[str, float]) -> list[Finding]:
 
 
 async def _clock_findings(inquiry: Inquiry, nodes: Sequence[Object]) -> list[Finding]:
-    leases = {name_of(each): each for each in await inquiry.reader.list_afresh(LEASES, LEASE_NAMESPACE) or ()}
+    leases = await read_leases(inquiry)
     by_name = {name_of(each): each for each in nodes}
     times = {name: time for name in by_name if (time := renew_time(leases.get(name)))}
-    if not clock_findings(times):
+    tolerance = CLOCK_SECONDS_MAX + renewal_seconds(leases[name] for name in times)
+    if not clock_findings(times, tolerance):
         return []
     ahead = max(times, key=times.__getitem__)
     heartbeat = seconds_or_zero(condition(by_name[ahead], "Ready").get("lastHeartbeatTime"))
@@ -110,16 +110,25 @@ async def _clock_findings(inquiry: Inquiry, nodes: Sequence[Object]) -> list[Fin
     def is_behind_for_sure(name: str) -> bool:
         """Whether its Lease was written after an object that has a much later time."""
         revision = resource_version_of(leases[name])
-        return any(revision > earlier and time - times[name] > CLOCK_SECONDS_MAX for earlier, time in writes)
+        return any(revision > earlier and time - times[name] > tolerance for earlier, time in writes)
 
-    behind = (name for name, time in times.items() if times[ahead] - time > CLOCK_SECONDS_MAX)
+    behind = (name for name, time in times.items() if times[ahead] - time > tolerance)
     if doubtful := [name for name in behind if not is_behind_for_sure(name)]:
-        await inquiry.reader.wait(RENEWAL_SECONDS)
-        renewed = await inquiry.reader.list_afresh(LEASES, LEASE_NAMESPACE)
-        later = {name_of(each): renew_time(each) for each in renewed or ()}
+        await inquiry.reader.wait(renewal_seconds(leases[name] for name in doubtful))
+        later = {name: renew_time(each) for name, each in (await read_leases(inquiry)).items()}
         stale = {name for name in doubtful if later.get(name) == times[name]}
         times = {name: later[name] for name in times if later.get(name) and name not in stale}
-    return clock_findings(times)
+    return clock_findings(times, tolerance)
+
+
+async def read_leases(inquiry: Inquiry) -> dict[str, Object]:
+    return {name_of(each): each for each in await inquiry.reader.list_afresh(LEASES, node_leases.NAMESPACE) or ()}
+
+
+def renewal_seconds(leases: Iterable[Object | None]) -> float:
+    """The time within which all these Leases are renewed, if their nodes work."""
+    longest = max(map(node_leases.interval_of, leases), default=node_leases.USUAL_INTERVAL_SECONDS)
+    return node_leases.renewal_seconds_max(longest)
 
 
 def renew_time(lease: Object | None) -> float:

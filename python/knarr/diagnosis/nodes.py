@@ -8,13 +8,13 @@ from __future__ import annotations
 from typing import Final
 
 from knarr.client.protocol import Object
-from knarr.client.resources import LEASES, NAMESPACES, NODES, POD_DISRUPTION_BUDGETS, PODS
+from knarr.client.resources import NAMESPACES, NODES, POD_DISRUPTION_BUDGETS, PODS
 from knarr.conventions import ipv6
 from knarr.conventions.faults import FaultType, host_ref, ref_of
 from knarr.conventions.load_runs import run_of
 from knarr.conventions.node_faults import node_findings, not_ready_findings
 from knarr.diagnosis import forgotten_volumes
-from knarr.diagnosis.host_agreement import LEASE_NAMESPACE, RENEWAL_SECONDS, renew_time
+from knarr.diagnosis.host_agreement import read_leases, renew_time, renewal_seconds
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict
 from knarr.diagnosis.labels import SelectorIndex
 from knarr.diagnosis.load_runs import left_over_cause
@@ -62,15 +62,15 @@ async def unreachable_agent_causes(inquiry: Inquiry) -> list[Cause]:
     its Lease after the failure, and then fail again.
     """
     ports = dict(inquiry.nodes.unreachable_ports)
-    before = await _renew_times(inquiry) if ports else {}
+    before = await read_leases(inquiry) if ports else {}
     if not before:
         return []
-    await inquiry.reader.wait(RENEWAL_SECONDS)
-    after = await _renew_times(inquiry)
+    await inquiry.reader.wait(renewal_seconds(map(before.get, ports)))
+    after = await read_leases(inquiry)
     causes = []
     for name, port in ports.items():
         gap = inquiry.nodes.describe_gap(name)
-        is_alive = name in after and after[name] != before.get(name)
+        is_alive = name in after and renew_time(after[name]) != renew_time(before.get(name))
         if is_alive and (failure := await inquiry.nodes.why_still_unreachable(name)):
             inquiry.reader.withdraw_unchecked(gap)
             text = f"the API server cannot reach port {port} of node {name}, so logs and exec fail for its pods"
@@ -82,10 +82,6 @@ async def unreachable_agent_causes(inquiry: Inquiry) -> list[Cause]:
             causes.append(inquiry.adopt(finding))
             causes[-1].affected = [finding.object]
     return causes
-
-
-async def _renew_times(inquiry: Inquiry) -> dict[str, float]:
-    return {name_of(each): renew_time(each) for each in await inquiry.reader.list_afresh(LEASES, LEASE_NAMESPACE) or ()}
 
 
 async def _ipv6_causes(inquiry: Inquiry, node: Object) -> list[Cause]:

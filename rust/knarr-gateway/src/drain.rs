@@ -48,7 +48,7 @@ impl Schedule {
 /// Counts a server's nodes, and releases them before it stops.
 #[derive(Default)]
 pub struct Drain {
-    /// Each connection that has renewed a node's Lease holds a clone.
+    /// Each connection that has renewed a node's Lease, or polled /readyz as a node, holds a clone.
     nodes: Arc<()>,
     schedule: OnceLock<Schedule>,
 }
@@ -57,12 +57,25 @@ impl Drain {
     /// Begins the drain if there are many nodes; it cannot be undone. Returns the number of nodes to wait for, which is
     /// 0 once few are left or the time is over.
     pub fn advance(&self) -> usize {
-        let nodes = Arc::strong_count(&self.nodes) - 1;
+        let nodes = self.node_count();
         if nodes <= NODES_AT_ONCE {
             return 0;
         }
         let schedule = self.schedule.get_or_init(|| Schedule::new(Instant::now(), nodes));
         if schedule.began.elapsed() < schedule.period + NOTICE_TIMEOUT { nodes } else { 0 }
+    }
+
+    fn node_count(&self) -> usize {
+        Arc::strong_count(&self.nodes) - 1
+    }
+
+    /// Takes a request for /readyz, and estimates how many nodes send them. An agent polls on the connection of its
+    /// Lease. Up to release 0.5, it had an anonymous one for that.
+    pub(crate) fn count_polling_nodes(&self, peer: &Peer) -> usize {
+        if peer.certificate.is_node() {
+            peer.counted_as_node.get_or_init(|| self.nodes.clone());
+        }
+        self.node_count().max(peer.connection.anonymous_count())
     }
 
     /// Recognizes the connection of a node, and marks the responses on a released one.

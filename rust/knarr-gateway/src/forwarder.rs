@@ -1,8 +1,8 @@
 //! Connects a host to a working master: it accepts TCP connections on loopback and forwards their bytes unchanged.
 //!
 //! A kubeconfig can name only one server; on the hosts of a cluster it names this forwarder. All connections go to one
-//! chosen master. Once a second, or as seldom as a master of many nodes says, a separate connection asks it for
-//! `/readyz`. The forwarder switches to another master if the chosen one is gone, if it is not ready while another is,
+//! chosen master. Once a second, or as seldom as a master of many nodes says, the forwarder asks it for
+//! `/readyz`. It switches to another master if the chosen one is gone, if it is not ready while another is,
 //! or if it has been silent for five seconds. It then closes all connections, and the clients reconnect. If the old
 //! master still serves, a connection is closed only once its client pauses, so that its requests get their responses.
 //! A silent master whose host still accepts connections is only slow, and is kept while no other is ready.
@@ -18,14 +18,19 @@
 //! after a random delay, so that the connections even out again.
 //!
 //! A master of an earlier or unrelated [`Group`] counts as gone, even if no other responds.
+//!
+//! While the chosen master is ready, the probes use a connection of the agent ([`SharedProbe`]). Any other response on
+//! it, or an error, is checked on a connection of the forwarder's own, which is closed again afterwards.
 
+use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use knarr_base::BoxFuture;
 use rustls::ClientConfig;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -48,6 +53,9 @@ const ONLY_MASTER_FACTOR: u32 = 10;
 /// gradually, and only once they have resumed their watches at the others. The unit is the probe interval, which is one
 /// second except in tests.
 pub const RETURN_SECONDS: (u64, u64) = (30, 80);
+
+/// Requests /readyz on a connection that a client has through this forwarder. Yields None if there is no response.
+pub type SharedProbe = Box<dyn Fn() -> BoxFuture<Option<Readiness>> + Send + Sync>;
 
 /// The timeouts of a forwarder.
 #[derive(Clone, Copy, Debug)]
@@ -88,6 +96,11 @@ struct ForwarderState {
     chosen: watch::Sender<Selection>,
     /// Triggers an immediate probe of the chosen master, after a connection has failed.
     probe_requested: Notify,
+    shared_probe: OnceLock<SharedProbe>,
+    /// The latest response of each master.
+    responses: parking_lot::Mutex<HashMap<SocketAddr, Readiness>>,
+    /// What the latest ready master has announced.
+    lease_interval_seconds: parking_lot::Mutex<Option<u32>>,
 }
 
 /// The state that a master reports.
@@ -119,6 +132,9 @@ impl Forwarder {
             ranks: RandomState::new(),
             chosen: watch::Sender::new(Selection::default()),
             probe_requested: Notify::new(),
+            shared_probe: OnceLock::new(),
+            responses: parking_lot::Mutex::default(),
+            lease_interval_seconds: parking_lot::Mutex::default(),
         };
         Self { shared: Arc::new(shared), stop: watch::Sender::new(false) }
     }
@@ -150,6 +166,21 @@ impl Forwarder {
     /// The target of new connections; None while no master responds.
     pub fn chosen(&self) -> Option<SocketAddr> {
         self.shared.chosen.borrow().master
+    }
+
+    /// Sends the probes of the chosen master on a client's connection. Only the first call counts.
+    pub fn share_connection(&self, probe: SharedProbe) {
+        self.shared.shared_probe.get_or_init(|| probe);
+    }
+
+    /// Probes the chosen master now, because a client waits for it.
+    pub fn request_probe(&self) {
+        self.shared.probe_requested.notify_one();
+    }
+
+    /// How often the masters want a node's Lease renewed; None if they do not say.
+    pub fn lease_interval_seconds(&self) -> Option<u32> {
+        *self.shared.lease_interval_seconds.lock()
     }
 
     /// Forwards connections from `listener`. Must be called within a tokio runtime.
@@ -261,7 +292,8 @@ impl ForwarderState {
     }
 
     /// Interprets a master's response. This host adopts the master's group if that is newer.
-    fn assess_health(&self, readiness: Readiness) -> Health {
+    fn assess_health(&self, master: SocketAddr, readiness: Readiness) -> Health {
+        self.responses.lock().insert(master, readiness.clone());
         let (mut known, theirs) = (self.group.lock(), readiness.member.map(|(group, _)| group));
         if known.as_ref().is_some_and(|known| !known.admits(theirs.as_ref())) {
             return Health::Gone;
@@ -273,6 +305,7 @@ impl ForwarderState {
         {
             *known = Some(theirs);
         }
+        *self.lease_interval_seconds.lock() = readiness.lease_interval_seconds;
         Health::Ready
     }
 
@@ -350,12 +383,36 @@ impl ForwarderState {
             && let Some(readiness) = known.check().await
         {
             *connection = Some(known);
-            return self.assess_health(readiness);
+            return self.assess_health(master, readiness);
         }
         let Some(mut fresh) = Probe::dial(self.tls.clone(), master).await else { return Health::Gone };
-        let health = fresh.check().await.map(|readiness| self.assess_health(readiness));
+        let health = fresh.check().await.map(|readiness| self.assess_health(master, readiness));
         *connection = health.is_some().then_some(fresh);
         health.unwrap_or(Health::Gone)
+    }
+
+    /// Probes the chosen master, and closes `connection` if the shared one suffices.
+    async fn probe_chosen(&self, connection: &mut Option<Probe>, master: SocketAddr) -> Health {
+        if self.is_ready_on_shared_connection(master).await {
+            *connection = None;
+            return Health::Ready;
+        }
+        self.probe(connection, master).await
+    }
+
+    async fn is_ready_on_shared_connection(&self, master: SocketAddr) -> bool {
+        // A master of release 0.5 counts only anonymous connections, so it would let all nodes poll every second.
+        let last = self.last_response(master).filter(|last| last.ready && last.lease_interval_seconds.is_some());
+        let (Some(probe), Some(member)) = (self.shared_probe.get(), last.and_then(|last| last.member)) else {
+            return false;
+        };
+        // The connection leads to another master if this one has not accepted it, or was chosen only afterwards.
+        let readiness = probe().await.filter(|readiness| readiness.member.as_ref() == Some(&member));
+        readiness.is_some_and(|readiness| self.assess_health(master, readiness) == Health::Ready)
+    }
+
+    fn last_response(&self, master: SocketAddr) -> Option<Readiness> {
+        self.responses.lock().get(&master).cloned()
     }
 }
 
@@ -368,10 +425,13 @@ async fn monitor_master(shared: &ForwarderState) {
         let listed = current.is_some_and(|master| masters.borrow_and_update().contains(&master));
         let health = match current {
             Some(master) if listed => {
-                timeout(shared.timeouts.silence, shared.probe(&mut connection, master)).await.unwrap_or(Health::Silent)
+                let probe = shared.probe_chosen(&mut connection, master);
+                timeout(shared.timeouts.silence, probe).await.unwrap_or(Health::Silent)
             }
             _ => Health::Gone,
         };
+        let has_responded = matches!(health, Health::Ready | Health::NotReady);
+        let response = current.filter(|_| has_responded).and_then(|master| shared.last_response(master));
         let candidates = match current {
             Some(current) if health == Health::Ready => shared.preferred_masters(current, &mut due),
             _ => shared.other_masters(current.filter(|_| listed)),
@@ -381,9 +441,10 @@ async fn monitor_master(shared: &ForwarderState) {
                 tracing::info!(master = %next, "switching to another master");
                 let grace = match health {
                     Health::Ready => shared.timeouts.silence,
-                    Health::NotReady if connection.as_ref().is_some_and(|probe| probe.is_leaving) => LEAVING_GRACE,
+                    Health::NotReady if response.as_ref().is_some_and(|last| last.is_leaving) => LEAVING_GRACE,
                     Health::NotReady | Health::Silent | Health::Gone => Duration::ZERO,
                 };
+                connection = None;
                 shared.select_master(Some(next), grace);
             }
             None if health == Health::Gone => shared.select_master(None, Duration::ZERO),
@@ -396,7 +457,7 @@ async fn monitor_master(shared: &ForwarderState) {
             None => {}
         }
         // Masters ignore the poll factor, because their controllers need a fast failover.
-        let factor = connection.as_ref().filter(|_| shared.own.is_none()).map_or(1, |connection| connection.factor);
+        let factor = response.filter(|_| shared.own.is_none()).map_or(1, |last| last.poll_factor);
         let is_only_master = health == Health::Ready && current == shared.own && masters.borrow().len() == 1;
         let factor = if is_only_master { ONLY_MASTER_FACTOR } else { factor };
         tokio::select! {

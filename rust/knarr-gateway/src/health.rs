@@ -1,7 +1,7 @@
 //! /livez, /readyz and /healthz, and their individual checks. /metrics/slis shows their results.
 
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64};
 
 use http::{HeaderName, HeaderValue};
 use knarr_metrics::{Family, write_header, write_process_metrics, write_sample};
@@ -14,14 +14,17 @@ use crate::wire::reply::{self, Reply, text};
 pub const POLL_FACTOR: HeaderName = HeaderName::from_static("knarr-poll-factor");
 /// A header of /readyz with the master's Raft group and member id, as ID/RECOVERIES/FOUNDED/MEMBER.
 pub const GROUP: HeaderName = HeaderName::from_static("knarr-group");
-/// The largest poll factor. A node must leave a failed master well within the 40 s of its Lease.
+/// A header of /readyz with the seconds between two renewals of a node's Lease. A master that sends it also counts the
+/// probes on a node's own connection for [`POLL_FACTOR`].
+pub const LEASE_INTERVAL: HeaderName = HeaderName::from_static("knarr-lease-interval");
+/// The largest poll factor. A node must leave a failed master well within its grace period.
 pub const POLL_FACTOR_MAX: u32 = 10;
 /// The poll factor grows by one for every this many polling nodes.
 const POLLS_MAX: usize = 200;
 
-/// Tells nodes to poll less often as their number grows. Each node polls on one anonymous connection.
-pub fn set_poll_factor(reply: &mut Reply, anonymous_connections: usize) {
-    let factor = (anonymous_connections / POLLS_MAX + 1).min(POLL_FACTOR_MAX as usize);
+/// Tells nodes to poll less often as their number grows.
+pub fn set_poll_factor(reply: &mut Reply, polling_nodes: usize) {
+    let factor = (polling_nodes / POLLS_MAX + 1).min(POLL_FACTOR_MAX as usize);
     if factor > 1 {
         reply.headers_mut().insert(POLL_FACTOR, factor.into());
     }
@@ -32,6 +35,8 @@ pub struct Health {
     checks: RwLock<Vec<Check>>,
     results: Family<CheckResults, 2>,
     group: RwLock<Option<HeaderValue>>,
+    /// 0 if none is announced.
+    lease_interval_seconds: AtomicU32,
 }
 
 struct Check {
@@ -55,6 +60,7 @@ impl Default for Health {
             checks: RwLock::default(),
             results: Family::new(["name", "type"], CheckResults::default),
             group: RwLock::default(),
+            lease_interval_seconds: AtomicU32::new(0),
         }
     }
 }
@@ -76,6 +82,11 @@ impl Health {
         Ok(())
     }
 
+    /// Sets the header [`LEASE_INTERVAL`].
+    pub fn set_lease_interval(&self, seconds: u32) {
+        self.lease_interval_seconds.store(seconds, Relaxed);
+    }
+
     fn upsert_check(&self, check: Check) {
         let mut checks = self.checks.write();
         match checks.iter_mut().find(|known| known.name == check.name) {
@@ -88,8 +99,14 @@ impl Health {
     /// check, and is passed true for /livez.
     pub fn respond(&self, path: &str, query: &Query<'_>, store: impl FnOnce(bool) -> bool) -> Option<Reply> {
         let mut reply = self.report_checks(path, query, store)?;
-        if let Some(group) = self.group.read().as_ref().filter(|_| path == "/readyz") {
+        if path != "/readyz" {
+            return Some(reply);
+        }
+        if let Some(group) = self.group.read().as_ref() {
             reply.headers_mut().insert(GROUP, group.clone());
+        }
+        if let seconds @ 1.. = self.lease_interval_seconds.load(Relaxed) {
+            reply.headers_mut().insert(LEASE_INTERVAL, seconds.into());
         }
         Some(reply)
     }

@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::Request;
 use http::header::HOST;
+use http::{Request, Response};
 use http_body_util::BodyExt;
 use hyper::client::conn::http1::SendRequest;
 use knarr_base::BorrowedFuture;
@@ -20,7 +20,7 @@ use tokio_rustls::TlsConnector;
 
 use crate::conn::outbound::{self, OutgoingBody, full_body};
 use crate::drain::LEAVING;
-use crate::health::{GROUP, POLL_FACTOR, POLL_FACTOR_MAX};
+use crate::health::{GROUP, LEASE_INTERVAL, POLL_FACTOR, POLL_FACTOR_MAX};
 
 /// A group of masters.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,6 +47,28 @@ pub struct Readiness {
     pub ready: bool,
     /// The master's group and member id.
     pub member: Option<(Group, u64)>,
+    /// The factor by which the master wants the probe interval lengthened.
+    pub poll_factor: u32,
+    /// Whether the master is about to stop, but still serves.
+    pub is_leaving: bool,
+    /// How often the master wants a node's Lease renewed. Releases up to 0.5 do not say.
+    pub lease_interval_seconds: Option<u32>,
+}
+
+impl Readiness {
+    /// Reads a response to /readyz.
+    pub fn from_response<B>(response: &Response<B>) -> Self {
+        let ready = response.status().is_success();
+        let header = |name| response.headers().get(name)?.to_str().ok();
+        let number = |name| header(name)?.parse().ok();
+        Self {
+            ready,
+            member: header(GROUP).and_then(parse_member),
+            poll_factor: number(POLL_FACTOR).filter(|_| ready).unwrap_or(1).clamp(1, POLL_FACTOR_MAX),
+            is_leaving: header(LEAVING).is_some(),
+            lease_interval_seconds: number(LEASE_INTERVAL),
+        }
+    }
 }
 
 /// Reads ID/RECOVERIES/FOUNDED/MEMBER. Later releases may append fields.
@@ -76,10 +98,6 @@ pub fn probe_all<'a>(
 pub(crate) struct Probe {
     pub master: SocketAddr,
     sender: SendRequest<OutgoingBody>,
-    /// The factor by which the master wants the probe interval lengthened.
-    pub factor: u32,
-    /// Whether the master is about to stop, but still serves.
-    pub is_leaving: bool,
 }
 
 impl Probe {
@@ -87,7 +105,7 @@ impl Probe {
         let tcp = TcpStream::connect(master).await.ok()?;
         let stream = TlsConnector::from(tls).connect(ServerName::from(master.ip()), tcp).await.ok()?;
         let sender = outbound::start_http1(Box::new(stream)).await.ok()?;
-        Some(Self { master, sender, factor: 1, is_leaving: false })
+        Some(Self { master, sender })
     }
 
     /// Requests /readyz. Returns None if the connection broke.
@@ -96,13 +114,8 @@ impl Probe {
             Request::get("/readyz").header(HOST, self.master.to_string()).body(full_body(Bytes::new())).ok()?;
         self.sender.ready().await.ok()?;
         let response = self.sender.send_request(request).await.ok()?;
-        let ready = response.status().is_success();
-        let header = |name| response.headers().get(name)?.to_str().ok();
-        let factor = header(POLL_FACTOR).and_then(|value| value.parse().ok());
-        self.factor = factor.filter(|_| ready).unwrap_or(1).clamp(1, POLL_FACTOR_MAX);
-        self.is_leaving = header(LEAVING).is_some();
-        let member = header(GROUP).and_then(parse_member);
+        let readiness = Readiness::from_response(&response);
         response.into_body().collect().await.ok()?;
-        Some(Readiness { ready, member })
+        Some(readiness)
     }
 }

@@ -390,7 +390,7 @@ impl Gateway {
             }
             if let Some(mut reply) = self.health.respond(path, &call.info.query, |live| self.store_is_healthy(live)) {
                 if let Some(peer) = call.peer.filter(|_| path == "/readyz") {
-                    health::set_poll_factor(&mut reply, peer.connection.anonymous_count());
+                    health::set_poll_factor(&mut reply, self.drain.count_polling_nodes(peer));
                 }
                 return reply;
             }

@@ -6,14 +6,14 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicU16, AtomicU32, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Empty};
 use hyper_util::rt::TokioIo;
 use knarr_gateway::forwarder::{Forwarder, Timeouts};
-use knarr_gateway::readiness::Group;
+use knarr_gateway::readiness::{Group, Readiness};
 use knarr_gateway::{drain, health, listen, tls};
 use tokio::sync::watch;
 
@@ -32,6 +32,8 @@ const LEAVING: u16 = 1;
 struct Master {
     address: SocketAddr,
     code: Arc<AtomicU16>,
+    lease_interval: Arc<AtomicU32>,
+    requests: Arc<AtomicU32>,
     stop: watch::Sender<bool>,
 }
 
@@ -44,9 +46,11 @@ fn master_of(pki: &Pki, group: Option<&'static str>) -> Master {
     let listener = listen::bind("127.0.0.1:0".parse().unwrap()).expect("a port");
     let address = listener.local_addr().expect("bound");
     let (code, stop) = (Arc::new(AtomicU16::new(200)), watch::Sender::new(false));
-    let answered = code.clone();
+    let (lease_interval, requests) = (Arc::new(AtomicU32::new(0)), Arc::new(AtomicU32::new(0)));
+    let (answered, announced, counted) = (code.clone(), lease_interval.clone(), requests.clone());
     let handler: listen::Handler = Arc::new(move |_, request| {
-        let answered = answered.clone();
+        let (answered, seconds) = (answered.clone(), announced.load(Ordering::Relaxed));
+        counted.fetch_add(1, Ordering::Relaxed);
         Box::pin(async move {
             let code = answered.load(Ordering::Relaxed);
             if code == 0 {
@@ -54,6 +58,7 @@ fn master_of(pki: &Pki, group: Option<&'static str>) -> Master {
             }
             let health = health::Health::default();
             health.set("own", code == 200);
+            health.set_lease_interval(seconds);
             group.inspect(|group| health.set_group(group).expect("a header"));
             let mut reply = health.respond(request.uri().path(), &Default::default(), |_| true).expect("a health path");
             if code == LEAVING {
@@ -71,7 +76,7 @@ fn master_of(pki: &Pki, group: Option<&'static str>) -> Master {
         Duration::ZERO,
     );
     tokio::spawn(served);
-    Master { address, code, stop }
+    Master { address, code, lease_interval, requests, stop }
 }
 
 /// A forwarder to these masters, and its address.
@@ -253,4 +258,57 @@ async fn a_host_moves_on_to_a_later_group_and_never_back() {
     until("no master is chosen", || forwarder.chosen().is_none()).await;
     assert!(ask_once(&pki, at).await.is_none(), "not even as a last resort");
     assert_eq!((forwarder.chosen(), forwarder.group()), (None, Some(later)));
+}
+
+/// A client's connection, on which this member responds; with None, nobody does. Returns the count of its probes.
+fn share_connection(forwarder: &Forwarder, member: Arc<parking_lot::Mutex<Option<u64>>>) -> Arc<AtomicU32> {
+    let probes = Arc::new(AtomicU32::new(0));
+    let counted = probes.clone();
+    forwarder.share_connection(Box::new(move || {
+        counted.fetch_add(1, Ordering::Relaxed);
+        let Some(member) = *member.lock() else { return Box::pin(std::future::pending()) };
+        let response = http::Response::builder()
+            .header(health::GROUP, format!("a/0/0/{member}"))
+            .header(health::LEASE_INTERVAL, 60)
+            .body(());
+        Box::pin(std::future::ready(response.ok().as_ref().map(Readiness::from_response)))
+    }));
+    probes
+}
+
+async fn until_it_rises(what: &str, count: &AtomicU32) {
+    let before = count.load(Ordering::Relaxed);
+    until(what, || count.load(Ordering::Relaxed) > before + 3).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn probes_share_a_connection_only_with_a_master_that_announces_a_lease_interval() {
+    let pki = Pki::new();
+    let only = master_of(&pki, Some("a/0/0/1"));
+    let (forwarder, _) = forwarder(&pki, None, &[&only]);
+    let shared = share_connection(&forwarder, Arc::new(Some(1).into()));
+    until_it_rises("it has a connection of its own", &only.requests).await;
+    assert_eq!((shared.load(Ordering::Relaxed), forwarder.lease_interval_seconds()), (0, None));
+
+    only.lease_interval.store(30, Ordering::Relaxed);
+    until_it_rises("it shares one", &shared).await;
+    let requests = only.requests.load(Ordering::Relaxed);
+    until_it_rises("it keeps sharing", &shared).await;
+    assert_eq!((only.requests.load(Ordering::Relaxed), forwarder.lease_interval_seconds()), (requests, Some(60)));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_master_is_left_if_the_shared_connection_is_silent_or_leads_to_another() {
+    let pki = Pki::new();
+    for responder in [None, Some(2)] {
+        let (old, new) = (master_of(&pki, Some("a/0/0/1")), master_of(&pki, Some("a/0/0/2")));
+        old.lease_interval.store(10, Ordering::Relaxed);
+        let (forwarder, _) = forwarder(&pki, None, &[&old]);
+        let member = Arc::new(parking_lot::Mutex::new(Some(1)));
+        until_it_rises("it shares a connection", &share_connection(&forwarder, member.clone())).await;
+        forwarder.set_masters(vec![old.address, new.address]);
+        old.stop.send_replace(true);
+        *member.lock() = responder;
+        assert_eq!(chosen_but(&forwarder, &[old.address]).await, new.address);
+    }
 }

@@ -27,4 +27,5 @@ pub use replica::{
 /// | 5     | masters have certificates of the Raft CA, and stop trusting the cluster's CA on the Raft port;    |
 /// |       | [`knarr_store::LEVEL_ENCRYPTION`]: Secrets may be encrypted                                      |
 /// | 6     | the kinds with this `feature_level`, and the fields in knarr-kinds' `feature_levels.rs`          |
+/// | 7     | nodes may renew their Leases less often than every ten seconds                                   |
 pub const LEVEL: u32 = knarr_store::LEVEL_LATEST;

@@ -105,7 +105,7 @@ pub const LEVEL_PACKED: u32 = 4;
 /// The feature level that added encrypted values (`knarr-encryption`).
 pub const LEVEL_ENCRYPTION: u32 = 5;
 /// The highest feature level that this build understands. `knarr_replica::LEVEL` lists what each level added.
-pub const LEVEL_LATEST: u32 = 6;
+pub const LEVEL_LATEST: u32 = 7;
 
 /// An operation of a transaction. `to` None means the one key `from`; an empty `to` means to the end; otherwise it is
 /// exclusive.

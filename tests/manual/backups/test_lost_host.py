@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 import pytest
 from knarr.agent.daemons.containerd import import_images
-from knarr.cluster.hosts.lost_host import HEARTBEAT_SECONDS_MAX
+from knarr.conventions.node_leases import USUAL_INTERVAL_SECONDS, renewal_seconds_max
 from knarr.kits.text.timestamps import seconds_or_zero
 
 from tests.support.clusters import KNARR, Done, logs, run
@@ -156,7 +156,7 @@ def test_one_command_brings_the_site_back_and_the_lost_rows_can_be_had(site: Sit
     missing = written[len(kept) :]
     assert [row.number for row in served] == list(range(1, len(served) + 1)) and len(missing) > 50
     assert kept[-1].time <= began <= missing[1].time + UPTIME_STEP_SECONDS
-    assert missing[-1].time <= ended <= missing[-1].time + HEARTBEAT_SECONDS_MAX + 2
+    assert missing[-1].time <= ended <= missing[-1].time + renewal_seconds_max(USUAL_INTERVAL_SECONDS) + 2
     print(f"the last kept row, {kept[-1].number}, is from {began - kept[-1].time:.3f} s before the period")
     print(f"the last lost row, {missing[-1].number}, is from {ended - missing[-1].time:.1f} s before its end")
 

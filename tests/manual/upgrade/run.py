@@ -330,8 +330,8 @@ def finish_from_0_3(masters: list[Machine], node: Machine, guest: Machine, old: 
     reject_old_release(masters, guest, old, writers)
 
 
-def finish_at_level_6(masters: list[Machine], node: Machine, guest: Machine, old: Path, writers: Writers) -> None:
-    """The feature level stays the same, so nothing is held back, and the old release can still join."""
+def finish_from_level_6(masters: list[Machine], node: Machine, guest: Machine, old: Path, writers: Writers) -> None:
+    """No kind is held back, and the old release can still join until the upgrade is finished."""
     features.check_served(masters)
     upgrade_last_master(masters, writers)
     step("upgrading n1")
@@ -340,6 +340,9 @@ def finish_at_level_6(masters: list[Machine], node: Machine, guest: Machine, old
     step("a master of the old release joins and leaves")
     join_and_leave(guest, old, masters[0], migrated=True)
     writers.wait_for_writes(*masters)
+    step("the upgrade is finished")
+    assert "has risen from 6" in masters[0].knarr("upgrade", "finish")
+    reject_old_release(masters, guest, old, writers)
 
 
 def upgrade_with_volumes(
@@ -430,8 +433,8 @@ Scenario = Callable[[list[Machine], Path, Path, Path], None]
 UPGRADES: dict[str, list[Scenario]] = {
     "0.2": [upgrade_from_0_2],
     "0.3": [partial(upgrade_with_volumes, finish_from_0_3)],
-    "0.4": [partial(upgrade_with_volumes, finish_at_level_6)],
-    "0.5": [partial(go_back, 1), partial(go_back, 3), partial(upgrade_with_volumes, finish_at_level_6)],
+    "0.4": [partial(upgrade_with_volumes, finish_from_level_6)],
+    "0.5": [partial(go_back, 1), partial(go_back, 3), partial(upgrade_with_volumes, finish_from_level_6)],
 }
 
 

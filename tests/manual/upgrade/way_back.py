@@ -1,4 +1,4 @@
-"""Upgrades all hosts, uses them, and goes back to a release with the same feature level and a history."""
+"""Upgrades all hosts, uses them, and goes back to a release with a history, before the feature level has risen."""
 
 from __future__ import annotations
 
@@ -110,12 +110,14 @@ def start_cluster(masters: list[Machine], nodes: list[Machine], images: Path, ba
 def use_new_release(masters: list[Machine], snapshot: Path) -> str:
     """Leaves a trace in everything that knarr stores. Returns the id of the deletion of the namespace blog."""
     first, last = masters[0], masters[-1]
-    assert "nothing is held back" in last.knarr("upgrade", "finish")
+    eventually(lambda: "or on `knarr upgrade finish`" in last.knarr("status"), WAIT_SECONDS, 1)
     first.stop()
     (manifests := snapshot.with_name("manifests")).mkdir(0o755)
     (manifests / "a.yaml").write_text("{apiVersion: v1, kind: Namespace, metadata: {name: from-a-file}}")
-    unknown_to_old = ("--notify-command=/bin/true", "--volume-backup-interval-min=60m")
+    unknown_to_old = ("--notify-command=/bin/true", "--volume-backup-interval-min=60m", "--node-lease-interval=60")
     first.start(KNARR, f"--manifests-dir={manifests}", *unknown_to_old)
+    leases = first.api("GET", "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases")["items"]
+    assert {each["spec"]["leaseDurationSeconds"] for each in leases} == {40}, "the old release may still lead"
     first.knarr("volume", "password", "--saved", stdin=first.knarr("volume", "password"))
     first.client("annotate", "-n", "shop", "pvc/data-db-0", "knarr.dev/backup-every=60m")
     eventually(lambda: "every 60m" in first.client("why", "-n", "shop", "pvc/data-db-0"), WAIT_SECONDS, 1)

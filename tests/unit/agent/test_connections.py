@@ -1,10 +1,11 @@
-"""Goal: the watch of pods resumes before the others, and one namespace cannot take all requests. Method: the agent's
-clients on an HTTP client whose streams and calls the test ends."""
+"""Goal: the watch of pods resumes before the others, one namespace cannot take all requests, and the Lease has a
+connection to itself. Method: the agent's clients on an HTTP client whose streams and calls the test ends."""
 
 from __future__ import annotations
 
 import asyncio
 import json
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock, Mock
@@ -14,7 +15,7 @@ from knarr.agent import connections as module
 from knarr.agent.connections import Connections
 from knarr.agent.parts.pods import _pod_watch
 from knarr.client import Connection, HttpClient
-from knarr.client.errors import ConnectionFailed
+from knarr.client.errors import ConnectionFailed, Forbidden
 from knarr.kits.shares import TENANT
 
 SERVER = Connection(("http://127.0.0.1:1",))
@@ -144,3 +145,39 @@ async def test_the_proxy_has_its_own_connection_only_with_its_own_credentials(mo
     assert (connections.proxy() is connections.requests) == (kubeconfig is None)
     await connections.close()
     assert close.await_count == transports
+
+
+def test_only_the_probes_share_the_connection_of_the_lease():
+    forwarder = Mock()
+    connections = Connections(SERVER, None, forwarder)
+    others = {each.transport for each in (connections.own, connections.pods, connections.objects, connections.requests)}
+    assert len(others) == 1 and connections.lease.transport not in others
+    forwarder.share_connection.assert_called_once_with(connections.lease.transport)
+
+
+@pytest.mark.parametrize("method", ["call", "request", "stream"])
+@pytest.mark.parametrize("refusals", [0, 1, 3])
+async def test_the_proxy_uses_its_own_credentials_once_impersonation_is_refused(monkeypatch, method, refusals):
+    used = []
+
+    async def send(client, *_arguments, **_options):
+        used.append(client.transport)
+        if len(used) <= refusals:
+            raise Forbidden(403, "Forbidden", "no")
+
+    async def stream(client, *_arguments, **_options):
+        yield await send(client)
+
+    async def is_allowed():
+        with suppress(Forbidden):
+            await (read(proxy, "/") if method == "stream" else getattr(proxy, method)("GET", "/"))
+            return True
+        return False
+
+    monkeypatch.setattr(HttpClient, "stream", stream)
+    monkeypatch.setattr(HttpClient, "_send", send)
+    monkeypatch.setattr(module, "load_kubeconfig", lambda _path: SERVER)
+    proxy = Connections(SERVER, Path("proxy.conf"), Mock()).proxy()
+    impersonating = proxy.transport
+    assert [await is_allowed(), await is_allowed()] == [refusals < 3] * 2
+    assert [each is impersonating for each in used] == ([True, False, False] if refusals else [True, True])

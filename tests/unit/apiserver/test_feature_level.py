@@ -135,7 +135,10 @@ def test_everything_is_served_once_the_upgrade_is_finished(tmp_path: Path) -> No
         server.store.remove_member(next(each["id"] for each in server.store.members()[1] if each["name"] == "old"))
         http = cluster.client.http
         assert http.call("GET", "/knarr/v1/members")["upgrade"]["level"] == 5
-        assert http.call("POST", "/knarr/v1/upgrade/finish", body={}) == {"previousLevel": 5, "level": 6}
+        assert http.call("POST", "/knarr/v1/upgrade/finish", body={}) == {
+            "previousLevel": 5,
+            "level": _core.FEATURE_LEVEL,
+        }
         assert "upgrade" not in http.call("GET", "/knarr/v1/members")
         eventually(lambda: len(discovered(server)) == len(NEW_KINDS))
         for each in HELD.values():

@@ -91,6 +91,14 @@ def test_hosts_that_have_yet_to_start_after_a_night_off_have_no_wrong_clock():
     assert found(with_waits([*nodes, *leases], {"m": 0})[0], "ClockDiffers") == []
 
 
+@pytest.mark.parametrize(("offset", "expected"), [(115, []), (125, [("b", "error")])])
+def test_leases_with_a_long_interval_may_differ_by_more(offset, expected):
+    leases = [lease("a", 0, 11), lease("b", offset, 10)]
+    for each in leases:
+        each["spec"]["leaseDurationSeconds"] = 240
+    assert found(FakeApi([node("a"), node("b"), *leases]), "ClockDiffers") == expected
+
+
 def with_waits(objects, living):
     api, slept = FakeApi(objects), []
 

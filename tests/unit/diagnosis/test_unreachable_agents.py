@@ -18,21 +18,22 @@ BLOCKED = ApiError(503, "ServiceUnavailable", "cannot connect", {"unreachablePor
 SLOW = ApiError(503, "ServiceUnavailable", "timed out")
 
 
-def why(error, is_alive=True, error_after_wait=BLOCKED):
-    lease = stored("Lease", "n", {"renewTime": ago(20)})
+def why(error, is_alive=True, error_after_wait=BLOCKED, interval=10):
+    lease = stored("Lease", "n", {"renewTime": ago(20), "leaseDurationSeconds": 4 * interval})
     api = Cluster([real_pod(), lease], lambda _, path: path.endswith("pod-facts") and api.error, error)
 
-    async def sleep(_seconds):
+    async def sleep(seconds):
         api.error = error_after_wait
-        if is_alive:
+        if is_alive and seconds > interval:
             lease["spec"]["renewTime"] = ago(0)
 
     api.wire = SimpleNamespace(sleep=sleep)
     return api.why()
 
 
-def test_a_living_node_that_cannot_be_reached_is_named_with_its_port():
-    diagnosis = why(BLOCKED)
+@pytest.mark.parametrize("interval", [10, 60])
+def test_a_living_node_that_cannot_be_reached_is_named_with_its_port(interval):
+    diagnosis = why(BLOCKED, interval=interval)
     assert (verdicts(diagnosis), diagnosis.unchecked) == (["error AgentUnreachable"], ())
     assert "allow TCP port 10250" in diagnosis.findings[0].hint
 

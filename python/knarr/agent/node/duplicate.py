@@ -7,14 +7,24 @@ this agent does not renew it, nobody else should.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Mapping
+import time
+from collections.abc import Mapping
 from typing import Any
 
+from knarr.client.errors import NotFound
+from knarr.client.protocol import Client
+from knarr.client.resources import LEASES
 from knarr.conventions.node_address import node_addresses
+from knarr.conventions.node_leases import NAMESPACE, USUAL_INTERVAL_SECONDS, interval_for
+from knarr.kits.objects import annotations_of
+from knarr.kits.text.timestamps import format_micro_time
 
 from ..errors import AgentError
+from .lease import HOLDER_ADDRESS
 
 POLL_SECONDS = 0.5
+LATE_SECONDS = 3.0
+"""The other host's renewal may be this late."""
 
 
 def duplicate_node_error(name: str, address: str) -> AgentError:
@@ -31,11 +41,29 @@ def foreign_address(node: Mapping[str, Any], own: str) -> str:
     return "" if own in addresses else next(iter(addresses), "")
 
 
-async def is_lease_being_renewed(renew_time: Callable[[], Awaitable[str]], seconds: float) -> bool:
-    """Whether a Lease's renewTime changes within `seconds`. This does not depend on synchronized clocks."""
-    first = await renew_time()
-    for _ in range(int(seconds / POLL_SECONDS) if first else 0):
+async def is_lease_being_renewed(client: Client, name: str, joined_at: str = "") -> bool:
+    """Whether somebody else renews the node's Lease within its interval. This does not depend on synchronized clocks.
+
+    joined_at: this host's address, while its agent starts. If the Lease names it, the host has just joined.
+    """
+
+    async def read_spec() -> Mapping[str, Any]:
+        try:
+            lease = await client.get(LEASES, name, NAMESPACE)
+        except NotFound:
+            return {}
+        has_just_joined = joined_at and annotations_of(lease).get(HOLDER_ADDRESS) == joined_at
+        return {} if has_just_joined else lease.get("spec") or {}
+
+    spec = await read_spec()
+    if not (first := spec.get("renewTime")):
+        return False
+    interval = interval_for(spec.get("leaseDurationSeconds"))
+    if interval > USUAL_INTERVAL_SECONDS:  # The grace period is too short for two intervals without a renewal.
+        patch = {"spec": {"renewTime": format_micro_time(time.time())}}
+        first = (await client.patch(LEASES, name, patch, NAMESPACE))["spec"]["renewTime"]
+    for _ in range(int((interval + LATE_SECONDS) / POLL_SECONDS)):
         await asyncio.sleep(POLL_SECONDS)
-        if await renew_time() != first:
+        if (await read_spec()).get("renewTime") != first:
             return True
     return False

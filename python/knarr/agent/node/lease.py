@@ -2,20 +2,30 @@
 
 An agent whose event loop has stopped runs no pods either. So the heartbeat pauses when the loop has made no progress
 for the grace period, or longer on an overloaded host. The cluster then treats the node as lost.
+knarr.conventions.node_leases has the rule for the interval.
 """
 
 from __future__ import annotations
 
 import asyncio
 import logging
+import random
 import threading
 import time
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import AsyncIterator, Callable, Iterator
+from contextlib import asynccontextmanager, contextmanager
 from typing import Any
 
 from knarr.client import AlreadyExists, ApiError, Conflict, HttpClient, NotFound
+from knarr.client.errors import ConnectionFailed
 from knarr.client.resources import LEASES
+from knarr.conventions.node_leases import (
+    NAMESPACE,
+    RETRY_SECONDS,
+    USUAL_INTERVAL_SECONDS,
+    duration_for,
+    supported_interval,
+)
 from knarr.kits.system.load import stretch
 from knarr.kits.tasks import report_failure, report_healthy
 from knarr.kits.text.timestamps import format_micro_time
@@ -25,14 +35,13 @@ from ..pools import USER_AGENT
 
 log = logging.getLogger(__name__)
 
-LEASE_NAMESPACE = "kube-node-lease"
 HOLDER_ADDRESS = "knarr.dev/address"
 """The Lease annotation with the address of the host that owns the node name."""
-LEASE_SECONDS, LEASE_PERIOD_SECONDS = 40, 10.0
 STALL_SECONDS = 50.0
-"""Renewals pause when the event loop has stalled this long. It equals the node controller's grace period."""
+"""Renewals pause when the event loop has stalled this long. It equals the usual grace period of a node."""
 REQUEST_SECONDS = 10.0
-RETRY_SECONDS = 2.0
+SLOW_SECONDS = 1.0
+"""A renewal that takes this long has the forwarder probe the master, whose next regular probe may be 10 s away."""
 FAILURES_MAX = 10
 """The node reports a failure after this many consecutive failed renewals."""
 
@@ -42,7 +51,9 @@ class Heartbeat:
 
     def __init__(self, config: AgentConfig, node_uid: Callable[[], str]) -> None:
         self._config, self._node_uid = config, node_uid
+        self._forwarder = config._forwarder
         self._lease: dict[str, Any] | None = None
+        self._steady_interval = 0  # that of the last renewal; 0 if it has failed
         self._renewing = threading.Lock()
         self._progress_at = 0.0
         self._problem = ""
@@ -91,6 +102,9 @@ class Heartbeat:
                 self._lease, pause = None, 0.2
             except ApiError as error:
                 log.warning("could not renew the lease", extra={"error": error})
+                if isinstance(error, ConnectionFailed):
+                    await client.close()  # After a timeout, the connection may be dead without knowing it.
+                self._steady_interval = 0
                 failures, pause = failures + 1, RETRY_SECONDS
                 if failures >= FAILURES_MAX:
                     self._problem = f"could not renew the lease: {error}"
@@ -101,26 +115,47 @@ class Heartbeat:
         if (stalled := time.monotonic() - self._progress_at) > stretch(STALL_SECONDS):
             log.error("the agent makes no progress, so its lease is not renewed", extra={"seconds": int(stalled)})
             return RETRY_SECONDS
-        if uid := self._node_uid():
-            async with self.exclusively():
-                await self._renew(client, uid)
-        else:
+        if not (uid := self._node_uid()):
             self._lease = None
-        return LEASE_PERIOD_SECONDS
+            return USUAL_INTERVAL_SECONDS
+        announced = self._forwarder.lease_interval() if self._forwarder else None
+        interval = supported_interval(announced)
+        async with self.exclusively():
+            began = time.monotonic()
+            with self._probing_if_slow():
+                await self._renew(client, uid, duration_for(interval))
+        return self._next_pause(interval, time.monotonic() - began)
 
-    async def _renew(self, client: HttpClient, node_uid: str) -> None:
+    def _next_pause(self, interval: int, request_seconds: float) -> float:
+        """A long interval includes the request, because its grace period has less time to spare. It begins with a
+        random pause: after an outage or a new announcement, all nodes have renewed at nearly the same time."""
+        longest = max(interval - request_seconds, USUAL_INTERVAL_SECONDS)
+        is_steady = interval == self._steady_interval
+        self._steady_interval = interval
+        return longest if is_steady else random.uniform(USUAL_INTERVAL_SECONDS, longest)
+
+    @contextmanager
+    def _probing_if_slow(self) -> Iterator[None]:
+        timer = self._forwarder and asyncio.get_running_loop().call_later(SLOW_SECONDS, self._forwarder.request_probe)
+        try:
+            yield
+        finally:
+            if timer:
+                timer.cancel()
+
+    async def _renew(self, client: HttpClient, node_uid: str, duration_seconds: int) -> None:
         name = self._config.node_name
         now = time.time_ns() // 1000
         stamp = format_micro_time(now / 1e6)
-        spec = {"holderIdentity": name, "leaseDurationSeconds": LEASE_SECONDS, "renewTime": stamp}
+        spec = {"holderIdentity": name, "leaseDurationSeconds": duration_seconds, "renewTime": stamp}
         owner = {"apiVersion": "v1", "kind": "Node", "name": name, "uid": node_uid}
         if self._lease is None:
             try:
-                self._lease = await client.get(LEASES, name, LEASE_NAMESPACE)
+                self._lease = await client.get(LEASES, name, NAMESPACE)
             except NotFound:
-                new = {"name": name, "namespace": LEASE_NAMESPACE, "ownerReferences": [owner]}
+                new = {"name": name, "namespace": NAMESPACE, "ownerReferences": [owner]}
                 body = {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": new, "spec": spec}
-                self._lease = await client.create(LEASES, body, LEASE_NAMESPACE)
+                self._lease = await client.create(LEASES, body, NAMESPACE)
                 return
         # Add the owner if it is missing, as in a Lease that `knarr join` created.
         metadata: dict[str, Any] = {"ownerReferences": [owner], **self._lease["metadata"]}
@@ -128,4 +163,4 @@ class Heartbeat:
             metadata["annotations"] = annotations | {HOLDER_ADDRESS: self._config.node_ip}
         metadata.pop("managedFields", None)  # The server keeps the stored value.
         body = {**self._lease, "metadata": metadata, "spec": {**(self._lease.get("spec") or {}), **spec}}
-        self._lease = await client.update(LEASES, name, body, LEASE_NAMESPACE)
+        self._lease = await client.update(LEASES, name, body, NAMESPACE)

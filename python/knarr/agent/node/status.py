@@ -15,7 +15,7 @@ from typing import Any
 from knarr.client import AlreadyExists, ApiError, Invalid, NotFound
 from knarr.client.informer import Informer, ObjectSink
 from knarr.client.protocol import Client
-from knarr.client.resources import LEASES, NODES
+from knarr.client.resources import NODES
 from knarr.conventions.image_space import UNUSED_IMAGES
 from knarr.conventions.node_readiness import BEYOND_SHARE, LARGEST_CLAIMS, NO_POD_NETWORK, PODS_CANNOT_START
 from knarr.conventions.planned_stops import STOPPED_AT
@@ -43,7 +43,7 @@ from .duplicate import duplicate_node_error, foreign_address, is_lease_being_ren
 from .fault_reports import FaultReports, by_urgency
 from .features import DECLARED_FEATURES, runtime_handlers, without_features
 from .image_status import MORE_IMAGES_ANNOTATION, listed_images, more_loaded_images
-from .lease import HOLDER_ADDRESS, LEASE_NAMESPACE, LEASE_PERIOD_SECONDS, Heartbeat
+from .lease import Heartbeat
 from .machine import allocatable, capacity, extended_resources_patch, measure
 from .pressure import BEYOND_SHARE_REASON, DISK_PRESSURE, MEMORY_PRESSURE, PID_PRESSURE
 from .runtime_status import RuntimeStatusReader
@@ -463,17 +463,8 @@ class NodeStatus:
         name, own = self._config.node_name, self._config.node_ip
         if not (other := foreign_address(self.node, own)):
             return
-
-        async def renew_time() -> str:
-            try:
-                lease = await self._client.get(LEASES, name, LEASE_NAMESPACE)
-            except NotFound:
-                return ""
-            has_just_joined = is_starting and (lease["metadata"].get("annotations") or {}).get(HOLDER_ADDRESS) == own
-            return "" if has_just_joined else str((lease.get("spec") or {}).get("renewTime") or "")
-
         async with self.heartbeat.exclusively():
-            if await is_lease_being_renewed(renew_time, LEASE_PERIOD_SECONDS * 1.3):
+            if await is_lease_being_renewed(self._client, name, own if is_starting else ""):
                 self.displacement = duplicate_node_error(name, other)
                 self.displaced.set()
                 await asyncio.Event().wait()

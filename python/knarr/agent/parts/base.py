@@ -59,7 +59,7 @@ async def build_base(config: AgentConfig, connection: Connection, stack: AsyncEx
     """Also starts the registration of the node, so that the pod network is ready when the runtime looks for it."""
     registries = Registries.of(config)
     missing_paths = await asyncio.to_thread(_prepare_host, config, registries)
-    connections = Connections(connection, config.proxy_kubeconfig)
+    connections = Connections(connection, config.proxy_kubeconfig, config._forwarder)
     stack.push_async_callback(connections.close)
     tasks = TaskSet("agent")
     stack.push_async_callback(tasks.close)

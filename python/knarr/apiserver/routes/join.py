@@ -29,6 +29,7 @@ from knarr.apiserver.context import BuiltInRoute, RouteContext, is_on_etcd
 from knarr.apiserver.http import Request, Response, answer
 from knarr.apiserver.local import CONTROL_PLANE
 from knarr.apiserver.routes.encryption import keys_for_new_master
+from knarr.conventions import node_leases
 from knarr.conventions.ipv6 import Ipv6Ranges
 from knarr.conventions.node_address import node_address, node_addresses
 from knarr.errors import Conflict, NotFound, StatusError
@@ -52,7 +53,7 @@ NODE_LEASES = ("coordination.k8s.io", "v1", "leases", "kube-node-lease")
 PROBE_SECONDS = 3.5  # TCP repeats a lost SYN after 1 and 3 seconds
 NODE_NAME = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 REVOCABLE_LENGTH_MAX = 200  # no certificate has a longer name
-LEASE_SECONDS = 40  # The duration of a node's Lease. After it, another host may take the name.
+LEASE_SECONDS = 40  # The usual duration of a node's Lease. After it, another host may take the name.
 SETTINGS_OF_0_4 = (
     *("cluster_cidr", "node_cidr_mask_size", "service_cidr", "service_node_port_range", "cluster_domain"),
     *("pod_routing", "control_plane_endpoint", "logs_store", "logs_forward"),
@@ -373,7 +374,8 @@ def claim_name(context: RouteContext, name: str, address: str, may_replace: bool
             raise Conflict(f"node {name} already exists, at {holder or 'another host'}")
         if node is not None and is_lease_current(found) and not may_replace:
             # The host may just have been reset. Then the Lease expires, and a later attempt succeeds.
-            raise Conflict(f"node {name} was alive within the last {LEASE_SECONDS} s", {"retryAfterSeconds": 2})
+            seconds = current_seconds(found)
+            raise Conflict(f"node {name} was alive within the last {seconds:.0f} s", {"retryAfterSeconds": 2})
         metadata = found["metadata"]
         metadata["annotations"] = metadata.get("annotations", {}) | {ADDRESS_ANNOTATION: address}
         context.local.update(found | {"spec": wanted["spec"]})
@@ -386,7 +388,11 @@ def claim_name(context: RouteContext, name: str, address: str, may_replace: bool
 def is_lease_current(lease: Object) -> bool:
     """Whether the Lease shows that the node was alive recently."""
     last = parse_time(lease.get("spec", {}).get("renewTime") or "1970-01-01T00:00:00Z")
-    return datetime.datetime.now(datetime.UTC) - last < datetime.timedelta(seconds=LEASE_SECONDS)
+    return datetime.datetime.now(datetime.UTC) - last < datetime.timedelta(seconds=current_seconds(lease))
+
+
+def current_seconds(lease: Object) -> float:
+    return node_leases.grace_seconds(node_leases.interval_of(lease), LEASE_SECONDS)
 
 
 def record_address(context: RouteContext, name: str, address: str) -> None:

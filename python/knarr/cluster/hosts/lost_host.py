@@ -13,19 +13,18 @@ from contextlib import suppress
 from typing import Final, Literal, NamedTuple
 from urllib.parse import urlsplit
 
-from knarr.agent.node.lease import LEASE_NAMESPACE, LEASE_PERIOD_SECONDS, RETRY_SECONDS
 from knarr.apiserver.usage import agent_address
 from knarr.client.protocol import Client, Object
 from knarr.client.resources import LEASES, NODES, PODS
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes import objects
 from knarr.cluster.waiting import Say
+from knarr.conventions import node_leases
 from knarr.conventions.node_address import node_addresses
 from knarr.conventions.node_faults import is_reporting
 from knarr.kits.objects import annotations_of, at, has_ended, name_of, namespaced_name
 from knarr.kits.text.timestamps import seconds_or_zero
 
-HEARTBEAT_SECONDS_MAX: Final = LEASE_PERIOD_SECONDS + RETRY_SECONDS  # The period leaves out the request itself.
 CONNECT_SECONDS_MAX: Final = 2.5  # Linux repeats a lost SYN after one second.
 PROBED_PODS_MAX: Final = 32
 POLL_SECONDS: Final = 0.5
@@ -42,11 +41,14 @@ class LostHost(NamedTuple):
     address: str = ""
     port: int = 0  # of its agent
     heartbeat: float = 0.0  # the Unix time of its last one, by its own clock; 0 if that is unknown
+    interval: int = node_leases.USUAL_INTERVAL_SECONDS  # between its heartbeats
 
     @classmethod
     def of(cls, node: Object, lease: Object | None) -> LostHost:
         address, port = agent_address({"status": {}} | node)
-        return cls(name_of(node), objects.host_name(node), address, port, _renewal_of(lease))
+        return cls(
+            name_of(node), objects.host_name(node), address, port, _renewal_of(lease), node_leases.interval_of(lease)
+        )
 
     @classmethod
     def recorded(cls, name: str, volumes: Iterable[Object]) -> LostHost:
@@ -64,16 +66,16 @@ class LostHost(NamedTuple):
     @property
     def dead_by(self) -> float:
         """When its next heartbeat would have come at the latest; 0 if that is unknown."""
-        return self.heartbeat and self.heartbeat + HEARTBEAT_SECONDS_MAX
+        return self.heartbeat and self.heartbeat + node_leases.renewal_seconds_max(self.interval)
 
 
 async def find(client: Client, name: str, volumes: Iterable[Object]) -> LostHost:
     """Raises Refusal, ApiError."""
     node = await objects.find(client, NODES, name)
-    lease = await objects.find(client, LEASES, name, LEASE_NAMESPACE)
+    lease = await objects.find(client, LEASES, name, node_leases.NAMESPACE)
     host = LostHost.of(node, lease) if node else LostHost.recorded(name, volumes)
     if lease is not None:  # It outlives a deleted Node for a moment.
-        host = host._replace(heartbeat=_renewal_of(lease))
+        host = host._replace(heartbeat=_renewal_of(lease), interval=node_leases.interval_of(lease))
     for other in (await client.list(NODES, label_selector=f"{objects.HOSTNAME}={host.label}"))["items"]:
         if name_of(other) != name:
             message = f"the volumes of the host name {host.label} belong to node {name_of(other)}"
@@ -117,7 +119,7 @@ class SilenceCheck:
     async def await_missed_heartbeat(self, say: Say) -> None:
         """A host behind a firewall answers nobody, but still reaches the API. This trusts no other host's clock."""
         node = await objects.find(self._client, NODES, self._host.name)
-        end = self._began + HEARTBEAT_SECONDS_MAX
+        end = self._began + node_leases.renewal_seconds_max(self._host.interval)
         if node is not None and is_reporting(node) and time.monotonic() < end:
             say(f"waiting {end - time.monotonic():.0f} s for a heartbeat of {self._host.name}")
             while time.monotonic() < end:
@@ -125,7 +127,7 @@ class SilenceCheck:
                 await self._require_no_heartbeat()
 
     async def _require_no_heartbeat(self) -> None:
-        lease = await objects.find(self._client, LEASES, self._host.name, LEASE_NAMESPACE)
+        lease = await objects.find(self._client, LEASES, self._host.name, node_leases.NAMESPACE)
         if lease is not None and _renewal_of(lease) != self._host.heartbeat:
             raise Refusal(f"{self._host.name} is not lost: it has just sent a heartbeat", _SWITCH_OFF)
 

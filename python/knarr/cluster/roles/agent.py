@@ -90,6 +90,7 @@ def run_for_cluster(config: Config) -> None:
     )
     settings = settings_followers.AgentSettingsFollower(config)
     forwarder = masters.start_forwarder(config)
+    agent = replace(agent, _forwarder=forwarder)
 
     def on_masters(known: Sequence[str], serving: Sequence[str]) -> None:
         forwarder.set_masters(known)

@@ -47,6 +47,7 @@ from knarr.cluster.settings import (
 from knarr.cluster.settings.setting import visible_flags
 from knarr.cluster.supervision import log_level, notify
 from knarr.cluster.supervision.processes import role_process
+from knarr.conventions import node_leases
 from knarr.errors import OpenError
 from knarr.kits.system.memory import release_memory
 from knarr.kits.text.quantity import quantity
@@ -110,6 +111,7 @@ def run(config: Config) -> None:
         keys.catch_up()
         settings.exchange(publish=False)
         is_range_confirmed = service_range.confirm_service_cidr(server.local, config)
+        announce_lease_interval(server, config)
         server.start(options)
         keys.start(stop, lambda: state_if_alone(server.store))
         api_address.start()
@@ -133,6 +135,7 @@ def run(config: Config) -> None:
             is_range_confirmed = is_range_confirmed or service_range.confirm_service_cidr(server.local, config)
             master_node.reconcile(server.local, config)
             countdown.advance(time.monotonic())
+            announce_lease_interval(server, config)
             api_address.follow()
             ipv6_listener.follow()
             SYNC_WATCH.sample(time.monotonic())
@@ -151,6 +154,16 @@ def run(config: Config) -> None:
         settings.join()
         server.stop()
         watch.finish()
+
+
+def announce_lease_interval(server: ApiServer, config: Config) -> None:
+    try:
+        nodes = server.store.count_nodes()
+    except OSError:  # The store has stopped, so this master is not ready.
+        return
+    level = server.store.standing()["level"]
+    seconds = node_leases.announced_interval(nodes, level, config.node_lease_interval, config.node_monitor_grace_period)
+    server.gateway.set_lease_interval(seconds)
 
 
 def notifier_state(config: Config) -> bytes:

@@ -14,6 +14,7 @@ from knarr.cluster.paths import Paths, paths_of, write_private
 from knarr.cluster.settings import node_settings, notify_settings, parsing, registration, volume_settings
 from knarr.cluster.settings.recorded_fields import RecordedFields
 from knarr.cluster.settings.setting import flag_of, setting, settings_of, whole_value
+from knarr.conventions import node_leases
 from knarr.kits.log_format import LEVELS
 
 FORMAT = 1  # The data directory's format version. Raise it when older releases cannot use the directory.
@@ -123,9 +124,12 @@ class Config(RecordedFields):
     node_monitor_grace_period: int = setting(
         "number",
         "SECONDS",
-        "How long a node may be silent before it counts as lost.",
-        default=50,
+        "How long a node may be silent before it counts as lost. The default grows with a Lease interval above 30.",
+        default=node_leases.USUAL_GRACE_SECONDS,
         check=parsing.check_grace_period,
+    )
+    node_lease_interval: int | None = setting(
+        "number", "SECONDS", "How often nodes renew their Leases.  [default: auto]", default=None, scope="master"
     )
     scheduler_config: str | None = setting(
         "path", "FILE", "A KubeSchedulerConfiguration.  [default: that of Kubernetes]", default=None
@@ -554,11 +558,7 @@ class Config(RecordedFields):
     @property
     def initial_taints(self) -> tuple[str, ...]:
         """The taints that the Node is registered with."""
-        own = (registration.CONTROL_PLANE_TAINT,) if self.control_plane_only else ()
-        is_listed = any(each.startswith(registration.UNINITIALIZED) for each in self.taints)
-        needs_cloud = self.cloud_provider == "external" and not is_listed
-        cloud = (f"{registration.UNINITIALIZED}=true:NoSchedule",) if needs_cloud else ()
-        return tuple(dict.fromkeys((*self.taints, *own, *cloud)))
+        return registration.initial_taints(self.taints, self.control_plane_only, self.cloud_provider)
 
     def shared(self) -> dict[str, Any]:
         """The settings that all hosts of a cluster share, by field."""

@@ -54,3 +54,12 @@ def parse_taints(given: Iterable[str]) -> list[dict[str, str]]:
             )
         found.append({"key": key, "effect": effect} | ({"value": value} if value else {}))
     return found
+
+
+def initial_taints(given: tuple[str, ...], is_control_plane_only: bool, cloud_provider: str) -> tuple[str, ...]:
+    """The given taints, and those that other settings imply."""
+    own = (CONTROL_PLANE_TAINT,) if is_control_plane_only else ()
+    is_listed = any(each.startswith(UNINITIALIZED) for each in given)
+    needs_cloud = cloud_provider == "external" and not is_listed
+    cloud = (f"{UNINITIALIZED}=true:NoSchedule",) if needs_cloud else ()
+    return tuple(dict.fromkeys((*given, *own, *cloud)))

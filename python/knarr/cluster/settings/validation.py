@@ -24,6 +24,7 @@ from knarr.cluster.settings import (
 from knarr.cluster.settings.declarations import Config
 from knarr.cluster.settings.parsing import NODES_BITS_MAX, parse_domain, parse_network
 from knarr.cluster.settings.setting import Setting
+from knarr.conventions import node_leases
 
 
 def validate(config: Config) -> Config:
@@ -40,6 +41,7 @@ def validate(config: Config) -> Config:
             combined = f"--{runtime} {endpoint} and --runtime {config.runtime} cannot be combined"
             raise Refusal(combined, "use only one of them")
     check_volumes_dir(config)
+    check_lease_interval(config)
     store_settings.check(config)
     audit.check(config)
     check_login_and_admission(config)
@@ -70,6 +72,22 @@ def check_setting(setting: Setting, config: Config) -> None:
         raise Refusal(f"{flag} {value} is out of range", f"use 0 to {setting.maximum}")
     if setting.check is not None:
         setting.check(value)
+
+
+def check_lease_interval(config: Config) -> None:
+    interval, grace = config.node_lease_interval, config.node_monitor_grace_period
+    if interval is None:
+        return
+    if interval != node_leases.supported_interval(interval):
+        raise Refusal(
+            f"--node-lease-interval {interval} is out of range",
+            f"use {node_leases.USUAL_INTERVAL_SECONDS} to {node_leases.LONGEST_INTERVAL_SECONDS}",
+        )
+    if not node_leases.fits_grace(interval, grace):
+        raise Refusal(
+            f"--node-monitor-grace-period {grace} is too short for --node-lease-interval {interval}",
+            f"use at least {node_leases.grace_seconds(interval, grace)}, or a shorter interval",
+        )
 
 
 def check_login_and_admission(config: Config) -> None:

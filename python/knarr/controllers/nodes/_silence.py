@@ -15,31 +15,47 @@ from collections import deque
 from datetime import datetime
 from typing import Final
 
+from knarr.conventions.node_leases import LONGEST_INTERVAL_SECONDS, USUAL_INTERVAL_SECONDS
+
 _log = logging.getLogger(__name__)
 
-SWEEPS_PER_GRACE: Final = 10  # By default one in 5 s, which is node-monitor-period in Kubernetes.
+_SWEEPS_PER_GRACE: Final = 10  # By default one in 5 s, which is node-monitor-period in Kubernetes.
 _OVERDUE_SWEEPS: Final = 6
 _OUTAGE_SECONDS: Final = 5.0  # A server that takes longer to respond has an outage.
 _PAUSE_SECONDS: Final = 25.0  # A timer that is this late shows a pause. A healthy node survives shorter ones.
 
 
 class Sweeps:
-    """The revisions at the latest sweeps."""
+    """The revisions at the latest sweeps. grace_seconds: the configured grace period."""
 
-    def __init__(self) -> None:
-        self._revisions: deque[int] = deque(maxlen=_OVERDUE_SWEEPS + 1)
+    def __init__(self, grace_seconds: float) -> None:
+        self.period = grace_seconds / _SWEEPS_PER_GRACE
+        kept = self._sweeps_until_overdue(LONGEST_INTERVAL_SECONDS) + 1
+        self._revisions: deque[int] = deque(maxlen=kept)
+        self._longest_intervals: deque[int] = deque(maxlen=kept)
 
-    def record(self, revision: int) -> None:
+    def record(self, revision: int, longest_interval: int) -> None:
         self._revisions.append(revision)
+        self._longest_intervals.append(longest_interval)
 
     @property
-    def overdue_revision(self) -> int:
-        """The Leases up to this revision are overdue."""
-        return self._revisions[0] if len(self._revisions) > _OVERDUE_SWEEPS else 0
+    def longest_interval(self) -> int:
+        """The longest interval that a node has lately stated. A node whose Lease was deleted may have this one."""
+        return max(self._longest_intervals, default=USUAL_INTERVAL_SECONDS)
 
-    def used_grace(self, revision: int) -> float:
-        """The part of the grace period that has certainly passed since this revision."""
-        return max(0, sum(revision <= each for each in self._revisions) - 1) / SWEEPS_PER_GRACE
+    def overdue_revision(self, interval: int) -> int:
+        """The Leases with this interval are overdue up to this revision."""
+        sweeps = self._sweeps_until_overdue(interval)
+        return self._revisions[-1 - sweeps] if len(self._revisions) > sweeps else 0
+
+    def seconds_since(self, revision: int) -> float:
+        """The time that has certainly passed since this revision."""
+        return max(0, sum(revision <= each for each in self._revisions) - 1) * self.period
+
+    def _sweeps_until_overdue(self, interval: int) -> int:
+        if interval <= USUAL_INTERVAL_SECONDS:
+            return _OVERDUE_SWEEPS
+        return max(_OVERDUE_SWEEPS, math.ceil(interval / self.period) + 1)
 
 
 class Outages:

@@ -1,6 +1,7 @@
 """Node lifecycle: a node that stops renewing its Lease becomes Unknown and is tainted, so that its pods leave it.
 
-    heartbeat (Lease renewTime, or Ready's lastHeartbeatTime) older than 50 s
+    heartbeat (Lease renewTime, or Ready's lastHeartbeatTime) older than the grace period, which is 50 s unless the
+    Lease states a long interval (knarr.conventions.node_leases)
         -> conditions Ready, MemoryPressure, DiskPressure, PIDPressure become Unknown (NodeStatusUnknown);
            its pods become not ready
     Ready False   -> taints node.kubernetes.io/not-ready NoSchedule, and NoExecute when its zone may (_zones.py)
@@ -24,13 +25,14 @@ from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object
 from knarr.client.resources import LEASES, NODES, PODS
 from knarr.controllers._plans import patch_object, patch_status, reference_to
-from knarr.controllers.nodes._silence import SWEEPS_PER_GRACE, Outages, Sweeps
+from knarr.controllers.nodes._silence import Outages, Sweeps
 from knarr.controllers.nodes._zones import Zones, rates_from_settings
 from knarr.controllers.runtime.cached import core_lens, from_all_rows
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Delegation, Event, Plan, Write, reference
 from knarr.controllers.runtime.wakes import Itself
+from knarr.conventions import node_leases
 from knarr.kits.objects import condition_status, find_condition
 from knarr.kits.text.timestamps import format_time, time_or_none
 
@@ -38,13 +40,13 @@ _SWEEP: Final = "/"  # No node has this key.
 _ANY_TIME: Final = datetime.fromtimestamp(0, UTC)
 _POLL_SECONDS: Final = 5.0  # seconds between checks of an unhealthy node (node-monitor-period in Kubernetes)
 _MARGIN: Final = 0.1  # a check happens this many seconds after the end of a grace period
-_GRACE: Final = 50.0  # seconds without heartbeat
 # A node's timer fires after this fraction of the grace period. If its clock is set back, its last heartbeat is
-# dated to the previous check, so the rest of the period must suffice for another heartbeat.
+# dated to the previous check, so the rest of the period must suffice for another heartbeat. A long interval
+# leaves less to spare, so such a node is polled instead.
 _CHECK_FRACTION: Final = 0.6
 _STARTUP_GRACE: Final = 60.0  # grace period in seconds for a node that has never reported
 _BETA_LABELS: Final = ("beta.kubernetes.io/os", "beta.kubernetes.io/arch")
-_LEASE_NAMESPACE: Final = "kube-node-lease"
+_DURATION: Final = "spec.leaseDurationSeconds"
 _REASON: Final = "NodeNotReady"
 _KUBELET_CONDITIONS: Final = ("Ready", "MemoryPressure", "DiskPressure", "PIDPressure")
 _NOT_READY: Final = "node.kubernetes.io/not-ready"
@@ -95,9 +97,14 @@ class NodeHealth(NamedTuple):
     heartbeats: tuple[str | None, str | None]  # renewTime and lastHeartbeatTime
     received_at: datetime  # when the heartbeat arrived
     checked: datetime  # the time of the last check
+    interval: int  # the seconds between two renewals
 
 
-class Lease(ObjectRow):
+class LeaseDuration(ObjectRow):
+    duration: Annotated[int | None, _DURATION]
+
+
+class Lease(LeaseDuration):
     renewed: Annotated[str | None, "spec.renewTime"]
 
 
@@ -118,10 +125,11 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         return plan
     state = condition_status(node.conditions, "Ready")
     left = _remaining_grace(views, node, health, key, now)
-    plan.requeue_after = _next_check_seconds(views, left)
+    interval = health[key].interval
+    plan.requeue_after = _next_check_seconds(views, left, interval)
     if left < 0 and state != "Unknown":
         # Taints and pods are handled once the view has this write, because the node may report meanwhile.
-        if _outages(views).occurred_within(_grace_seconds(views), now):
+        if _outages(views).occurred_within(_grace_seconds(views, interval), now):
             plan.report.append("the node is silent, but gets more time, because this master was slow or down")
         elif _is_lease_current(views, node):
             plan.writes.append(_mark_unknown(node, now))
@@ -145,12 +153,15 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     return plan
 
 
-def _next_check_seconds(views: Views, left: float) -> float:
-    return _POLL_SECONDS if left < 0 else min(left + _MARGIN, _grace_seconds(views) * _CHECK_FRACTION)
+def _next_check_seconds(views: Views, left: float, interval: int) -> float:
+    if left < 0:
+        return _POLL_SECONDS
+    is_long = interval > node_leases.USUAL_INTERVAL_SECONDS
+    return min(left + _MARGIN, _POLL_SECONDS if is_long else _grace_seconds(views) * _CHECK_FRACTION)
 
 
 def _sweeps(views: Views) -> Sweeps:
-    sweeps: Sweeps = views.memory.setdefault("sweeps", Sweeps())
+    sweeps: Sweeps = views.memory.setdefault("sweeps", Sweeps(_grace_seconds(views)))
     return sweeps
 
 
@@ -164,7 +175,7 @@ def _check_server(views: Views, health: dict[str, NodeHealth], now: datetime) ->
     outages, responses = _outages(views), []
     if health:
         outages.begin_request(now)
-        responses += views.ask(Question(LEASES.path(_LEASE_NAMESPACE, min(health)[1:])))
+        responses += views.ask(Question(LEASES.path(node_leases.NAMESPACE, min(health)[1:])))
     outages.end_request(now, any(isinstance(each, ApiError) and not isinstance(each, NotFound) for each in responses))
 
 
@@ -172,17 +183,29 @@ def _sweep(views: Views, health: dict[str, NodeHealth], now: datetime) -> Plan:
     """Wake the nodes whose Lease is overdue or missing, unless they have a timer."""
     _check_server(views, health, now)
     sweeps, leases = _sweeps(views), core_lens(views, Lease)
-    sweeps.record(leases.revision())
-    names = core_lens(views, Node).names_without_newer(leases, _LEASE_NAMESPACE, sweeps.overdue_revision)
+    intervals = from_all_rows(views, LeaseDuration, _node_duration, _intervals_by_duration)
+    sweeps.record(leases.revision(), max(intervals.values(), default=node_leases.USUAL_INTERVAL_SECONDS))
+    usual = sweeps.overdue_revision(node_leases.USUAL_INTERVAL_SECONDS)
+    by_duration = [(str(duration), sweeps.overdue_revision(interval)) for duration, interval in intervals.items()]
+    names = core_lens(views, Node).names_without_newer(leases, node_leases.NAMESPACE, usual, _DURATION, by_duration)
     keys = [key for name in names if (key := f"/{name}") not in health]
-    period = _grace_seconds(views) / SWEEPS_PER_GRACE
-    _outages(views).expect_check(period)
-    return Delegation(keys=keys, requeue_after=period)
+    _outages(views).expect_check(sweeps.period)
+    return Delegation(keys=keys, requeue_after=sweeps.period)
+
+
+def _node_duration(lease: LeaseDuration) -> int | None:
+    return lease.duration if lease.namespace == node_leases.NAMESPACE else None
+
+
+def _intervals_by_duration(durations: list[int | None]) -> dict[int, int]:
+    return {duration: node_leases.interval_for(duration) for duration in set(durations) if duration}
 
 
 def _renews_lease(views: Views, node: Node) -> bool:
-    lease = views[Lease].get(_LEASE_NAMESPACE, node.name)
-    return lease is not None and lease.revision > _sweeps(views).overdue_revision
+    lease = views[Lease].get(node_leases.NAMESPACE, node.name)
+    if lease is None:
+        return False
+    return lease.revision > _sweeps(views).overdue_revision(node_leases.interval_for(lease.duration))
 
 
 def _may_need_write(views: Views, key: str) -> bool:
@@ -199,10 +222,10 @@ def _may_need_write(views: Views, key: str) -> bool:
 
 def _is_lease_current(views: Views, node: Node) -> bool:
     """Whether the server confirms that the view has missed no heartbeat. A stalled watch must not evict pods."""
-    (live,) = views.ask(Question(LEASES.path(_LEASE_NAMESPACE, node.name)))
+    (live,) = views.ask(Question(LEASES.path(node_leases.NAMESPACE, node.name)))
     if isinstance(live, ApiError):
         return isinstance(live, NotFound)
-    cached = views[Lease].get(_LEASE_NAMESPACE, node.name)
+    cached = views[Lease].get(node_leases.NAMESPACE, node.name)
     return cached is not None and cached.renewed == (live.get("spec") or {}).get("renewTime")
 
 
@@ -243,14 +266,21 @@ def _zone_key(node: ZoneLabels) -> str:
     return f"{region or ''}/{zone or ''}"
 
 
-def _grace_seconds(views: Views) -> float:
-    return float(views.settings.get("node_grace_seconds", _GRACE))
+def _grace_seconds(views: Views, interval: int = node_leases.USUAL_INTERVAL_SECONDS) -> float:
+    configured = float(views.settings.get("node_grace_seconds", node_leases.USUAL_GRACE_SECONDS))
+    return node_leases.grace_seconds(interval, configured)
+
+
+def _interval(views: Views, lease: Lease | None, before: NodeHealth | None) -> int:
+    if lease is not None:
+        return node_leases.interval_for(lease.duration)
+    return before.interval if before else _sweeps(views).longest_interval
 
 
 def _remaining_grace(views: Views, node: Node, health: dict[str, NodeHealth], key: str, now: datetime) -> float:
     """Seconds left of the node's grace period; negative once it has expired. First seeing a node counts as a heartbeat,
     unless it has neither a status nor a Lease, or the sweeps have seen its Lease grow old."""
-    lease = views[Lease].get(_LEASE_NAMESPACE, node.name)
+    lease = views[Lease].get(node_leases.NAMESPACE, node.name)
     ready = find_condition(node.conditions, "Ready") or {}
     before = health[key] if key in health and health[key].uid == node.uid else None
     # A deleted Lease does not count as a heartbeat.
@@ -262,8 +292,9 @@ def _remaining_grace(views: Views, node: Node, health: dict[str, NodeHealth], ke
         received_at = now if ready or lease else time_or_none(node.created) or now
     else:
         received_at = before.received_at if before.heartbeats == heartbeats else _heartbeat_time(before, renewed, now)
-    health[key] = NodeHealth(node.uid, heartbeats, received_at, now)
-    grace = _grace_seconds(views) if ready else _STARTUP_GRACE
+    interval = _interval(views, lease, before)
+    health[key] = NodeHealth(node.uid, heartbeats, received_at, now, interval)
+    grace = _grace_seconds(views, interval) if ready else node_leases.grace_seconds(interval, _STARTUP_GRACE)
     return grace - (now - received_at).total_seconds()
 
 
@@ -271,7 +302,7 @@ def _last_swept_heartbeat(views: Views, node: Node, lease: Lease, reported: str 
     """When the Lease was last renewed. A later status report counts too, and so does the creation of the Node."""
 
     def written_by(revision: int) -> datetime:
-        return now - timedelta(seconds=_sweeps(views).used_grace(revision) * _grace_seconds(views))
+        return now - timedelta(seconds=_sweeps(views).seconds_since(revision))
 
     received_at, latest = written_by(lease.revision), written_by(max(lease.revision, node.revision))
     renewed_at, reported_at = time_or_none(lease.renewed), time_or_none(reported)
@@ -376,6 +407,7 @@ CONTROLLER = Controller(
         Watch(NODES, Node, (Itself(only_if=_may_need_write),)),
         Watch(NODES, ZoneMember),
         Watch(LEASES, Lease),
+        Watch(LEASES, LeaseDuration),
         Watch(PODS, Pod, indexes=("spec.nodeName",)),
     ),
     writes=(

@@ -16,7 +16,7 @@ use tokio::task::AbortHandle;
 use crate::conn::revocable::ConnectionCredentials;
 use crate::limits::clients::{UsageGuard, host_address};
 
-/// Anonymous connections that every address may have. Each node keeps one for its health checks.
+/// Anonymous connections that every address may have. A node may keep one for its health checks.
 const ANONYMOUS_PER_ADDRESS: u32 = 4;
 /// Maximum total of anonymous connections beyond the per-address limit. Each can buffer 128 KiB of headers.
 const SURPLUS_MAX: usize = 4_096;

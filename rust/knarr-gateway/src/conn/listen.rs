@@ -33,6 +33,8 @@ use crate::wire::reply::Reply;
 /// Maximum number of concurrent streams on one HTTP/2 connection. client-go expects this many, and it limits what one
 /// client can keep open.
 const STREAMS_MAX: u32 = 250;
+/// The same for a node. Its agent has all its watches on one connection, with one for each ConfigMap and Secret.
+const NODE_STREAMS_MAX: u32 = 1_000;
 /// Bytes that a peer may send before they are read, per stream and per connection. Uploads are small, and there are
 /// many connections.
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
@@ -66,6 +68,10 @@ pub enum PeerCertificate {
 }
 
 impl PeerCertificate {
+    pub(crate) fn is_node(&self) -> bool {
+        matches!(self, Self::User { user, .. } if knarr_authz::node_of(user).is_some())
+    }
+
     fn from_chain(chain: &[CertificateDer<'_>], tls: &ServerTls, revocations: &Revocations) -> Option<Self> {
         let issuer = tls.issuer_of(chain)?;
         let x509::Subject { mut user, not_after, host } = x509::parse_subject(chain.first()?)?;
@@ -200,6 +206,7 @@ async fn serve_connection(
         credentials.add(credential);
     }
     let h2 = session.alpn_protocol() == Some(b"h2");
+    let streams_max = if certificate.is_node() { NODE_STREAMS_MAX } else { STREAMS_MAX };
     let (turn, pending_writes) = (CONNECTION_COUNTER.fetch_add(1, Ordering::Relaxed), PendingWrites::default());
     let peer = Arc::new(Peer {
         address,
@@ -226,7 +233,7 @@ async fn serve_connection(
     if h2 {
         let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
         builder
-            .max_concurrent_streams(STREAMS_MAX)
+            .max_concurrent_streams(streams_max)
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
             .max_send_buf_size(SEND_BUFFER_BYTES)

@@ -365,12 +365,24 @@ impl Lens {
         lock(&self.view).revision()
     }
 
-    fn names_without_newer(&self, other: &Self, namespace: &str, revision: u64) -> Vec<String> {
+    fn names_without_newer(
+        &self,
+        other: &Self,
+        namespace: &str,
+        revision: u64,
+        field: &str,
+        exceptions: Vec<(String, u64)>,
+    ) -> PyResult<Vec<String>> {
         // Copy the names, so that only one view is locked at a time.
         let mut names: Vec<String> = lock(&self.view).all().map(|record| record.name.to_string()).collect();
         let other = lock(&other.view);
-        names.retain(|name| other.get(namespace, name).is_none_or(|record| record.revision <= revision));
-        names
+        let slot = other.slots(&[field]).map_err(view_error)?[0];
+        let limit_of = |record: &Record| {
+            let text = other.pool().text(record.slots[slot]);
+            exceptions.iter().find(|(value, _)| value.as_bytes() == text).map_or(revision, |(_, limit)| *limit)
+        };
+        names.retain(|name| other.get(namespace, name).is_none_or(|record| record.revision <= limit_of(record)));
+        Ok(names)
     }
 
     fn owned_by<'py>(&self, py: Python<'py>, uid: &str) -> PyResult<Bound<'py, PyList>> {

@@ -4,11 +4,14 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use http::{HeaderValue, Method};
+use knarr_client::ApiRequest;
 use knarr_gateway::forwarder::{Forwarder as Core, Timeouts};
 use knarr_gateway::readiness::{self, Group, Readiness};
 use knarr_gateway::{listen, tls};
 use pyo3::prelude::*;
 
+use crate::client::transport::Transport;
 use crate::errors::value_error;
 use crate::runtime::{block_on, runtime};
 
@@ -23,6 +26,19 @@ fn to_group_fields(group: Group) -> GroupFields {
 
 fn parse_addresses(texts: &[String]) -> PyResult<Vec<SocketAddr>> {
     texts.iter().map(|text| text.parse().map_err(value_error)).collect()
+}
+
+/// It has no timeout, because the forwarder must tell a silent master from a failed connection.
+fn readiness_request() -> ApiRequest {
+    let any = HeaderValue::from_static("*/*");
+    ApiRequest {
+        method: Method::GET,
+        path: "/readyz".to_owned(),
+        body: bytes::Bytes::new(),
+        content_type: any.clone(),
+        accept: any,
+        timeout: Duration::MAX,
+    }
 }
 
 /// Forwarder(ca, own="", ca_file=None): forwards connections to a ready master. ca: PEM. own: the master on this host,
@@ -74,6 +90,28 @@ impl Forwarder {
     /// The target of new connections; None while no master responds.
     fn chosen(&self) -> Option<String> {
         self.0.chosen().map(|master| master.to_string())
+    }
+
+    /// Send the probes on the connection of a transport that uses this forwarder.
+    fn share_connection(&self, transport: &Transport) {
+        let client = transport.client.clone();
+        self.0.share_connection(Box::new(move || {
+            let client = client.clone();
+            Box::pin(async move {
+                let response = client.request_head(&readiness_request()).await.ok()?;
+                Some(Readiness::from_response(&response))
+            })
+        }));
+    }
+
+    /// Probe the chosen master now.
+    fn request_probe(&self) {
+        self.0.request_probe();
+    }
+
+    /// The seconds between two renewals of a node's Lease, as the masters have last announced them.
+    fn lease_interval(&self) -> Option<u32> {
+        self.0.lease_interval_seconds()
     }
 }
 

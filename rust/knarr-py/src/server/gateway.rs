@@ -230,6 +230,11 @@ impl Gateway {
         self.core.health.set_group(header).map_err(value_error)
     }
 
+    /// Set the header of /readyz that tells nodes how often to renew their Leases.
+    fn set_lease_interval(&self, seconds: u32) {
+        self.core.health.set_lease_interval(seconds);
+    }
+
     /// Set a named check of /readyz.
     fn set_ready(&self, name: &str, passed: bool) {
         self.core.health.set(name, passed);

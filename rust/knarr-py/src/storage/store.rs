@@ -220,6 +220,12 @@ impl Store {
         py.detach(|| store.revision(KeySpace::Cluster).0)
     }
 
+    /// The number of Nodes that this member has. It needs no leader.
+    fn count_nodes(&self, py: Python<'_>) -> PyResult<u64> {
+        let store = self.inner();
+        py.detach(|| store.count(KeySpace::Cluster, b"core/nodes/", b"core/nodes0", None)).map_err(os_error)
+    }
+
     /// Finishes pending proposals and releases the directory. Does nothing if already closed.
     fn close(&self, py: Python<'_>) {
         py.detach(|| match &self.inner {

@@ -4,9 +4,10 @@ Method: runs the renewals against an API in memory, on a clock that jumps. test_
 import asyncio
 import math
 from types import SimpleNamespace
+from unittest.mock import AsyncMock, Mock
 
 from knarr.agent.node import lease
-from knarr.client.errors import ServiceUnavailable
+from knarr.client.errors import ConnectionFailed, ServiceUnavailable
 from knarr.client.resources import LEASES
 
 from tests.support.jumping_clock import on_jumping_clock, running
@@ -32,7 +33,7 @@ async def test_the_lease_is_created_adopted_and_renewed(tmp_path, monkeypatch):
         assert api.changes == ["create leases n"]
         assert await verbs_in(25) == ["update"] * 2
         joined = {"ownerReferences": None, "managedFields": [], "annotations": {lease.HOLDER_ADDRESS: "old"}}
-        api.change(LEASES, "n", {"metadata": joined}, lease.LEASE_NAMESPACE)
+        api.change(LEASES, "n", {"metadata": joined}, lease.NAMESPACE)
         assert await verbs_in(6) == ["update"] * 2
         metadata = api.all(LEASES)[0]["metadata"]
         assert (metadata["ownerReferences"][0]["uid"], metadata["annotations"]) == (
@@ -49,3 +50,24 @@ async def test_the_lease_is_created_adopted_and_renewed(tmp_path, monkeypatch):
         assert (await verbs_in(10), heartbeat._problem) == (["update"], "")
         uids.append("")
         assert await verbs_in(30) == []
+
+
+@on_jumping_clock
+async def test_a_slow_renewal_has_the_master_probed_and_a_lost_one_gets_a_new_connection(tmp_path, monkeypatch):
+    api = MemoryApi()
+    forwarder = Mock(lease_interval=lambda: None)
+    monkeypatch.setattr(lease, "HttpClient", lambda *_, **__: api)
+    monkeypatch.setattr(api, "close", AsyncMock())
+    heartbeat = lease.Heartbeat(config_in(tmp_path, _forwarder=forwarder), lambda: "uid")
+    heartbeat._progress_at = math.inf
+
+    async def time_out(*_):
+        await asyncio.sleep(lease.REQUEST_SECONDS)
+        raise ConnectionFailed("timed out")
+
+    async with running(heartbeat._keep_renewing(SimpleNamespace(connection=None, transport=None))):
+        await asyncio.sleep(25)
+        monkeypatch.setattr(api, "before", time_out)
+        for seconds, counts in ((5.5, (0, 0)), (1, (1, 0)), (9, (1, 1))):
+            await asyncio.sleep(seconds)
+            assert (forwarder.request_probe.call_count, api.close.await_count) == counts

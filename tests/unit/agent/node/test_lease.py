@@ -17,8 +17,9 @@ from tests.support.polling import eventually, until
 async def test_the_lease_is_renewed_beside_a_blocked_loop_until_the_grace_period_ends(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
-    for name, seconds in (("LEASE_PERIOD_SECONDS", 0.01), ("RETRY_SECONDS", 0.01), ("STALL_SECONDS", 3600)):
+    for name, seconds in (("RETRY_SECONDS", 0.01), ("STALL_SECONDS", 3600)):
         monkeypatch.setattr(lease, name, seconds)
+    monkeypatch.setattr(lease.Heartbeat, "_next_pause", lambda *_: 0.01)
     monkeypatch.setattr(lease.HttpClient, "call", calls := AsyncMock(return_value={"metadata": {}}))
     heartbeat = lease.Heartbeat(config_for(tmp_path), lambda: "uid")
     task = asyncio.create_task(heartbeat.run(lease.HttpClient(Connection(("http://127.0.0.1:1",)))))

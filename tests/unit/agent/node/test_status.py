@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 from knarr.agent.node import addresses, status
-from knarr.agent.node.lease import HOLDER_ADDRESS, LEASE_NAMESPACE
+from knarr.agent.node.lease import HOLDER_ADDRESS, NAMESPACE
 from knarr.agent.node.machine import Machine
 from knarr.agent.runtime import HandlerFeatures, Image, RuntimeCallError, RuntimeInfo
 from knarr.client.errors import Invalid, NotFound, ServiceUnavailable
@@ -256,17 +256,34 @@ async def test_a_clone_gives_way_while_a_moved_host_takes_its_node_back(
     node = scene.start()
     await node.register()
     scene.edit({"status": {"addresses": [{"type": "InternalIP", "address": "10.0.0.9"}]}})
-    metadata = {"name": "n", "namespace": LEASE_NAMESPACE, "annotations": {HOLDER_ADDRESS: holder}}
+    metadata = {"name": "n", "namespace": NAMESPACE, "annotations": {HOLDER_ADDRESS: holder}}
     scene.api.store(LEASES, {"metadata": metadata, "spec": {"renewTime": "1"}})
     scene.api.changes.clear()
     node = scene.start() if is_starting else node
     async with running(node.register() if is_starting else node.run_status()) as task:
         await asyncio.sleep(11)
         assert task.done() == (holder == "10.0.0.1" and is_starting)
-        scene.api.change(LEASES, "n", {"spec": {"renewTime": "2" if is_renewed else "1"}}, LEASE_NAMESPACE)
+        scene.api.change(LEASES, "n", {"spec": {"renewTime": "2" if is_renewed else "1"}}, NAMESPACE)
         await asyncio.sleep(30)
         assert (node.displaced.is_set(), task.done(), scene.api.changes) == (is_displaced, not is_displaced, [])
     assert not is_displaced or "another host runs as n, at 10.0.0.9" in node.displacement.message
+
+
+@pytest.mark.parametrize("is_renewed", [False, True])
+@on_jumping_clock
+async def test_the_look_for_a_clone_lasts_a_long_interval_and_begins_with_a_renewal(scene, is_renewed):
+    await scene.start().register()
+    scene.edit({"status": {"addresses": [{"type": "InternalIP", "address": "10.0.0.9"}]}})
+    scene.api.put(LEASES, "n", NAMESPACE, spec={"renewTime": "1", "leaseDurationSeconds": 240})
+    scene.api.changes.clear()
+    node = scene.start()
+    async with running(node.register()) as task:
+        await asyncio.sleep(61)
+        assert (task.done(), scene.api.changes) == (False, ["patch leases n"])
+        if is_renewed:
+            scene.api.put(LEASES, "n", NAMESPACE, spec={"renewTime": "2"})
+        await asyncio.sleep(3)
+        assert (node.displaced.is_set(), task.done()) == (is_renewed, not is_renewed)
 
 
 @on_jumping_clock

@@ -42,6 +42,7 @@ START = [
     "watch.start",
     "keys.catch_up",
     "settings.exchange",
+    "server.gateway.set_lease_interval",
     "server.start",
     "keys.start",
     "address.start",
@@ -58,6 +59,7 @@ def parts(world, monkeypatch):
     made.open.return_value = made.server = made.server
     made.server.local = made.objects
     made.server.store.standing = lambda: {"level": made.level}
+    made.server.store.count_nodes = lambda: 1
     patch = monkeypatch.setattr
     classes = {"GroupWatch": "watch", "ApiAddress": "address", "BackupTimer": "backups", "ServerHandover": "handover"}
     classes |= {"Ipv6Listener": "ipv6", "UpgradeCountdown": "countdown"}
@@ -95,7 +97,13 @@ def test_a_server_starts_and_stops_in_order(parts, tmp_path, supervised, setting
     parts.objects.stored["nodes", "a"] = {"metadata": {"name": "a"}}
     calls = parts.serve(config, idle, lambda: parts.handlers[signal.SIGTERM](0, None), pytest.fail)
     serving = ["countdown.advance", *["handover.listen"] * supervised, "ready", "backups.start"]
-    serving += ["countdown.advance", "address.follow", "ipv6.follow", "release_memory"]
+    serving += [
+        "countdown.advance",
+        "server.gateway.set_lease_interval",
+        "address.follow",
+        "ipv6.follow",
+        "release_memory",
+    ]
     assert calls == [*CHECKS, *START, *serving, "watch.raise_if_refused", "keys.raise_if_missed", *END]
     assert config.paths.log_level.exists() == config.paths.external.exists() == supervised
     node = parts.objects.stored["nodes", "a"]["metadata"]
@@ -103,6 +111,13 @@ def test_a_server_starts_and_stops_in_order(parts, tmp_path, supervised, setting
         {PORT_ANNOTATION: "6443"} if settings else None
     )
     assert len(parts.objects.writes) == 1 + bool(settings)
+
+
+def test_the_lease_interval_follows_the_feature_level_and_the_nodes(parts, tmp_path):
+    parts.level = 6
+    parts.server.store.count_nodes = Mock(side_effect=[20_000, 20_000, OSError("stopped"), 50_000])
+    parts.serve(new_master(tmp_path), lambda: setattr(parts, "level", 7), idle, idle)
+    assert [each.args[0] for each in parts.server.gateway.set_lease_interval.call_args_list] == [10, 30, 60]
 
 
 def test_no_server_starts_on_a_node_or_beside_another(parts, tmp_path, monkeypatch):

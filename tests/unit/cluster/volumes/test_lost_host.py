@@ -177,6 +177,16 @@ async def test_a_host_that_only_sends_heartbeats_or_returns_during_the_question_
     assert "its agent answers" in await scene.refusal()
 
 
+@on_jumping_clock
+async def test_a_host_with_a_long_interval_gets_that_long_for_its_heartbeat(new_scene):
+    scene = new_scene()
+    await scene.lose()
+    scene.world.api.change(LEASES, "a", {"spec": {"leaseDurationSeconds": 240}}, "kube-node-lease")
+    assert (await lost_host.find(scene.world.api, "a", ())).dead_by == pytest.approx(time.time() + 62, abs=0.01)
+    asyncio.get_running_loop().call_later(60, scene.heartbeat)
+    assert "has just sent a heartbeat" in await scene.refusal()
+
+
 def lose_repository(world):
     shutil.rmtree(world.root / "backups" / LOGS)
 
