@@ -41,24 +41,22 @@ _KUBELET_WATCHES: Final = (
 """Watches in addition to the one for a node's pods. Only those for single ConfigMaps are missing: a kubelet opens one
 for each ConfigMap that a pod names."""
 
-AGENT_CONNECTIONS: Final = 4
-"""Those of knarr.agent.connections, and one for the forwarder's probes."""
-_OWN, _REQUESTS, _PROXY = range(3)
+AGENT_CONNECTIONS: Final = 2
+"""Those of knarr.agent.connections."""
 
-AGENT_WATCHES: Final = {
-    f"/api/v1/nodes?{_OWN_NAME_SELECTOR}": _OWN,
-    "/api/v1/namespaces/kube-system/configmaps?fieldSelector=metadata.name%3Dknarr-images": _REQUESTS,
-    "/api/v1/namespaces/kube-system/secrets?fieldSelector=metadata.name%3Dknarr-keys": _REQUESTS,
-    "/api/v1/services": _PROXY,
-    "/apis/discovery.k8s.io/v1/endpointslices": _PROXY,
-    "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices"
-    "?labelSelector=kubernetes.io/service-name%3Dkubernetes": _PROXY,
-    "/api/v1/nodes?changedFields=spec.podCIDR,spec.podCIDRs,status.addresses,metadata.annotations.knarrPodLink": _PROXY,
-    "/api/v1/namespaces": _PROXY,
-    "/apis/networking.k8s.io/v1/networkpolicies": _PROXY,
-}
-"""The watches of knarr's agent besides its pods, each with its connection, if there is no NetworkPolicy and its pods
-use no ConfigMap or Secret."""
+AGENT_WATCHES: Final = (
+    f"/api/v1/nodes?{_OWN_NAME_SELECTOR}",
+    "/api/v1/namespaces/kube-system/configmaps?fieldSelector=metadata.name%3Dknarr-images",
+    "/api/v1/namespaces/kube-system/secrets?fieldSelector=metadata.name%3Dknarr-keys",
+    "/api/v1/services",
+    "/apis/discovery.k8s.io/v1/endpointslices",
+    "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices?labelSelector=kubernetes.io/service-name%3Dkubernetes",
+    "/api/v1/nodes?changedFields=spec.podCIDR,spec.podCIDRs,status.addresses,metadata.annotations.knarrPodLink",
+    "/api/v1/namespaces",
+    "/apis/networking.k8s.io/v1/networkpolicies",
+)
+"""The watches of knarr's agent besides its pods, if there is no NetworkPolicy and its pods use no ConfigMap or
+Secret."""
 
 _AGENT: Final = {"status": {"nodeInfo": {"containerRuntimeVersion": "hollow:agent"}}}
 """This runtime name gets the Node a pod range. It has no address, so real nodes get no route to it."""
@@ -104,7 +102,7 @@ class HollowNodes:
         *,
         prefix: str = "node-",  # node names are this prefix and a number
         pod_start: float = 0.0,  # seconds from a pod's binding until it is Ready
-        renewal: float = 10.0,  # seconds between two renewals of a Lease
+        renewal: float | None = None,  # seconds between two renewals of a Lease; None: 10, or the masters' for agents
         watches: int = 1,  # per node, including the watch of its pods
         connections: int = 8,  # in total; nodes share them
         labels: Mapping[str, str] | None = None,  # for all objects that the nodes create
@@ -118,7 +116,8 @@ class HollowNodes:
         self.prefix = prefix
         self.count = 0
         self._client = client
-        self._timing = {"renewal": renewal, "pod_start": pod_start}
+        self._renewal = renewal
+        self._pod_start = pod_start
         self._watches = watches
         self._connections = connections
         self._labels = dict(labels or {})
@@ -135,12 +134,13 @@ class HollowNodes:
             labels=json.dumps(self._labels),
             watches=paths,
             connections=self._connections // AGENT_CONNECTIONS if self._agent else self._connections,
-            agent_connections=list(AGENT_WATCHES.values()) if self._agent else None,
+            agent=self._agent,
             listed=self._agent,
             pod_addresses=self._addresses.pods,
             node_address_base=self._addresses.node_base,
             own_pods=self._own_pods,
-            **self._timing,
+            renewal=self._renewal,
+            pod_start=self._pod_start,
         )
         if clock.offset_seconds():
             self._core.advance(clock.offset_seconds())

@@ -153,7 +153,7 @@ class Scenario:
     script: Callable[[Any], Awaitable[None]] | None = None  # the steps of a Python scenario
     nodes: int = 10  # the number of hollow nodes; 0: use the cluster's own
     pod_start: float = 0.5  # seconds that a hollow node takes to start a pod
-    renewal: float = 10.0  # seconds between two renewals of a Lease
+    renewal: float | None = None  # seconds between two renewals of a Lease; None: 10, or the masters' for agents
     watches: int = 18  # per node
     profile: str = "kubelet"  # whose watches the nodes hold
     node: Object = dataclasses.field(default_factory=dict)  # changes to the default Node

@@ -63,10 +63,11 @@ async def test_the_profile_has_the_watches_and_connections_of_the_agent(
     for module in ("node", "service_proxy.proxy", "pod_routes.node_watch", "policy.enforcer", "connection_shares"):
         monkeypatch.setattr(f"knarr.network.{module}.reconcile", forever)
     monkeypatch.setattr("knarr.network.service_proxy.service_routes.has_route", lambda _: True)
-    profile = AGENT_WATCHES | {"/api/v1/pods?fieldSelector=spec.nodeName={name}": 0}
-    urls = {urlsplit(path.format(name=NODE)): connection for path, connection in profile.items()}
-    expected = sorted((url.path, sorted(parse_qsl(url.query)), connection) for url, connection in urls.items())
-    async with TestNode(tmp_path, "hollow", proxy_kubeconfig=tmp_path) as node:
+    profile = (*AGENT_WATCHES, "/api/v1/pods?fieldSelector=spec.nodeName={name}")
+    urls = (urlsplit(path.format(name=NODE)) for path in profile)
+    expected = sorted((url.path, sorted(parse_qsl(url.query))) for url in urls)
+    forwarder = Mock(lease_interval=lambda: None)
+    async with TestNode(tmp_path, "hollow", proxy_kubeconfig=tmp_path, _forwarder=forwarder) as node:
         agent: Any = node.agent
         client, proxy = agent.companion.client, agent.companion.proxy_client()
         network = network_of(tmp_path, proxy)
@@ -85,13 +86,12 @@ async def test_the_profile_has_the_watches_and_connections_of_the_agent(
             for task in tasks:
                 task.cancel()
             await asyncio.gather(*tasks, return_exceptions=True)
-    clients = (renew.call_args.args[0], client, proxy, agent.objects._client, *(each._client for each in started))
-    transports = list(dict.fromkeys(each.transport for each in clients))
-    assert len(transports) + 1 == AGENT_CONNECTIONS  # The forwarder has one for its probes.
+    transports = {each.transport for each in (client, agent.objects._client, *(each._client for each in started))}
+    assert transports == {client.transport, proxy.transport}  # The proxy's has the same connection.
+    assert renew.call_args.args[0].transport not in transports and AGENT_CONNECTIONS == 2
 
-    def describe(informer: Any) -> tuple[str, list[tuple[str, str]], int]:
-        params = informer._params(changedFields=informer._changed_fields)
-        return informer._path, sorted(params.items()), transports.index(informer._client.transport)
+    def describe(informer: Any) -> tuple[str, list[tuple[str, str]]]:
+        return informer._path, sorted(informer._params(changedFields=informer._changed_fields).items())
 
     assert sorted(map(describe, started)) == expected
 

@@ -6,6 +6,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import closing, suppress
+from typing import Any
 from unittest.mock import patch
 from urllib.parse import urlsplit
 
@@ -31,12 +32,17 @@ class Master:
         self.watches: list[web.BaseRequest] = []
         self.streams: list[web.StreamResponse] = []
         self.headers: dict[str, str] = {}
+        self.announcement: dict[str, str] = {}
+        self.lease_durations: list[int] = []
         self.stopped = asyncio.Event()
 
     async def respond(self, request: web.BaseRequest) -> web.StreamResponse:
+        if request.method == "PUT":
+            self.lease_durations.append((await request.json())["spec"]["leaseDurationSeconds"])
         if "watch" not in request.query:
             status = 500 if self.headers and request.path == "/readyz" else 200
-            return web.Response(status=status, body=b'{"metadata":{"resourceVersion":"5"}}', headers=self.headers)
+            headers = self.headers | self.announcement
+            return web.Response(status=status, body=b'{"metadata":{"resourceVersion":"5"}}', headers=headers)
         await (stream := web.StreamResponse()).prepare(request)
         self.watches.append(request)
         self.streams.append(stream)
@@ -115,6 +121,24 @@ async def test_a_hollow_node_leaves_a_stopping_master_and_lists_only_after_an_ex
         await second.streams[-1].write(b'{"type":"ERROR","object":{"code":410}}\n')
         await until(lambda: len(second.watches) > WATCHES)
         assert second.watches[-1].query["resourceVersion"] == "0"
+    finally:
+        nodes.stop()
+
+
+@pytest.mark.parametrize(
+    ("options", "duration"), [({"agent": True}, 240), ({"agent": True, "renewal": 1}, 4), ({"agent": False}, 40)]
+)
+async def test_a_hollow_agent_follows_the_masters_interval_unless_it_has_its_own(
+    masters: tuple[Master, Master, Connection], options: dict[str, Any], duration: int
+) -> None:
+    master = masters[0]
+    master.announcement["knarr-lease-interval"] = "60"
+    nodes = HollowNodes(HttpClient(masters[2].with_servers(masters[2].servers[0])), connections=2, **options)
+    await nodes.start()
+    try:
+        await nodes.add(20)  # The first renewal of each comes within 10 s.
+        await until(lambda: duration in master.lease_durations)
+        assert max(master.lease_durations) == duration
     finally:
         nodes.stop()
 

@@ -1,7 +1,7 @@
 //! The connections of a hollow node, and how they move between masters.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use http::Method;
@@ -15,17 +15,17 @@ use crate::watch::random_below;
 /// A master that takes longer to say that it is ready gets no nodes back, as with an agent's forwarder.
 const FAILBACK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// An agent's connections: for its pod watch and Lease, its other requests, its network, and its forwarder's probes.
-pub const AGENT_CONNECTIONS: usize = 4;
-pub const REQUEST_CONNECTION: usize = 1;
-const PROBE_CONNECTION: usize = 3;
+/// The header of /readyz in which a master announces the seconds between two renewals of a Lease.
+const LEASE_INTERVAL: &str = "knarr-lease-interval";
 
 /// The connections of one or more nodes, which all lead to the same API server.
 #[derive(Clone)]
 pub struct Connection {
     pub client: Client,
-    /// The connections from index 1 on.
-    siblings: Arc<[Client]>,
+    /// The connection for all but the Lease and the probes. A kubelet has none.
+    sibling: Option<Client>,
+    /// The interval that the master has last announced; 0 for none.
+    announced_seconds: Arc<AtomicU64>,
     pub moved: Arc<Notify>,
     /// Whether a task waits to return to the first master.
     returning: Arc<AtomicBool>,
@@ -34,30 +34,48 @@ pub struct Connection {
 }
 
 impl Connection {
-    pub fn new(client: Client, count: usize) -> Self {
-        let siblings = (1..count).map(|_| client.sibling()).collect();
-        Self { client, siblings, moved: Arc::default(), returning: Arc::default(), leaving: Arc::default() }
+    pub fn new(client: Client, is_agent: bool) -> Self {
+        Self {
+            sibling: is_agent.then(|| client.sibling()),
+            client,
+            announced_seconds: Arc::default(),
+            moved: Arc::default(),
+            returning: Arc::default(),
+            leaving: Arc::default(),
+        }
     }
 
-    /// The connection with this index. A kubelet has only one.
-    pub fn get(&self, index: usize) -> &Client {
-        index.checked_sub(1).and_then(|index| self.siblings.get(index)).unwrap_or(&self.client)
+    /// The connection for watches, and for all requests but the Lease's.
+    pub fn requests(&self) -> &Client {
+        self.sibling.as_ref().unwrap_or(&self.client)
     }
 
-    /// Probes the master whenever the pod watch has opened, so that the probes' connection follows the node.
-    pub async fn hold_probe_connection(self, mut pods: watch::Receiver<Option<Instant>>) {
+    pub fn announced_interval(&self) -> Option<Duration> {
+        Some(Duration::from_secs(self.announced_seconds.load(Ordering::Relaxed))).filter(|each| !each.is_zero())
+    }
+
+    /// Requests /readyz. An error is ignored, because the node's other requests notice a failed master.
+    pub async fn probe(&self) {
+        let Ok(response) = self.client.request_head(&readiness_check()).await else { return };
+        if response.status().is_success() {
+            let seconds = response.headers().get(LEASE_INTERVAL).and_then(|value| value.to_str().ok()?.parse().ok());
+            self.announced_seconds.store(seconds.unwrap_or(0), Ordering::Relaxed);
+        }
+        self.follow_handover();
+    }
+
+    /// Probes the master whenever the pod watch has opened. An agent's forwarder does so when a master has failed.
+    pub async fn probe_after_moves(self, mut pods: watch::Receiver<Option<Instant>>) {
         while pods.changed().await.is_ok() {
             if pods.borrow_and_update().is_some() {
-                let check = readiness_check();
-                // Ignore errors: the node's other requests notice a failed master.
-                let _ = self.get(PROBE_CONNECTION).request(&check).await;
+                self.probe().await;
             }
         }
     }
 
     /// Resumes the watches at the new master. The old connections close when their last request has ended.
     fn finish_move(&self) {
-        self.siblings.iter().for_each(Client::close);
+        self.sibling.iter().for_each(Client::close);
         self.moved.notify_waiters();
     }
 

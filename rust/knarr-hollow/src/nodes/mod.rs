@@ -1,17 +1,18 @@
 //! Tens of thousands of hollow nodes.
 //!
-//! A node needs a few hundred bytes, plus its watches. One task renews all Leases. It visits every node once per
-//! interval, so that the renewals are spread evenly whatever the number of nodes. Each node has its own connection as
-//! long as there are enough; further nodes share them.
+//! A node needs a few hundred bytes, plus its watches. One task renews the Leases of all kubelets. It visits every
+//! node once per interval, so that the renewals are spread evenly whatever the number of nodes. An agent has a task of
+//! its own for that. Each node has its own connections as long as there are enough; further nodes share them.
 
+mod agent;
 mod clock;
 mod connection;
 mod pods;
 
 use std::collections::VecDeque;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use http::{HeaderValue, Method};
@@ -21,7 +22,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
 use self::clock::Clock;
-use self::connection::{AGENT_CONNECTIONS, Connection, REQUEST_CONNECTION};
+use self::connection::Connection;
 use self::pods::HollowKubelet;
 pub use self::pods::OwnPods;
 use crate::Template;
@@ -35,6 +36,7 @@ const TICK_INTERVAL: Duration = Duration::from_millis(10);
 /// The interval of a node's own status reports (the kubelet's nodeStatusReportFrequency).
 const REPORT_INTERVAL: Duration = Duration::from_secs(300);
 const TIMEOUT: Duration = Duration::from_secs(30);
+const USUAL_RENEWAL: Duration = Duration::from_secs(10);
 /// The duration of a Lease, in renewals (the kubelet has 40 s and 10 s).
 const RENEWALS_PER_LEASE_DURATION: f64 = 4.0;
 const STRATEGIC_MERGE_PATCH: HeaderValue = HeaderValue::from_static("application/strategic-merge-patch+json");
@@ -44,8 +46,8 @@ pub struct NodeOptions {
     pub name: Template,
     /// The labels of each node's Lease, as a JSON object.
     pub labels: String,
-    /// The interval of Lease renewals.
-    pub renewal: Duration,
+    /// The interval of Lease renewals. With None it is 10 s, unless the nodes are agents and their master announces one.
+    pub renewal: Option<Duration>,
     /// The time from a pod's binding until it is Ready.
     pub pod_start: Duration,
     /// The pods that the nodes start; None for all. Others stay Pending.
@@ -54,8 +56,8 @@ pub struct NodeOptions {
     pub pod_addresses: Range<u32>,
     /// A node's IPv4 address is this plus its number.
     pub node_address_base: u32,
-    /// The paths that each node watches in addition to its pods, each with the index of its connection.
-    pub watches: Vec<(usize, Template)>,
+    /// The paths that each node watches in addition to its pods.
+    pub watches: Vec<Template>,
     /// The number of nodes with connections of their own. Further nodes share those.
     pub connections: usize,
     /// Whether the nodes connect and resume their watches like knarr's agent, instead of a kubelet.
@@ -74,18 +76,27 @@ pub(crate) struct Node {
     revision: AtomicU64,
     /// When the renewal that is in progress was due.
     renewing_since: Mutex<Option<Instant>>,
+    /// The interval that the Lease states.
+    interval: Mutex<Duration>,
+    /// An agent's task for its Lease and probes.
+    heartbeat: OnceLock<AbortHandle>,
     silent: AtomicBool,
     watches: Mutex<Vec<AbortHandle>>,
 }
 
 impl Node {
     pub fn client(&self) -> &Client {
-        self.connection.get(REQUEST_CONNECTION)
+        self.connection.requests()
     }
 
     fn stop_responding(&self) {
         self.silent.store(true, Ordering::Relaxed);
         self.watches.lock().drain(..).for_each(|watch| watch.abort());
+    }
+
+    fn stop_for_good(&self) {
+        self.stop_responding();
+        self.heartbeat.get().inspect(|task| task.abort());
     }
 
     /// Whether the node has neither failed nor been deleted.
@@ -100,7 +111,7 @@ pub(crate) struct Fleet {
     client: Client,
     /// The connections, most recently assigned last.
     clients: Mutex<VecDeque<Connection>>,
-    watches: Vec<(usize, Arc<Template>)>,
+    watches: Vec<Arc<Template>>,
     nodes: RwLock<Vec<Arc<Node>>>,
     stats: Arc<WatchStats>,
     clock: Clock,
@@ -126,8 +137,7 @@ impl Nodes {
     /// Creates an empty set of nodes. Must be called inside a tokio runtime, which renews the Leases.
     pub fn new(client: Client, plan: NodeOptions) -> Self {
         let pods = plan.name.with_prefix("/api/v1/pods?fieldSelector=spec.nodeName%3D");
-        let watches = std::iter::once((0, pods)).chain(plan.watches.iter().cloned());
-        let watches = watches.map(|(connection, path)| (connection, Arc::new(path))).collect();
+        let watches = std::iter::once(pods).chain(plan.watches.iter().cloned()).map(Arc::new).collect();
         let fleet = Arc::new(Fleet {
             plan,
             permits: Semaphore::new(CONCURRENCY_MAX),
@@ -202,7 +212,7 @@ impl Nodes {
         let fleet = self.fleet.clone();
         async move {
             let nodes = fleet.nodes.read().clone();
-            let mut work: JoinSet<()> = JoinSet::new();
+            let mut work: JoinSet<bool> = JoinSet::new();
             for node in &nodes {
                 work.spawn(fleet.clone().renew_lease(node.clone(), Instant::now()));
             }
@@ -240,7 +250,7 @@ impl Nodes {
         self.fleet.stopped.store(true, Ordering::Relaxed);
         self.heartbeat.abort();
         for node in self.fleet.nodes.write().drain(..) {
-            node.stop_responding();
+            node.stop_for_good();
         }
     }
 }
@@ -261,13 +271,12 @@ impl Fleet {
     fn assign_connection(&self) -> Connection {
         let mut clients = self.clients.lock();
         if clients.len() < self.plan.connections.max(1) {
-            let count = if self.plan.agent { AGENT_CONNECTIONS } else { 1 };
-            let own = Connection::new(self.client.with_rotated_servers(clients.len()), count);
+            let own = Connection::new(self.client.with_rotated_servers(clients.len()), self.plan.agent);
             clients.push_back(own);
         } else {
             clients.rotate_left(1);
         }
-        clients.back().cloned().unwrap_or_else(|| Connection::new(self.client.clone(), 1))
+        clients.back().cloned().unwrap_or_else(|| Connection::new(self.client.clone(), false))
     }
 
     async fn register(self: Arc<Self>, object: Arc<Template>, number: u32) -> Result<(), RequestFailure> {
@@ -276,6 +285,8 @@ impl Fleet {
             connection: self.assign_connection(),
             revision: AtomicU64::new(0),
             renewing_since: Mutex::default(),
+            interval: Mutex::new(self.plan.renewal.unwrap_or(USUAL_RENEWAL)),
+            heartbeat: OnceLock::new(),
             silent: AtomicBool::new(false),
             watches: Mutex::default(),
         });
@@ -288,12 +299,15 @@ impl Fleet {
             made.map(|answer| node.revision.store(last_resource_version(&answer.body), Ordering::Relaxed)),
         )?;
         self.revision.fetch_max(node.revision.load(Ordering::Relaxed), Ordering::Relaxed);
+        if self.plan.agent {
+            node.heartbeat.get_or_init(|| tokio::spawn(agent::run(self.clone(), node.clone())).abort_handle());
+        }
         self.nodes.write().push(node.clone());
         if !self.plan.listed {
             self.open_watches(&node);
         }
         if self.is_stopped() {
-            node.stop_responding();
+            node.stop_for_good();
         }
         Ok(())
     }
@@ -302,9 +316,9 @@ impl Fleet {
         let mut watches = node.watches.lock();
         let pods = self.plan.agent.then(|| watch::Sender::new(None));
         if let Some(pods) = &pods {
-            watches.push(tokio::spawn(node.connection.clone().hold_probe_connection(pods.subscribe())).abort_handle());
+            watches.push(tokio::spawn(node.connection.clone().probe_after_moves(pods.subscribe())).abort_handle());
         }
-        for (at, (connection, path)) in self.watches.iter().enumerate() {
+        for (at, path) in self.watches.iter().enumerate() {
             let role = match &pods {
                 None => Role::Reflector,
                 Some(pods) if at == 0 => Role::AgentPods(pods.clone()),
@@ -312,7 +326,7 @@ impl Fleet {
             };
             let watch = Watch {
                 role,
-                client: node.connection.get(*connection).clone(),
+                client: node.client().clone(),
                 path: path.clone(),
                 number: node.number,
                 stats: self.stats.clone(),
@@ -329,14 +343,14 @@ impl Fleet {
         }
     }
 
-    /// Visits the nodes in turn to renew their Leases and, less often, to report their status.
+    /// Visits the nodes in turn to renew the kubelets' Leases and, less often, to report their status.
     async fn run_heartbeats(self: Arc<Self>) {
         let mut last = Instant::now();
-        let mut cursors = [(0.0, self.plan.renewal), (0.0, REPORT_INTERVAL)];
+        let mut cursors = [(0.0, self.plan.renewal.unwrap_or(USUAL_RENEWAL)), (0.0, REPORT_INTERVAL)];
         loop {
             tokio::time::sleep(TICK_INTERVAL).await;
             let passed = last.elapsed();
-            for (which, (cursor, round)) in cursors.iter_mut().enumerate() {
+            for (which, (cursor, round)) in cursors.iter_mut().enumerate().skip(self.plan.agent.into()) {
                 for (node, part) in self.advance_cursor(cursor, passed.as_secs_f64() / round.as_secs_f64()) {
                     let fleet = self.clone();
                     if which == 0 {
@@ -367,17 +381,17 @@ impl Fleet {
     fn lease_json(&self, node: &Node, revision: u64) -> String {
         let (name, labels, now) =
             (self.plan.name.fill(node.number), &self.plan.labels, self.clock.wall_time().rfc3339_micros());
-        let seconds = (self.plan.renewal.as_secs_f64() * RENEWALS_PER_LEASE_DURATION).ceil() as u64;
+        let seconds = (node.interval.lock().as_secs_f64() * RENEWALS_PER_LEASE_DURATION).ceil() as u64;
         let known = if revision == 0 { String::new() } else { format!(r#","resourceVersion":"{revision}""#) };
         format!(
             r#"{{"kind":"Lease","apiVersion":"coordination.k8s.io/v1","metadata":{{"name":"{name}","namespace":"kube-node-lease"{known},"labels":{labels}}},"spec":{{"holderIdentity":"{name}","leaseDurationSeconds":{seconds},"renewTime":"{now}"}}}}"#
         )
     }
 
-    /// Renews a node's Lease, unless the last renewal is still in progress.
-    async fn renew_lease(self: Arc<Self>, node: Arc<Node>, began: Instant) {
+    /// Renews a node's Lease, unless the last renewal is still in progress. Returns whether it was renewed.
+    async fn renew_lease(self: Arc<Self>, node: Arc<Node>, began: Instant) -> bool {
         match &mut *node.renewing_since.lock() {
-            Some(_) => return,
+            Some(_) => return false,
             idle => *idle = Some(began),
         }
         let name = self.plan.name.fill(node.number);
@@ -405,8 +419,10 @@ impl Fleet {
         *node.renewing_since.lock() = None;
         node.connection.follow_handover();
         node.connection.schedule_failback(self.plan.return_seconds);
+        let is_renewed = outcome.is_ok();
         let sample = Sample { number: node.number, is_deletion: false, began, took: began.elapsed(), outcome };
         self.stats.samples.add(sample);
+        is_renewed
     }
 
     async fn report_node_status(&self, node: &Node) {

@@ -66,13 +66,13 @@ pub(crate) struct HollowNodes {
 impl HollowNodes {
     #[new]
     #[pyo3(signature = (transport, *, name, labels, renewal, pod_start, watches, connections, pod_addresses,
-        node_address_base, own_pods=None, listed=false, agent_connections=None))]
+        node_address_base, own_pods=None, listed=false, agent=false))]
     #[allow(clippy::too_many_arguments, reason = "named in Python")]
     fn new(
         transport: Bound<'_, Transport>,
         name: &str,
         labels: String,
-        renewal: f64,
+        renewal: Option<f64>,
         pod_start: f64,
         watches: Vec<String>,
         connections: usize,
@@ -80,16 +80,14 @@ impl HollowNodes {
         node_address_base: u32,
         own_pods: Option<(String, Vec<String>)>,
         listed: bool,
-        agent_connections: Option<Vec<usize>>,
+        agent: bool,
     ) -> PyResult<Self> {
-        let agent = agent_connections.is_some();
-        let indexes = agent_connections.into_iter().flatten().chain(std::iter::repeat(0));
         let plan = NodeOptions {
             name: Template::new(name),
             labels,
-            renewal: to_duration(renewal)?.max(Duration::from_millis(100)),
+            renewal: renewal.map(to_duration).transpose()?.map(|each| each.max(Duration::from_millis(100))),
             pod_start: to_duration(pod_start)?,
-            watches: indexes.zip(watches.iter().map(|path| Template::new(path))).collect(),
+            watches: watches.iter().map(|path| Template::new(path)).collect(),
             own_pods: own_pods.map(|(run, namespaces)| OwnPods::new(run, namespaces)),
             pod_addresses: pod_addresses.0..pod_addresses.1,
             node_address_base,
