@@ -13,8 +13,9 @@ use std::time::Instant;
 use knarr_base::{Disk, DiskError, DiskErrorKind, File};
 use knarr_metrics::{Histogram, exponential_bounds, write_header};
 
-/// How many zero bytes are written at once.
-const ZERO_FILL_BYTES: usize = 1 << 20;
+/// How many zero bytes are written at once. Linux caches a file in pieces as large as its first writes, and each later
+/// write and sync walks all blocks of its piece.
+const ZERO_FILL_BYTES: usize = 64 << 10;
 
 /// The buckets of the fsync histogram: etcd's, plus three finer buckets.
 const FSYNC_BOUNDS: [f64; 17] = exponential_bounds(0.000_125);
