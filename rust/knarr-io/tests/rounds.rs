@@ -1,5 +1,6 @@
-//! Goal: the members' deferrable writes share one round, their snapshots do not coincide, and a rolled-back member
-//! stops. Method: three replicas on one thread, whose ticks and messages the test delivers and counts.
+//! Goal: a write needs few messages, the members' deferrable writes share one round, their snapshots do not coincide,
+//! and a rolled-back member stops. Method: three replicas on one thread, whose ticks and messages the test delivers and
+//! counts.
 
 #![allow(clippy::unwrap_used)]
 
@@ -107,6 +108,36 @@ fn held_writes_share_the_round_of_the_next_write_or_tick() {
     three.defer_at_both_followers();
     three.replicas[0].tick(1);
     assert_eq!(three.settle().1, 2);
+}
+
+#[test]
+fn a_lone_write_costs_each_follower_an_entry_a_response_and_a_notice() {
+    let mut three = Three::new("lone");
+    three.write(0);
+    assert_eq!(three.settle(), (6, 1));
+    assert!(three.replicas.iter().all(|each| each.group().applied() == three.replicas[0].group().last_index()));
+}
+
+#[test]
+fn the_leader_learns_a_followers_progress_even_if_its_response_was_lost() {
+    let mut three = Three::new("lost-response");
+    three.write(0);
+    let mut entries = Messages::default();
+    three.replicas[0].process_ready(&mut entries).unwrap();
+    for (to, message) in entries.0 {
+        three.replicas[to.0 as usize - 1].step(message.into()).unwrap();
+    }
+    three.replicas[2].process_ready(&mut Messages::default()).unwrap();
+    three.settle();
+    let matched = |three: &Three| three.replicas[0].group().progress(MemberId(3)).unwrap().matched;
+    let last = three.replicas[0].group().last_index();
+    assert!(matched(&three) < last);
+
+    for _ in 0..limits::HEARTBEAT_TICKS {
+        three.replicas[0].tick(1);
+    }
+    three.settle();
+    assert_eq!(matched(&three), last);
 }
 
 #[test]

@@ -390,8 +390,15 @@ impl Group {
             }
             return;
         }
+        let is_empty_append = message.msg_type == MessageType::MsgAppend && message.entries.is_empty();
+        let committed = self.node.raft.raft_log.committed;
+        let queued = self.node.raft.msgs.len();
         // A message that Raft refuses is outdated or from an unknown sender, so ignore it.
         let _ = self.node.step(message);
+        // A notice of a commit needs no response. A leader that does lack one asks again, with the same commit index.
+        if is_empty_append && self.node.raft.raft_log.committed > committed {
+            self.node.raft.msgs.truncate(queued);
+        }
     }
 
     /// Returns an entry that this member has lost, if the message proves a loss. A leader's heartbeat commits only
@@ -499,6 +506,9 @@ impl Group {
     }
 
     fn send_messages(&mut self, messages: Vec<Message>, net: &mut dyn Net) -> Result<(), LogError> {
+        if messages.is_empty() {
+            return Ok(());
+        }
         for message in messages {
             let to = MemberId(message.to);
             if message.msg_type != MessageType::MsgSnapshot {
@@ -516,6 +526,7 @@ impl Group {
                 _ => self.report_snapshot(to, false),
             }
         }
+        net.flush();
         Ok(())
     }
 

@@ -157,7 +157,7 @@ pub async fn send_snapshot(
 async fn send_file(mut stream: Box<dyn Stream>, message: &[u8], mut file: Box<dyn File>) -> std::io::Result<()> {
     let mut offset = 0;
     loop {
-        // Read on a blocking thread, because the current thread also sends the messages to other members.
+        // Read on a blocking thread, because the current thread may also send a snapshot to another member.
         let read = move || {
             let mut data = vec![0; PIECE_BYTES];
             let count = file.read_at(offset, &mut data).map_err(std::io::Error::other)?;

@@ -11,6 +11,7 @@ use prost::Message as _;
 use tokio::io::AsyncWriteExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
+use tokio::task::unconstrained;
 use tokio::time::timeout;
 
 use super::frame::{self, Stream};
@@ -46,7 +47,7 @@ async fn serve(context: Arc<TransportContext>, open: OpenConnections, stream: Tc
     // Drop the connection if the caller could not be authenticated, or was rejected.
     let Ok(Ok((Connection { stream, trust }, from))) = greeted else { return };
     // Ignore the error: the connection must be unregistered however it ends.
-    let _ = trust.run_while_trusted(receive_frames(&context, stream)).await;
+    let _ = trust.run_while_trusted(unconstrained(receive_frames(&context, stream))).await;
     let last = {
         let mut open = open.lock();
         let (count, _) = open.entry(from).or_default();

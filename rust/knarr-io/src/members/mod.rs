@@ -5,9 +5,12 @@
 //! Raft thread --send--> route of a member --> dial, TLS, Hello, frames --> accept, check Hello, frames --> Raft thread
 //! ```
 //!
+//! The Raft thread runs these connections itself, in its [`EventLoop`], so a message is never handed to another thread.
+//! The loop does not run during a sync, so their tasks are `unconstrained`: at each turn they move all that is waiting.
+//!
 //! Delivery is not guaranteed: a route drops messages while it is full or disconnected, and Raft sends them again.
-//! Snapshots use separate connections, so that heartbeats do not wait behind them. proto/members.proto defines the
-//! frames.
+//! Snapshots use separate connections, so that heartbeats do not wait behind them. They are sent by a separate thread,
+//! which does not wait for the leader's syncs. proto/members.proto defines the frames.
 
 mod addresses;
 mod dial;
@@ -22,11 +25,14 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
-use knarr_base::{BoxFuture, File, MemberId, Net};
+use knarr_base::{File, MemberId, Net};
 use knarr_raft::{Change, Identity, Member, Membership, ReceivedSnapshot};
 use parking_lot::RwLock;
-use tokio::runtime::Runtime;
+use tokio::runtime::Builder;
 use tokio::sync::{mpsc, oneshot};
+use tokio::task::unconstrained;
+
+use crate::system::event_loop::{EventLoop, OwnedRuntime};
 
 pub(crate) use addresses::AddressOverrides;
 pub(crate) use tls::Credentials;
@@ -34,8 +40,6 @@ pub use tls::{TlsError, TlsFiles};
 
 /// How many messages to one member may wait for its connection; further ones are dropped.
 const ROUTE_MESSAGES_MAX: usize = 1_024;
-/// How long a store waits, when it closes, for the last disk operations of the connections.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A connection fails if its data is unacknowledged for this long, so that a returning host is reconnected quickly.
 #[cfg(target_os = "linux")]
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -113,35 +117,37 @@ struct Route {
     snapshot_failed: Arc<AtomicBool>,
 }
 
-/// The connections to all other members. Dropping it closes them.
+/// The connections to all other members. They are closed when it and its event loop are dropped.
 pub(crate) struct Transport {
     context: Arc<TransportContext>,
     routes: BTreeMap<MemberId, Route>,
     addresses: AddressOverrides,
-    runtime: Option<Runtime>,
+    unflushed: Vec<(MemberId, Vec<u8>)>,
+    events: Arc<EventLoop>,
+    snapshot_sender: OwnedRuntime,
 }
 
 impl Transport {
     /// Listens at `address`. Errors: listening at the address is not possible, or no thread can be started.
-    pub fn start(context: TransportContext, address: SocketAddr, addresses: AddressOverrides) -> std::io::Result<Self> {
-        // Bind first: an error after the runtime exists would drop it, which is not allowed inside another runtime.
+    pub fn start(
+        context: TransportContext,
+        address: SocketAddr,
+        addresses: AddressOverrides,
+        events: Arc<EventLoop>,
+    ) -> std::io::Result<Self> {
         let listener = std::net::TcpListener::bind(address)?;
         listener.set_nonblocking(true)?;
-        let runtime = tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(1)
-            .thread_name("knarr-members")
-            .enable_all()
-            .build()?;
+        let snapshot_sender =
+            OwnedRuntime::new(Builder::new_multi_thread().worker_threads(1).thread_name("knarr-members"))?;
         let context = Arc::new(context);
         let listening = context.clone();
-        // All tasks are boxed, so that tokio's task code is compiled once.
-        runtime.spawn(Box::pin(async move {
+        events.spawn(async move {
             match tokio::net::TcpListener::from_std(listener) {
                 Ok(listener) => listen::accept(listening, listener).await,
                 Err(error) => tracing::error!(%error, "cannot listen for other members"),
             }
-        }) as BoxFuture<()>);
-        Ok(Self { context, routes: BTreeMap::new(), addresses, runtime: Some(runtime) })
+        });
+        Ok(Self { context, routes: BTreeMap::new(), addresses, unflushed: Vec::new(), events, snapshot_sender })
     }
 
     /// Applies a new membership: connects to new members, and disconnects from removed members.
@@ -192,11 +198,13 @@ impl Transport {
 
     /// Opens a route to a member if there is none.
     fn ensure_route(&mut self, id: MemberId, address: &str) {
-        let Some(runtime) = self.runtime.as_ref().filter(|_| id != self.context.member) else { return };
+        if id == self.context.member {
+            return;
+        }
         self.routes.entry(id).or_insert_with(|| {
             let (queue, messages) = mpsc::channel(ROUTE_MESSAGES_MAX);
             let route = dial::run_route(self.context.clone(), id, address.to_owned(), messages);
-            runtime.spawn(Box::pin(route) as BoxFuture<()>);
+            self.events.spawn(unconstrained(route));
             Route { address: address.to_owned(), queue, snapshot_failed: Arc::default() }
         });
     }
@@ -204,29 +212,26 @@ impl Transport {
 
 impl Net for Transport {
     fn send(&mut self, to: MemberId, message: Vec<u8>) {
-        if let Some(route) = self.routes.get(&to)
-            && route.queue.try_send(message).is_err()
-        {
-            (self.context.inbox)(TransportEvent::Unreachable(to));
-        }
+        self.unflushed.push((to, message));
     }
 
     fn send_file(&mut self, to: MemberId, message: Vec<u8>, file: Box<dyn File>) {
-        if let (Some(route), Some(runtime)) = (self.routes.get(&to), &self.runtime) {
+        if let Some(route) = self.routes.get(&to) {
             let failed = route.snapshot_failed.clone();
             let sending = dial::send_snapshot(self.context.clone(), to, route.address.clone(), message, file, failed);
-            runtime.spawn(Box::pin(sending) as BoxFuture<()>);
+            self.snapshot_sender.spawn(sending);
         } else {
             (self.context.inbox)(TransportEvent::SnapshotSent(to, false)); // otherwise Raft would wait for it forever
         }
     }
-}
 
-impl Drop for Transport {
-    fn drop(&mut self) {
-        if let Some(runtime) = self.runtime.take() {
-            // Wait for the shutdown, so that the next store can bind the same address.
-            runtime.shutdown_timeout(CLOSE_TIMEOUT);
-        }
+    fn flush(&mut self) {
+        self.events.wake_and_run(|| {
+            for (to, message) in self.unflushed.drain(..) {
+                if self.routes.get(&to).is_some_and(|route| route.queue.try_send(message).is_err()) {
+                    (self.context.inbox)(TransportEvent::Unreachable(to));
+                }
+            }
+        });
     }
 }

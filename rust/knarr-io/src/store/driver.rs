@@ -5,6 +5,7 @@
 //! single member sleeps while there is nothing to do; a member of a group also wakes up for each tick. If the disk
 //! fails or the log is inconsistent, the process ends, because only the log can restore its state.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
@@ -15,11 +16,11 @@ use knarr_base::{Clock, Disk, LogIndex, Net};
 use knarr_raft::{Change, Membership, Snapshot};
 use knarr_replica::{MemberStatus, Replica};
 use knarr_store::{CommandOutcome, KeySpace, Lessor, Machine, SnapshotPin, Standing, StoreError, StoreLimits};
-use parking_lot::Mutex;
-use tokio::sync::{oneshot, watch};
+use parking_lot::{Mutex, MutexGuard};
+use tokio::sync::{Notify, oneshot, watch};
 
 use crate::members::{Transport, TransportEvent};
-use crate::system::condvar::Condvar;
+use crate::system::event_loop::EventLoop;
 
 pub(crate) type Reply = oneshot::Sender<Result<CommandOutcome, StoreError>>;
 
@@ -111,9 +112,9 @@ pub(crate) struct GroupStatus {
 pub(crate) struct Shared {
     pub machine: Arc<Machine>,
     pub queue: Mutex<RaftWorkQueue>,
-    pub wake: Condvar,
+    pub wake: Notify,
     /// Signalled when the queue has space again.
-    pub has_space: tokio::sync::Notify,
+    pub has_space: Notify,
     pub disk: Arc<dyn Disk>,
     pub clock: Arc<dyn Clock>,
     pub lessor: Mutex<Lessor>,
@@ -130,7 +131,7 @@ impl Shared {
     /// Updates the queue and wakes the Raft thread.
     pub fn enqueue(&self, put: impl FnOnce(&mut RaftWorkQueue)) {
         put(&mut self.queue.lock());
-        self.wake.notify();
+        self.wake.notify_one();
     }
 }
 
@@ -165,6 +166,8 @@ pub(crate) struct RaftDriver {
     pub replica: Replica<Reply>,
     /// The connections to other members; None for a standalone store.
     pub members: Option<Transport>,
+    /// Where this thread waits. It also runs the connections.
+    pub events: Arc<EventLoop>,
     pub tasks: std::sync::mpsc::Sender<MaintenanceTask>,
     /// When the last tick was due.
     pub ticked_at: std::time::Instant,
@@ -269,14 +272,17 @@ impl RaftDriver {
         let due = if alone { self.drained_at + Duration::from_millis(DEFERRED_SYNC_MS) } else { self.ticked_at + tick };
         let mut queue = self.shared.queue.lock();
         queue.is_replicated = !alone;
+        pin!(self.shared.wake.notified()).enable(); // discards a notification of work that is in the queue by now
+        let mut has_slept = false;
         while queue.has_only_deferrable_work() {
-            let woken = match next_tick.into_iter().chain((!queue.proposals.is_empty()).then_some(due)).min() {
-                Some(until) => self.shared.wake.wait_until(&mut queue, until),
-                None => self.shared.wake.wait_for(&mut queue, Duration::MAX),
-            };
-            if !woken {
+            let until = next_tick.into_iter().chain((!queue.proposals.is_empty()).then_some(due)).min();
+            has_slept = true;
+            if !MutexGuard::unlocked(&mut queue, || self.events.run_until(self.shared.wake.notified(), until)) {
                 break;
             }
+        }
+        if !has_slept && self.members.is_some() {
+            MutexGuard::unlocked(&mut queue, || self.events.run_ready_tasks());
         }
         let now = std::time::Instant::now();
         if next_tick.is_none() {
@@ -391,13 +397,8 @@ impl RaftDriver {
         }
         while self.replica.group().is_leader() && begun.elapsed() < TRANSFER_TIMEOUT {
             self.process_ready();
-            let inputs = {
-                let mut queue = self.shared.queue.lock();
-                if queue.inputs.is_empty() {
-                    self.shared.wake.wait_for(&mut queue, tick);
-                }
-                std::mem::take(&mut queue.inputs)
-            };
+            self.events.run_until(self.shared.wake.notified(), Some(std::time::Instant::now() + tick));
+            let inputs = std::mem::take(&mut self.shared.queue.lock().inputs);
             for input in inputs {
                 self.handle_transport_event(input);
             }

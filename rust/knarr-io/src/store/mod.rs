@@ -27,6 +27,7 @@ use crate::store::driver::{GroupStatus, Proposal, RaftDriver, RaftWorkQueue, Rep
 use crate::store::maintenance::Maintenance;
 use crate::system::clock::SystemClock;
 use crate::system::disk::DirectoryDisk;
+use crate::system::event_loop::EventLoop;
 use crate::system::parallel::run_in_parallel;
 use crate::system::rng::SystemRng;
 
@@ -166,8 +167,13 @@ impl LocalStore {
                 ..GroupStatus::default()
             }),
         });
-        let members = options.member.as_ref().map(|member| start_transport(&shared, &replica, member, options.level));
-        let members = members.transpose()?;
+        let cannot_start = |error: std::io::Error| {
+            let kind = DiskErrorKind::Other(error.to_string());
+            disk_error(dir, DiskError { operation: "start a thread for", file: String::new(), kind })
+        };
+        let events = Arc::new(EventLoop::new().map_err(cannot_start)?);
+        let start = |member| start_transport(&shared, &replica, member, options.level, events.clone());
+        let members = options.member.as_ref().map(start).transpose()?;
         let (tasks, requests) = std::sync::mpsc::channel();
         let maintenance = Maintenance {
             shared: shared.clone(),
@@ -182,6 +188,7 @@ impl LocalStore {
             shared: shared.clone(),
             replica,
             members,
+            events,
             tasks,
             ticked_at: ticked,
             drained_at: ticked,
@@ -195,10 +202,7 @@ impl LocalStore {
                     std::process::abort();
                 }
             });
-            thread.map_err(|error| {
-                let kind = DiskErrorKind::Other(error.to_string());
-                disk_error(dir, DiskError { operation: "start a thread for", file: String::new(), kind })
-            })
+            thread.map_err(cannot_start)
         };
         let threads = Mutex::new(vec![
             spawn("knarr-raft", Box::new(move || driver.run()))?,
@@ -357,6 +361,7 @@ fn start_transport(
     replica: &Replica<Reply>,
     member: &members::Options,
     level: u32,
+    events: Arc<EventLoop>,
 ) -> Result<Transport, OpenError> {
     let failed = |source| OpenError::Members { address: member.address, source };
     if let Some(tls) = &member.tls {
@@ -376,8 +381,8 @@ fn start_transport(
             }
         }),
     };
-    Transport::start(context, member.address, members::AddressOverrides::new(replica.membership(), &member.addresses))
-        .map_err(failed)
+    let addresses = members::AddressOverrides::new(replica.membership(), &member.addresses);
+    Transport::start(context, member.address, addresses, events).map_err(failed)
 }
 
 /// Queues the proposal, or returns false if too many are uncommitted. A closed store drops the proposal, which notifies
@@ -397,7 +402,7 @@ fn try_enqueue(shared: &Shared, proposal: &mut Option<Proposal>) -> bool {
     let wakes = !queue.proposals_can_wait() || (queue.proposals.len() == 1 && !queue.is_replicated);
     drop(queue);
     if wakes {
-        shared.wake.notify();
+        shared.wake.notify_one();
     }
     true
 }

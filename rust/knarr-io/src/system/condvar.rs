@@ -2,7 +2,7 @@
 //! forked child inherits that table without the threads, and its locks then hang.
 
 use std::sync::PoisonError;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use parking_lot::MutexGuard;
 
@@ -39,10 +39,6 @@ impl Condvar {
             let waited = self.notified.wait_timeout_while(self.state(), limit, |state| state.notifications == seen);
             !waited.unwrap_or_else(PoisonError::into_inner).1.timed_out()
         })
-    }
-
-    pub fn wait_until<T>(&self, guard: &mut MutexGuard<'_, T>, deadline: Instant) -> bool {
-        self.wait_for(guard, deadline.saturating_duration_since(Instant::now()))
     }
 
     fn state(&self) -> std::sync::MutexGuard<'_, State> {
