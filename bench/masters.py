@@ -36,6 +36,7 @@ class Host:
     name: str
     number: int
     folder: Path
+    command: str = COMMAND
 
     @property
     def address(self) -> str:
@@ -51,7 +52,7 @@ class Host:
 
     def knarr(self, *arguments: str) -> str:
         """Run a knarr command here. Raises CalledProcessError."""
-        command = [COMMAND, *arguments, "--data-dir", str(self.data_dir)]
+        command = [self.command, *arguments, "--data-dir", str(self.data_dir)]
         return subprocess.run(command, check=True, capture_output=True, text=True, timeout=600).stdout
 
     def begin(self, *arguments: str) -> tuple[float, str]:
@@ -93,10 +94,10 @@ class Group:
 
 
 @contextmanager
-def three(folder: Path, flags: Sequence[str] = ()) -> Iterator[Group]:
+def three(folder: Path, flags: Sequence[str] = (), command: str = COMMAND) -> Iterator[Group]:
     """flags: of `knarr init`."""
-    hosts = [Host(f"master-{number}", number, folder) for number in (1, 2, 3)]
-    node = Host("node-4", 4, folder)
+    hosts = [Host(f"master-{number}", number, folder, command) for number in (1, 2, 3)]
+    node = Host("node-4", 4, folder, command)
     joined: dict[str, float] = {}
     try:
         told = json.loads(hosts[0].begin("init", *flags, "-o", "json")[1])

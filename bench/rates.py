@@ -6,13 +6,16 @@ import json
 import os
 import subprocess
 import threading
-from dataclasses import dataclass
+from contextlib import suppress
+from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
+from typing import Protocol
 
 from bench.harness.results import Figure, Unavailable, column
 from tests.support import objects, processes
 from tests.support.etcds import etcd
+from tests.support.http2 import Connection
 from tests.support.peer import Peer
 from tests.support.programs import ROOT, go
 from tests.support.sides import Knarr, Side
@@ -24,8 +27,8 @@ WORKLOAD_SECONDS_MAX = 1800
 
 @dataclass(frozen=True)
 class Workload:
-    """mode: kload's. unit: what is counted. prefix: of the names of pods. is_unique: they all differ, instead of
-    being replicas."""
+    """mode: kload's. unit: what is counted. prefix: of the names of pods and Leases. is_unique: the pods all
+    differ, instead of being replicas. uses_client_go: instead of raw JSON."""
 
     label: str
     mode: str
@@ -35,6 +38,16 @@ class Workload:
     unit: str = "request"
     prefix: str = "p"
     is_unique: bool = False
+    uses_client_go: bool = False
+
+
+def client_go_writes(in_flight: int, requests: int, prefix: str) -> tuple[Workload, ...]:
+    """Creates of pods that differ, patches of their status, and renewals of Leases."""
+    labels = {"create": "create a pod", "patch": "patch its status", "lease": "update a Lease"}
+    common = Workload("", "", requests, in_flight, prefix=prefix, is_unique=True, uses_client_go=True)
+    return tuple(
+        replace(common, label=f"client-go, {in_flight} in flight: {label}", mode=mode) for mode, label in labels.items()
+    )
 
 
 # in this order: the later ones use the pods of the first
@@ -48,16 +61,34 @@ WORKLOADS = (
     Workload("create a custom resource with ten CEL rules", "custom", 5000),
     Workload("watch, 200 watchers", "watch", 1000, 16, 200, "event"),
     Workload("watch, 1,000 watchers", "watch", 400, 16, 1000, "event"),
+    *client_go_writes(32, 5000, "many"),
+    *client_go_writes(1, 2000, "lone"),
 )
 
 
 @dataclass(frozen=True)
 class Rate:
-    """server_us: CPU time of server and store for each unit. reopened: watches that the server closed."""
+    """server_us: CPU time of server and store for each unit. sleeps: how often their threads went to sleep, for each
+    unit. reopened: watches that the server closed."""
 
     per_s: float
+    median_ms: float
     server_us: float
+    sleeps: float
     reopened: int
+
+
+class Server(Protocol):
+    """What `run` needs of a `Side`."""
+
+    @property
+    def name(self) -> str: ...
+    @property
+    def url(self) -> str: ...
+    @property
+    def pki(self) -> Path: ...
+    def connect(self) -> Connection: ...
+    def serving(self) -> list[int]: ...
 
 
 @cache
@@ -68,7 +99,16 @@ def kload() -> Path:
     return built
 
 
-def run(side: Side, workload: Workload) -> Rate:
+def count_sleeps(pids: list[int]) -> int:
+    """The voluntary context switches of all threads."""
+    total = 0
+    for status in (each for pid in pids for each in Path(f"/proc/{pid}/task").glob("*/status")):
+        with suppress(FileNotFoundError, ProcessLookupError):  # the thread has ended
+            total += int(status.read_text().partition("\nvoluntary_ctxt_switches:")[2].split()[0])
+    return total
+
+
+def run(side: Server, workload: Workload) -> Rate:
     """Raises Unavailable if a request fails."""
     with side.connect() as client:
         objects.prepare_namespace(client)
@@ -78,7 +118,7 @@ def run(side: Side, workload: Workload) -> Rate:
         kload(), f"-server={side.url}", f"-pki={side.pki}", f"-namespace={objects.NAMESPACE}",
         f"-pod={json.dumps(pod, separators=(',', ':'))}", f"-prefix={workload.prefix}",
         f"-requests={workload.requests}", f"-in-flight={workload.in_flight}", f"-watchers={workload.watchers}",
-        workload.mode,
+        f"-client-go={workload.uses_client_go}", workload.mode,
     ]  # fmt: skip
     pids = side.serving()
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as load:
@@ -87,16 +127,25 @@ def run(side: Side, workload: Workload) -> Rate:
         deadline.start()
         try:
             ready, before = load.stdout.readline(), sum(map(processes.cpu_precise, pids))
+            sleeps_before = count_sleeps(pids)
             if ready:
                 print(file=load.stdin, flush=True)
             line, used = load.stdout.readline(), sum(map(processes.cpu_precise, pids)) - before
+            sleeps = count_sleeps(pids) - sleeps_before
         finally:
             deadline.cancel()
             load.kill()
     if not line:
         raise Unavailable(f"{side.name}: {workload.label}: the load client failed")
     result = json.loads(line)
-    return Rate(result["count"] / result["seconds"], used / result["count"] * 1e6, result["reopened"])
+    count = result["count"]
+    return Rate(
+        per_s=count / result["seconds"],
+        median_ms=result["median_seconds"] * 1e3,
+        server_us=used / count * 1e6,
+        sleeps=sleeps / count,
+        reopened=result["reopened"],
+    )
 
 
 def rates(side: Side, name: str) -> list[Figure]:

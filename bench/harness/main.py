@@ -23,6 +23,7 @@ PARTS = {
     "idle": "bench.idle:measure",
     "start": "bench.start:measure",
     "server-cpu": "bench.server_cpu:measure",
+    "lone-writes": "bench.lone_writes:measure",
     "wheel": "bench.wheel:measure",
     "memory": "bench.memory:measure",
     "cost": "bench.cost:measure",

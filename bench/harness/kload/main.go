@@ -1,5 +1,5 @@
-// kload sends one kind of request to a Kubernetes API server as fast as it responds. It decodes no response, so that the
-// client takes little of the CPU time that it shares with the server. bench/rates.py builds and runs it.
+// kload sends one kind of request to a Kubernetes API server as fast as it responds. Without -client-go it decodes no
+// response, so that the client takes little of the CPU time that it shares with the server. bench/rates.py builds and runs it.
 //
 //	kload -server URL -pki DIR [flags] create|bind|custom|get|list|patch|lease|watch
 //
@@ -20,6 +20,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -29,7 +30,6 @@ import (
 const (
 	connections = 4
 	podsInUse   = 1000 // get and patch use the first of the created pods
-	leaseCount  = 2000
 	jsonType    = "application/json"
 )
 
@@ -38,13 +38,15 @@ var (
 	pki       = flag.String("pki", "", "directory with ca.crt, admin.crt and admin.key")
 	namespace = flag.String("namespace", "", "an existing namespace")
 	pod       = flag.String("pod", "", "create: a pod as JSON, with NAME in place of its name")
-	prefix    = flag.String("prefix", "p", "start of the names of pods")
+	prefix    = flag.String("prefix", "p", "start of the names of pods and Leases")
 	requests  = flag.Int("requests", 1000, "number of requests; watch: of created objects")
 	inFlight  = flag.Int("in-flight", 32, "requests in progress at once")
 	watchers  = flag.Int("watchers", 200, "watch: number of watches")
+	clientGo  = flag.Bool("client-go", false, "create, patch, lease: use the typed clients of client-go")
 
-	clients  [connections]*http.Client
-	reopened atomic.Int64 // watches that the server closed
+	clients   [connections]*http.Client
+	reopened  atomic.Int64    // watches that the server closed
+	latencies []time.Duration // of the operations of the last call of inWorkers
 )
 
 // A workload prepares, and returns the measured work. That returns the number of requests, items or events.
@@ -56,6 +58,9 @@ var workloads = map[string]func() func() int{
 func main() {
 	log.SetFlags(0)
 	flag.Parse()
+	if *clientGo {
+		workloads = typedWorkloads
+	}
 	prepare, known := workloads[flag.Arg(0)]
 	if !known {
 		log.Fatalf("error: unknown workload %q", flag.Arg(0))
@@ -68,14 +73,20 @@ func main() {
 	began := time.Now()
 	count := work()
 	result := map[string]any{"count": count, "seconds": time.Since(began).Seconds(), "reopened": reopened.Load()}
+	slices.Sort(latencies)
+	result["median_seconds"] = latencies[len(latencies)/2].Seconds()
 	fmt.Println(string(must(json.Marshal(result))))
 	must(io.Copy(io.Discard, input))
 }
 
-func must[T any](value T, err error) T {
+func check(err error) {
 	if err != nil {
 		log.Fatalf("error: %v", err)
 	}
+}
+
+func must[T any](value T, err error) T {
+	check(err)
 	return value
 }
 
@@ -118,25 +129,32 @@ func call(worker int, buffer *bytes.Buffer, method, path, contentType, body stri
 // A caller sends a request. Its response is valid until the next call.
 type caller func(method, path, contentType, body string) []byte
 
-// parallel runs the operations 0 to count-1, and returns count.
-func parallel(count int, operation func(number int, send caller)) int {
+// inWorkers runs the operations 0 to count-1, and returns count.
+func inWorkers(count int, operation func(worker, number int)) int {
+	latencies = make([]time.Duration, count)
 	var next atomic.Int64
 	var workers sync.WaitGroup
 	for worker := range *inFlight {
-		workers.Add(1)
-		go func() {
-			defer workers.Done()
-			var buffer bytes.Buffer
-			send := func(method, path, contentType, body string) []byte {
-				return call(worker, &buffer, method, path, contentType, body)
-			}
+		workers.Go(func() {
 			for number := int(next.Add(1)) - 1; number < count; number = int(next.Add(1)) - 1 {
-				operation(number, send)
+				began := time.Now()
+				operation(worker, number)
+				latencies[number] = time.Since(began)
 			}
-		}()
+		})
 	}
 	workers.Wait()
 	return count
+}
+
+// parallel is inWorkers for operations that send raw requests.
+func parallel(count int, operation func(number int, send caller)) int {
+	buffers := make([]bytes.Buffer, *inFlight)
+	return inWorkers(count, func(worker, number int) {
+		operation(number, func(method, path, contentType, body string) []byte {
+			return call(worker, &buffers[worker], method, path, contentType, body)
+		})
+	})
 }
 
 func repeated(operation func(number int, send caller)) func() int {
@@ -187,31 +205,41 @@ func list() func() int {
 	}
 }
 
+// statusPatch differs from the patches of earlier runs, because a patch that changes nothing is not written.
+func statusPatch(number int) string {
+	return fmt.Sprintf(`{"status":{"phase":"Running","message":"m%d-%d"}}`, os.Getpid(), number)
+}
+
 func patch() func() int {
 	return repeated(func(number int, send caller) {
-		body := fmt.Sprintf(`{"status":{"phase":"Running","message":"m%d"}}`, number)
-		send("PATCH", corePath("pods/"+podName(number%podsInUse)+"/status"), "application/strategic-merge-patch+json", body)
+		path := corePath("pods/" + podName(number%podsInUse) + "/status")
+		send("PATCH", path, "application/strategic-merge-patch+json", statusPatch(number))
 	})
 }
 
+func leaseName(index int) string { return fmt.Sprintf("%s-%d", *prefix, index) }
+
+// leasesInUse is such that each Lease is renewed four times.
+func leasesInUse() int { return max(*requests/4, 1) }
+
 func lease() func() int {
 	path := "/apis/coordination.k8s.io/v1/namespaces/" + *namespace + "/leases"
-	var versions [leaseCount]string
-	var locks [leaseCount]sync.Mutex
+	versions := make([]string, leasesInUse())
+	locks := make([]sync.Mutex, len(versions))
 	renewed := func(index int) string {
 		return fmt.Sprintf(`{"apiVersion":"coordination.k8s.io/v1","kind":"Lease",`+
-			`"metadata":{"name":"l-%d","resourceVersion":%q},`+
+			`"metadata":{"name":%q,"resourceVersion":%q},`+
 			`"spec":{"holderIdentity":"h","leaseDurationSeconds":40,"renewTime":%q}}`,
-			index, versions[index], time.Now().UTC().Format("2006-01-02T15:04:05.000000Z"))
+			leaseName(index), versions[index], time.Now().UTC().Format("2006-01-02T15:04:05.000000Z"))
 	}
-	parallel(leaseCount, func(index int, send caller) {
+	parallel(len(versions), func(index int, send caller) {
 		versions[index] = resourceVersion(send("POST", path, jsonType, renewed(index)))
 	})
 	return repeated(func(number int, send caller) {
-		index := number % leaseCount
+		index := number % len(versions)
 		locks[index].Lock()
 		defer locks[index].Unlock()
-		versions[index] = resourceVersion(send("PUT", fmt.Sprintf("%s/l-%d", path, index), jsonType, renewed(index)))
+		versions[index] = resourceVersion(send("PUT", path+"/"+leaseName(index), jsonType, renewed(index)))
 	})
 }
 
