@@ -50,12 +50,14 @@ impl AdmissionConfig {
             || self.mutating_policies.may_match(group, plural)
     }
 
-    /// Whether requests for a resource may evaluate CEL expressions.
-    pub fn may_evaluate_cel(&self, group: &str, plural: &str) -> bool {
-        let mut webhooks = self.mutating.iter().chain(&self.validating);
-        webhooks.any(|webhook| webhook.has_conditions() && webhook.may_match(group, plural))
-            || self.policies.may_match(group, plural)
-            || self.mutating_policies.may_match(group, plural)
+    /// Whether requests for a resource may evaluate CEL expressions. The subresource None stands for all.
+    pub fn may_evaluate_cel(&self, group: &str, plural: &str, subresource: Option<&str>) -> bool {
+        let webhooks = self.mutating.iter().chain(&self.validating);
+        let conditional = webhooks.filter(|webhook| webhook.has_conditions() && webhook.may_match(group, plural));
+        let policies = self.policies.candidates(group, plural).chain(self.mutating_policies.candidates(group, plural));
+        let mut matchers =
+            conditional.map(|webhook| &webhook.matching).chain(policies.map(|(policy, _)| &policy.matching));
+        matchers.any(|matcher| subresource.is_none_or(|name| matcher.may_match_subresource(name)))
     }
 
     /// Whether any webhook or policy may match requests for a resource.
@@ -63,5 +65,35 @@ impl AdmissionConfig {
         self.may_mutate(group, plural)
             || self.validating.iter().any(|webhook| webhook.may_match(group, plural))
             || self.policies.may_match(group, plural)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::json;
+
+    fn with_policy_on(resource: &str) -> AdmissionConfig {
+        let rule = format!(r#"{{"operations":["*"],"apiGroups":[""],"apiVersions":["*"],"resources":["{resource}"]}}"#);
+        let spec = format!(r#"{{"matchConstraints":{{"resourceRules":[{rule}]}}}}"#);
+        let policy = Arc::new(json(&format!(r#"{{"metadata":{{"name":"a"}},"spec":{spec}}}"#)));
+        let binding = Arc::new(json(r#"{"metadata":{"name":"a"},"spec":{"policyName":"a"}}"#));
+        AdmissionConfig::default().rebuild(|plural| match plural {
+            "validatingadmissionpolicies" => vec![policy.clone()],
+            "validatingadmissionpolicybindings" => vec![binding.clone()],
+            _ => Vec::new(),
+        })
+    }
+
+    #[test]
+    fn a_policy_makes_only_the_subresources_that_it_names_expensive() {
+        let expensive = |resource: &str| {
+            let config = with_policy_on(resource);
+            [Some(""), Some("status"), None].map(|subresource| config.may_evaluate_cel("", "pods", subresource))
+        };
+        assert_eq!(expensive("pods"), [true, false, true]);
+        assert_eq!(expensive("pods/status"), [false, true, true]);
+        assert_eq!(expensive("*/*"), [true, true, true]);
+        assert_eq!(expensive("services"), [false, false, false]);
     }
 }

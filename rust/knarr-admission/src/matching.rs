@@ -163,6 +163,12 @@ impl Matcher {
             })
     }
 
+    /// Whether any rule names this subresource, of whichever resource. "" is the object itself.
+    pub fn may_match_subresource(&self, subresource: &str) -> bool {
+        let mut resources = self.rules.iter().flat_map(|rule| &rule.resources);
+        self.all || resources.any(|one| [subresource, "*"].contains(&one.split_once('/').unwrap_or_default().1))
+    }
+
     /// Returns the version in which the request matches, or None if it does not match.
     pub fn matches(
         &self,

@@ -59,7 +59,7 @@ pub struct Webhook {
     /// `reinvocationPolicy: IfNeeded`.
     pub reinvoke_if_needed: bool,
     supports_dry_run: bool,
-    matching: Matcher,
+    pub(crate) matching: Matcher,
     conditions: Conditions,
     /// The first supported entry of `admissionReviewVersions`.
     version: &'static str,

@@ -560,7 +560,7 @@ impl Gateway {
             headers,
             body,
         };
-        let evaluates = |at: &ResourcePath<'_>| self.machinery.may_evaluate_expressions(&at.group, &at.resource);
+        let evaluates = |at: &ResourcePath<'_>| self.machinery.may_evaluate_expressions(&at.group, &at.resource, None);
         let expensive = offload::is_expensive_body(header(&call.parts.headers, &CONTENT_TYPE), &request.body)
             || call.info.resource.as_ref().is_some_and(evaluates)
             || account_of(&call.client).is_some_and(UserLimiter::is_slow);

@@ -236,9 +236,10 @@ impl Machinery {
         self.configurations.get(|known| known.rebuild(all))
     }
 
-    /// Whether a write to this resource may compile or evaluate the expressions of policies and webhooks.
-    pub fn may_evaluate_expressions(&self, group: &str, plural: &str) -> bool {
-        self.configurations.peek(|configured| configured.may_evaluate_cel(group, plural)).unwrap_or(true)
+    /// Whether a write to this resource may compile or evaluate the expressions of policies and webhooks. The
+    /// subresource None stands for all.
+    pub fn may_evaluate_expressions(&self, group: &str, plural: &str, subresource: Option<&str>) -> bool {
+        self.configurations.peek(|configured| configured.may_evaluate_cel(group, plural, subresource)).unwrap_or(true)
     }
 
     /// Adds audit annotations to the current request.

@@ -139,7 +139,7 @@ pub fn is_expensive(machinery: &Machinery, info: &RequestInfo<'_>, request: &Req
                     "rbac.authorization.k8s.io" | "apiextensions.k8s.io" | "admissionregistration.k8s.io"
                 )
                 || kind.custom.as_ref().is_some_and(|custom| custom.is_expensive())
-                || machinery.may_evaluate_expressions(&kind.group, &kind.plural)
+                || machinery.may_evaluate_expressions(&kind.group, &kind.plural, Some(&request.subresource))
         }
     }
 }
