@@ -81,10 +81,14 @@ impl EventLoop {
             if timer.as_ref().map(|timer| timer.deadline()) != deadline {
                 *timer = deadline.map(|deadline| Box::pin(sleep_until(deadline)));
             }
+            let Some(timer) = timer.as_mut() else {
+                event.await;
+                return true;
+            };
             tokio::select! {
                 biased;
                 () = event => true,
-                Some(()) = async { Some(timer.as_mut()?.await) } => false,
+                () = timer => false,
             }
         })
     }
