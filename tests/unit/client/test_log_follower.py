@@ -196,6 +196,20 @@ async def test_a_container_that_cannot_start_gives_the_nodes_error():
     assert elapsed() == 30.5
 
 
+@on_jumping_clock
+async def test_the_error_of_a_container_that_cannot_start_has_the_cause():
+    node = Node(status={"state": {"waiting": {"reason": "CreateContainerConfigError", "message": "no secret"}}})
+    with pytest.raises(BadRequest, match=r"no such container: no secret$"):
+        await follow(node)
+    node = Node(status={"state": {"waiting": {"reason": "PodInitializing"}}})
+    inits = [{"name": f"i{code}", "state": {"terminated": {"exitCode": code}}} for code in (0, 3)]
+    failed = node.pod()
+    failed["status"] |= {"phase": "Failed", "initContainerStatuses": inits}
+    node.pod = lambda: failed
+    with pytest.raises(BadRequest, match=r"no such container: init container i3 exited with code 3$"):
+        await follow(node)
+
+
 @pytest.mark.parametrize("status", [RESTARTED, RUNNING], ids=["current status", "late status"])
 @on_jumping_clock
 async def test_a_run_that_was_replaced_during_an_outage_is_read_to_its_end(status):

@@ -96,9 +96,10 @@ class LogFollower:
                 is_removed = isinstance(error, NotFound | BadRequest)
                 if is_removed and self._was_closed and self._has_run_ended():
                     break
+                explained = self._with_cause(error)
                 if not self._may_recover(error):
-                    raise
-                await self._outage.pause(error)
+                    raise explained from None
+                await self._outage.pause(explained)
                 await self._refresh()
                 continue
             if self._has_run_ended():
@@ -116,6 +117,16 @@ class LogFollower:
         if isinstance(error, NotFound | BadRequest):
             return bool(self._run) or not self._has_run_ended()
         return is_outage(error)
+
+    def _with_cause(self, error: ApiError) -> ApiError:
+        """The node only says that a container is waiting to start. The pod's status says why."""
+        if not isinstance(error, BadRequest) or self._run or self._request.previous:
+            return error
+        cause = at(self._status(), "state", "waiting", "message")
+        for each in at(self._pod, "status", "initContainerStatuses") or ():
+            if not cause and (code := at(each, "state", "terminated", "exitCode")):
+                cause = f"init container {each['name']} exited with code {code}"
+        return BadRequest(error.code, error.reason, f"{error.message}: {cause}", error.details) if cause else error
 
     # ---- reading ----
 
