@@ -93,13 +93,13 @@ def container_ports(pod: Object) -> Iterator[Object]:
 
 
 async def selected_pods(
-    http: HttpClient, namespace: str, selector: str, order: PodSortKey, seconds: float
+    http: HttpClient, namespace: str, selector: str, order: PodSortKey, seconds: float, *, wait: bool = True
 ) -> list[Object]:
-    """The pods that a selector matches, the best one first. Waits until there is one; empty if the time runs out."""
+    """The pods that a selector matches, the best one first. wait: until there is one; empty if the time runs out."""
     deadline = time.monotonic() + seconds
     while True:
         listed = await retry_read(http.wire, partial(http.list, PODS, namespace, label_selector=selector), deadline)
-        if listed["items"]:
+        if listed["items"] or not wait:
             return sorted(listed["items"], key=order)
         revision = listed["metadata"]["resourceVersion"]
         with suppress(Expired):  # A restarted server may lack the changes since the list.

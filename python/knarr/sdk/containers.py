@@ -23,7 +23,7 @@ from knarr.sdk.kinds import Kinds, Target
 from knarr.sdk.objects import InputError
 from knarr.sdk.signatures import ExecOptions
 from knarr.sdk.streams import Command, Logs
-from knarr.sdk.wait import WaitTimeout
+from knarr.sdk.wait import WaitTimeout, error_for_ended_job
 
 if TYPE_CHECKING:
     from knarr.sdk.forward import Forward
@@ -56,9 +56,10 @@ class Containers:
             return found, None, None
         owner = await http.get(found.resource, found.name, found.namespace)
         labels = workloads.selector_of(owner)
-        pods = await workloads.selected_pods(self._http, found.namespace, labels, order, seconds)
+        ended = error_for_ended_job(found.resource, owner, str(found))
+        pods = await workloads.selected_pods(self._http, found.namespace, labels, order, seconds, wait=not ended)
         if not pods:
-            raise WaitTimeout(f"{found}: no pod within {seconds:g} s", owner)
+            raise ended or WaitTimeout(f"{found}: no pod within {seconds:g} s", owner)
         return Target(PODS, found.namespace, pods[0]["metadata"]["name"]), owner, pods[0]
 
     @checked(since=SECONDS_AGO)

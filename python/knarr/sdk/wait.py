@@ -49,7 +49,7 @@ def check_reachable(resource: Resource, item: Mapping[str, Any], condition: Cond
     if not isinstance(condition, str):
         return
     status = item.get("status") or {}
-    reached = {each["type"]: each for each in status.get("conditions") or () if each.get("status") == "True"}
+    reached = _true_conditions(item)
     match resource.group_resource, condition.casefold().removesuffix("=true"):
         case "jobs.batch", wanted if "Failed" in reached and _JOB_SUCCESS.match(wanted):
             raise JobFailed(f"{title} {_describe_failure(reached['Failed'])}", item)
@@ -57,6 +57,19 @@ def check_reachable(resource: Resource, item: Mapping[str, Any], condition: Cond
             raise WaitTimeout(f"{title} is complete, so it will never have {condition}", item)
         case "pods", "condition=ready" if status.get("phase") in ("Succeeded", "Failed"):
             raise WaitTimeout(f"{title} has the phase {status['phase']}, so it will never have {condition}", item)
+
+
+def error_for_ended_job(resource: Resource, item: Mapping[str, Any], title: str) -> WaitTimeout | None:
+    """What to raise if a Job that has ended has no pod. None for any other object, which may still get one."""
+    reached = _true_conditions(item) if resource.group_resource == "jobs.batch" else {}
+    if "Failed" in reached:
+        return JobFailed(f"{title} has no pod, and {_describe_failure(reached['Failed'])}", item)
+    return WaitTimeout(f"{title} is complete, and has no pod any more", item) if "Complete" in reached else None
+
+
+def _true_conditions(item: Mapping[str, Any]) -> dict[str, Mapping[str, Any]]:
+    conditions = (item.get("status") or {}).get("conditions") or ()
+    return {each["type"]: each for each in conditions if each.get("status") == "True"}
 
 
 def _describe_failure(failed: Mapping[str, Any]) -> str:

@@ -68,6 +68,16 @@ def test_other_waits_last_until_their_timeout(client, target, condition):
         client.wait(target, condition, timeout=0)
 
 
+@pytest.mark.parametrize(
+    ("name", "error", "message"),
+    [("failed", JobFailed, "has no pod, and has failed: Limit: reached"), ("done", WaitTimeout, "has no pod any more")],
+)
+def test_logs_do_not_wait_for_a_pod_of_a_job_that_has_ended(client, name, error, message):
+    with pytest.raises(WaitTimeout, match=message) as caught:
+        list(client.logs(f"job/{name}", follow=True))
+    assert type(caught.value) is error and caught.value.last.metadata.name == name
+
+
 def test_the_error_for_a_missing_object_says_how_to_wait_for_it(client):
     with pytest.raises(NotFound, match=r"does not exist; .* wait for 'create' first"):
         client.wait("job/later")
