@@ -1,7 +1,8 @@
-"""Sends the pods of a run's namespaces to its hollow nodes.
+"""Sends the pods of a run's namespaces to its hollow nodes, and protects other workloads from these nodes.
 
 The scenario's own templates get a node selector and a toleration here. A MutatingAdmissionPolicy adds the same to the
-pods that others create, such as an operator.
+pods that others create, such as an operator. No taint keeps off a pod that tolerates all taints. So a
+ValidatingAdmissionPolicy keeps its claims from being bound to a hollow node, and the run stops if it gets one.
 """
 
 from __future__ import annotations
@@ -11,18 +12,26 @@ import json
 import time
 from contextlib import suppress
 from typing import Final
+from urllib.parse import urlencode
 
+from knarr import _core
+from knarr.client import resources
 from knarr.client.discovery import discover, find_by_name
 from knarr.client.errors import ApiError
 from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
-from knarr.client.resources import MUTATING_ADMISSION_POLICIES, MUTATING_ADMISSION_POLICY_BINDINGS, PODS
+from knarr.client.resources import PODS
+from knarr.cluster.refusal import Refusal
+from knarr.codec import json_loads
 from knarr.conventions.load_runs import LABEL
-from knarr.kits.objects import at
+from knarr.kits.objects import at, controller_of
+from knarr.load.nodes import node_prefix
 
 _TOLERATION: Final = {"key": LABEL, "operator": "Exists"}
 _ACTIVATION_SECONDS_MAX: Final = 10.0  # Kubernetes loads new policies once a second.
 _POLL_SECONDS: Final = 0.1
+_PODS_PER_CHECK: Final = 2000  # so that other work gets its turn
+_SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
 _PROBE: Final = {
     "apiVersion": "v1",
     "kind": "Pod",
@@ -63,12 +72,69 @@ def with_run_label(item: Object, run: str, *, hollow: bool) -> Object:
 
 async def create_policy(client: HttpClient, run: str) -> bool:
     """Create the policy for the run's namespaces. Returns False if the server has no such kind. Raises ApiError."""
+    kinds = resources.MUTATING_ADMISSION_POLICIES, resources.MUTATING_ADMISSION_POLICY_BINDINGS
+    return await _create_bound_policy(client, run, f"knarr-load-{run}", kinds, _policy_spec(run), {})
+
+
+def claim_guard_name(run: str) -> str:
+    return f"knarr-load-{run}-claims"
+
+
+async def create_claim_guard(client: HttpClient, run: str) -> None:
+    """Keep the scheduler from choosing a hollow node for the claim of another workload, which would stay bound to it
+    after the run. Does nothing if the server has no such policies. Raises ApiError."""
+    claims = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"]}
+    others = {"matchExpressions": [{"key": LABEL, "operator": "NotIn", "values": [run]}]}
+    node = f"object.metadata.?annotations[?'{_SELECTED_NODE}'].orValue('')"
+    message = "the selected node is a hollow node of a load test, and cannot hold a volume"
+    spec = {
+        "matchConstraints": {
+            "namespaceSelector": others,
+            "resourceRules": [claims | {"resources": ["persistentvolumeclaims"]}],
+        },
+        "validations": [{"expression": f"!{node}.startsWith('{node_prefix(run)}')", "message": message}],
+        "failurePolicy": "Ignore",
+    }
+    kinds = resources.VALIDATING_ADMISSION_POLICIES, resources.VALIDATING_ADMISSION_POLICY_BINDINGS
+    await _create_bound_policy(client, run, claim_guard_name(run), kinds, spec, {"validationActions": ["Deny"]})
+
+
+class ForeignPods:
+    """Follows the pods that belong to no run."""
+
+    def __init__(self, client: HttpClient, run: str, namespaces: list[str]) -> None:
+        self._journal = _core.Journal(client.transport, f"{PODS.path()}?{urlencode({'labelSelector': f'!{LABEL}'})}")
+        self._prefix = node_prefix(run)
+        self._namespaces = set(namespaces)
+        self._position = 0
+
+    def refuse_any_on_hollow_nodes(self) -> None:
+        """Raise Refusal if one waits for a hollow node of the run. A DaemonSet loses nothing by that."""
+        for position, key, _, encoded in self._journal.after(self._position, _PODS_PER_CHECK):
+            self._position = position
+            if encoded is None or key.partition("/")[0] in self._namespaces:
+                continue
+            pod = json_loads(encoded)
+            node = at(pod, "spec", "nodeName") or at(pod, "status", "nominatedNodeName") or ""
+            if node.startswith(self._prefix) and at(controller_of(pod), "kind") != "DaemonSet":
+                raise Refusal(
+                    f"pod {key} is not of this run, and got the hollow node {node}, where it cannot start",
+                    "the run has ended, so that its controller can replace it; if it has none, create it again. "
+                    "Before the next run, limit its tolerations to certain keys, or use --nodes 0",
+                )
+
+    def close(self) -> None:
+        self._journal.cancel()
+
+
+async def _create_bound_policy(
+    client: HttpClient, run: str, name: str, kinds: tuple[Resource, Resource], policy: Object, binding: Object
+) -> bool:
+    """Create a policy and its binding from their specs. Returns False if the server lacks these kinds."""
     served, _ = await discover(client)
-    policies = find_by_name(served, MUTATING_ADMISSION_POLICIES.group_resource)
-    bindings = find_by_name(served, MUTATING_ADMISSION_POLICY_BINDINGS.group_resource)
+    policies, bindings = (find_by_name(served, kind.group_resource) for kind in kinds)
     if policies is None or bindings is None:
         return False
-    name = f"knarr-load-{run}"
 
     async def create(resource: Resource, spec: Object) -> None:
         metadata = {"name": name, "labels": {LABEL: run}}
@@ -76,8 +142,8 @@ async def create_policy(client: HttpClient, run: str) -> bool:
             resource, {"apiVersion": resource.api_version, "kind": resource.kind, "metadata": metadata, "spec": spec}
         )
 
-    await create(policies.resource, _policy_spec(run))
-    await create(bindings.resource, {"policyName": name})
+    await create(policies.resource, policy)
+    await create(bindings.resource, binding | {"policyName": name})
     return True
 
 

@@ -83,7 +83,7 @@ def pods_asked_for(item: Object) -> int:
     if item["kind"] == "Job":
         parallelism = _number(spec, "parallelism", 1)
         return min(parallelism, _number(spec, "completions", parallelism))
-    return 0
+    return 1 if item["kind"] == "DaemonSet" else 0
 
 
 def _number(fields: Object | None, name: str, default: int = 0) -> int:

@@ -25,10 +25,11 @@ from knarr.client.resources import LEASES, NAMESPACES, NODES, PODS
 from knarr.cluster.refusal import Refusal
 from knarr.conventions.load_runs import CLEAN_COMMAND, LABEL, RUN_LEASE_NAMESPACE, run_of, seconds_until_expiry
 from knarr.kits import clock
-from knarr.kits.objects import at, is_terminating, name_of, namespace_of
+from knarr.kits.objects import at, condition, is_terminating, name_of, namespace_of
 from knarr.load.nodes import HollowNodes, node_prefix
+from knarr.load.placement import claim_guard_name
 from knarr.load.progress import Reporter
-from knarr.load.run_lease import find_runs
+from knarr.load.run_lease import RENEWAL_SECONDS, find_runs
 
 _NODE_LEASE_NAMESPACE: Final = "kube-node-lease"
 _ADMISSION_KINDS: Final = (
@@ -65,8 +66,9 @@ async def clean(connection: Connection, say: Reporter) -> None:
 async def _find_ended_runs(client: HttpClient, say: Reporter) -> list[str]:
     runs = await find_runs(client)
     now = clock.now().timestamp()
-    end = time.monotonic() + max((seconds_until_expiry(lease, now) for lease in runs.values()), default=0)
-    if time.monotonic() < end:
+    # A live run's Lease looks expired if the clocks differ, or the server was just down.
+    end = time.monotonic() + max([2 * RENEWAL_SECONDS, *(seconds_until_expiry(lease, now) for lease in runs.values())])
+    if any(runs.values()):
         say("waiting to see whether a load test is still running")
     while any(runs.values()) and time.monotonic() < end:
         await asyncio.sleep(_POLL_SECONDS)
@@ -88,7 +90,7 @@ class Removal:
 
     async def remove_all(self, nodes: HollowNodes | None = None, *, may_have_nodes: bool = True) -> None:
         """`nodes` are the run's nodes if they still work. Raises Refusal with the command to run later."""
-        await self._repeat(partial(self._delete_labelled, _ADMISSION_KINDS))
+        await self._repeat(partial(self._delete_labelled, _ADMISSION_KINDS, but=claim_guard_name(self._run)))
         if nodes is not None and nodes.started:
             nodes.running.recover()
             await self._repeat(partial(self._delete_labelled, [NAMESPACES]))  # The nodes terminate their pods.
@@ -120,7 +122,8 @@ class Removal:
                 before, progressed_at = left, now
             if now - progressed_at > _STALL_SECONDS_MAX or now - responded_at > _OUTAGE_SECONDS_MAX:
                 message = f"the objects of the load test {self._run} could not be removed: {left}"
-                raise Refusal(message, f"run `{CLEAN_COMMAND}` later")
+                first = "start the program that handles these finalizers, and " if "finalizers" in left else ""
+                raise Refusal(message, f"{first}run `{CLEAN_COMMAND}` later")
             if now - reported_at > _PROGRESS_SECONDS:
                 reported_at = now
                 self._say(f"removing: {left}")
@@ -156,25 +159,31 @@ class Removal:
         kinds = [each.resource for each in served if each.preferred and {"list", "delete"} <= {*each.verbs}]
         return await self._delete_labelled([each for each in kinds if each.group_resource != LEASES.group_resource])
 
-    async def _delete_labelled(self, kinds: Sequence[Resource], namespace: str = "") -> str:
-        left = []
+    async def _delete_labelled(self, kinds: Sequence[Resource], namespace: str = "", but: str = "") -> str:
+        left, reason = [], ""
         for resource in kinds:
-            found = await self._list_labelled(resource, namespace)
-            await self._delete(resource, [identity for identity, is_deleted in found.items() if not is_deleted])
+            found = [item for item in await self._list_labelled(resource, namespace) if name_of(item) != but]
+            await self._delete(resource, [_identity(item) for item in found if not is_terminating(item)])
             if found:
                 left.append(f"{len(found)} {resource.plural}")
-        return f"{', '.join(left)} are still there" if left else ""
+            for item in found if resource == NAMESPACES else ():
+                if held := condition(item, "NamespaceFinalizersRemaining", "True"):
+                    reason = f"; {name_of(item)}: {held.get('message')}"
+        return f"{', '.join(left)} are still there{reason}" if left else ""
 
-    async def _list_labelled(self, resource: Resource, namespace: str) -> dict[tuple[str, str], bool]:
-        """The run's objects of a kind, and whether each is being deleted."""
+    async def _list_labelled(self, resource: Resource, namespace: str) -> list[Object]:
+        """The run's objects of a kind. To save memory, only namespaces keep more than their metadata."""
         items = list_objects(self._client, resource, namespace, label_selector=f"{LABEL}={self._run}")
         try:
-            # An aggregated API may ignore the selector.
-            return {_identity(item): is_terminating(item) async for item in items if run_of(item) == self._run}
+            return [
+                item if resource == NAMESPACES else {"metadata": item["metadata"]}
+                async for item in items
+                if run_of(item) == self._run  # An aggregated API may ignore the selector.
+            ]
         except (NotFound, Forbidden):
             if resource in (NAMESPACES, NODES, LEASES):
                 raise
-            return {}  # Its CRD was just deleted, or this user has no access to the kind.
+            return []  # Its CRD was just deleted, or this user has no access to the kind.
 
     async def _delete(
         self, resource: Resource, identities: list[tuple[str, str]], grace_period: int | None = None

@@ -158,7 +158,7 @@ def notes(result: Result) -> list[str]:
     for fault in result["faults"]:
         gap = fault["gap"]
         after = "no request succeeded after it" if gap is None else f"requests succeeded again after {gap} s"
-        lines.append(f"{fault['fault']} at {fault['at']:.1f} s: {after}")
+        lines.append(f"{fault['fault']} at {fault['at']:.1f} s" + ("" if "nodes" in fault else f": {after}"))
     if result["ready"] < result["nodes"]:
         lines.append(f"{result['nodes'] - result['ready']} of the nodes were not Ready when the run ended")
     if result["connections"] < result["nodes"] * result.get("connections_per_node", 1):

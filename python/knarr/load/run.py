@@ -16,11 +16,13 @@ from uuid import uuid4
 from knarr.client.errors import ApiError, ConnectionFailed, NotFound
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
+from knarr.client.pages import list_objects
 from knarr.client.protocol import Object
 from knarr.client.resources import NAMESPACES
 from knarr.cluster.refusal import Refusal
 from knarr.conventions.load_runs import CLEAN_COMMAND, LABEL, seconds_until_expiry
 from knarr.kits import clock
+from knarr.kits.objects import is_terminating, name_of
 from knarr.kits.text.timestamps import format_time
 from knarr.load import placement, run_lease
 from knarr.load.host import CpuUsage, connection_budget
@@ -304,6 +306,10 @@ class _Run:
         if self._scenario.script is not None:
             await self._run_script(self._scenario.script)
         await self._steps.settle()
+        with suppress(ApiError):  # The steps report a server that fails.
+            found = list_objects(self._client, NAMESPACES, label_selector=f"{LABEL}={self._id}")
+            if lost := {*self._namespaces} - {name_of(each) async for each in found if not is_terminating(each)}:
+                self._steps.gaps.append(f"{len(lost)} of the run's namespaces were deleted before its end")
 
     async def _run_script(self, script: Callable[[Load], Awaitable[None]]) -> None:
         async with Client(self._client.connection, namespace=self._namespaces[0]) as client:
@@ -333,13 +339,29 @@ class _Run:
             meta = self._metadata | {"name": name}
             await self._client.create(NAMESPACES, {"apiVersion": "v1", "kind": "Namespace", "metadata": meta})
         if self._nodes is not None:
+            await placement.create_claim_guard(self._client, self._id)
+            self._steps.foreign_pods = placement.ForeignPods(self._client, self._id, self._namespaces)
             # Without the policy, an operator's pods lack the toleration. An empty cluster needs no taint.
             is_untainted = places_all and not self._has_policy and self._survey.is_empty
             await self._add_nodes(self._nodes, is_tainted=not is_untainted)
         await self._wait_for_accounts()
         if self._has_policy:
             await placement.wait_for_policy(self._client, self._namespaces[-1])
+        await self._warn_of_ignored_fields()
         await self._wait_until("list the pods", 1, lambda: self._steps.observer.pods.revision is not None)
+
+    async def _warn_of_ignored_fields(self) -> None:
+        """A server drops a misspelt field, and the run would then test something else."""
+        for template in (step.object for step in self._scenario.all_steps() if isinstance(step, Create | Churn)):
+            resource = await self._steps.resource(f"{template['apiVersion']}/{template['kind']}")
+            path = resource.path(self._namespaces[0] if resource.namespaced else "")
+            item = json.loads(json.dumps(template).replace("$N", "0"))
+            try:
+                await self._client.call("POST", path, {"dryRun": "All", "fieldValidation": "Strict"}, item)
+            except ApiError as error:  # The step reports any other error.
+                if "unknown field" in error.message:
+                    fields = error.message[error.message.index("unknown field") :]
+                    self._say(f"warning: the server ignores a part of {template['metadata']['name']!r}: {fields}")
 
     async def _wait_for_accounts(self) -> None:
         """Wait for the default ServiceAccounts, without which pods are rejected."""

@@ -15,7 +15,7 @@ from knarr.conventions.load_runs import LABEL, RUN_LEASE_NAMESPACE, RUN_LEASE_SE
 from knarr.kits import clock
 from knarr.kits.text.timestamps import format_micro_time
 
-_RENEWAL_SECONDS: Final = RUN_LEASE_SECONDS / 5
+RENEWAL_SECONDS: Final = RUN_LEASE_SECONDS / 5
 
 
 async def create_lease(client: HttpClient, run: str) -> None:
@@ -29,7 +29,7 @@ async def create_lease(client: HttpClient, run: str) -> None:
 async def keep_renewing(client: HttpClient, run: str) -> None:
     path = LEASES.path(RUN_LEASE_NAMESPACE, run_lease_name(run))
     while True:
-        await asyncio.sleep(_RENEWAL_SECONDS)
+        await asyncio.sleep(RENEWAL_SECONDS)
         with suppress(ApiError):  # The steps report a server that fails.
             await client.call("PATCH", path, None, {"spec": _renewal()}, "application/merge-patch+json")
 

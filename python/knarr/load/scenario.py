@@ -210,7 +210,7 @@ def parse(text: bytes, name: str, given: Mapping[str, float | str]) -> Scenario:
     except _LocatedRefusal as error:
         raise Refusal(f"{name}, line {error.line}{error.message.removeprefix(name)}", error.hint) from None
     for flag in sorted(given.keys() & _DEFAULTS.keys() - reader.used):
-        raise Refusal(f"--{flag} has no effect on {name}: every step sets its own {flag}", f"omit --{flag}")
+        raise Refusal(f"--{flag} has no effect on {name}: every step that has a {flag} sets its own", f"omit --{flag}")
     return Scenario(name, reader, steps, **top)
 
 

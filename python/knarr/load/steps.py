@@ -32,7 +32,7 @@ from knarr.kits.text.timestamps import format_micro_time
 from knarr.load import readiness, scenario
 from knarr.load.leader import find_process
 from knarr.load.nodes import HollowNodes
-from knarr.load.placement import with_run_label
+from knarr.load.placement import ForeignPods, with_run_label
 from knarr.load.pod_startup import StartupTracker
 from knarr.load.progress import Progress, ProgressBoard, Reporter
 from knarr.load.slo import FAILED, CallKind, LatencyRecorder
@@ -79,6 +79,7 @@ class StepRunner:
         self.gaps: list[str] = []  # what was asked for, and not seen
         self.errors: list[Exception] = []  # of steps; a script may have caught them
         self.unstarted = 0  # pods that were not Ready when the run ended
+        self.foreign_pods: ForeignPods | None = None
         self._client = client
         self._plan = plan
         self._transport = client.transport
@@ -105,6 +106,8 @@ class StepRunner:
                     self.recorder.add(_RENEWAL, now - seconds, seconds)
         for watches, _ in self._watches:
             watches.cancel()
+        if self.foreign_pods is not None:
+            self.foreign_pods.close()
 
     async def resource(self, word: str) -> Resource:
         """Resolve the name of a kind. Raises InputError if it is not served."""
@@ -113,13 +116,15 @@ class StepRunner:
     # ---- in the background ----
 
     async def collect_periodically(self) -> None:
-        """Ends only by raising Refusal, if a pod has got a real node in a run with hollow nodes."""
+        """Ends only by raising Refusal, if a pod of the run has got a real node, or another pod a hollow one."""
         while True:
             await asyncio.sleep(_COLLECT_SECONDS)
             self._collect_results()
             self._refuse_stray_pod()
 
     def _refuse_stray_pod(self) -> None:
+        if self.foreign_pods is not None:
+            self.foreign_pods.refuse_any_on_hollow_nodes()
         if stray := self.observer.pods.stray:
             raise Refusal(
                 f"pod {stray[0]} got the node {stray[1]}, which is not a hollow node of this run",
@@ -419,6 +424,8 @@ class StepRunner:
         if self._nodes is None:
             raise Refusal("this run has no hollow nodes that could fail", "set 'nodes' in the scenario")
         failed = self._nodes.running.fail(step.nodes)
+        if step.nodes > self._nodes.count:
+            self.gaps.append(f"{step.nodes} nodes were to fail, but only {failed} did")
         self._record_fault(f"{failed} nodes stopped responding for {step.duration:g} s", nodes=failed)
         progress = await self._pause(f"fail {failed} nodes", step.duration)
         self._nodes.running.recover()

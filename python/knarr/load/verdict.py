@@ -77,6 +77,10 @@ def _sample_gaps(result: Result) -> Iterator[str]:
         yield f"the scenario has a limit for {name!r}, but measured only: {', '.join(sorted(measured)) or 'nothing'}"
     if not any(row["limit_ms"] for row in result["calls"]):
         yield "nothing that has a limit was measured"
+    if all("nodes" in fault for fault in result["faults"]):  # A `kill` is meant to break watches.
+        for row in result["calls"]:
+            if row["verb"] == "watch" and row["p99_ms"] is None and not row["limit_ms"]:
+                yield f"{call_name(row)}: {row['failed']} of {row['count']} failed"
     for fault in result["faults"]:
         if fault["gap"] is None and "nodes" not in fault:
             yield f"no request succeeded after the run {fault['fault']}"

@@ -15,7 +15,8 @@ from knarr import Cluster
 KNARR = Path(sys.executable).with_name("knarr")
 _KINDS = (
     "namespaces", "nodes", "clusterroles", "leases", "resourceslices", "deviceclasses", "customresourcedefinitions",
-    "mutatingadmissionpolicies", "mutatingadmissionpolicybindings",
+    "mutatingadmissionpolicies", "mutatingadmissionpolicybindings", "validatingadmissionpolicies",
+    "validatingadmissionpolicybindings",
 )  # fmt: skip
 
 

@@ -3,6 +3,7 @@ a control plane in this process that has a node and a DaemonSet of its own."""
 
 from __future__ import annotations
 
+import asyncio
 import signal
 from collections.abc import Iterator
 from ipaddress import IPv4Network, ip_address
@@ -11,7 +12,11 @@ from typing import Any
 
 import pytest
 from knarr import Cluster
+from knarr.client.errors import ApiError
+from knarr.client.http import HttpClient
+from knarr.client.kubeconfig import connect
 from knarr.cluster.refusal import Refusal
+from knarr.load import remove
 from knarr.load.nodes import Addresses
 from knarr.load.survey import Survey
 
@@ -21,6 +26,7 @@ from tests.unit.load.command import knarr, left, load, loading, pod, workload, w
 FLAG = "--yes-load-this-server"
 STEPS = {"pause": {"duration": 0.01}}, {"pause": {"duration": 600}}
 BEGUN = "pause: 1 in"
+LONG_AGO = {"spec": {"renewTime": "2020-01-01T00:00:00.000000Z"}}
 
 
 @pytest.fixture(scope="module")
@@ -60,6 +66,8 @@ def test_only_the_runs_pods_start_on_its_nodes_and_a_hangup_removes_all(cluster:
             assert all(ip_address(ready.status[field]) in IPv4Network("241.0.0.0/8") for field in ("podIP", "hostIP"))
         assert ready.spec.nodeSelector["kubernetes.io/os"] == "linux"
         assert cluster.client.get(foreign).status.phase == "Pending"
+        [lease] = cluster.client.list("leases", "kube-system", labels="knarr.dev/load")
+        cluster.client.patch(lease, LONG_AGO)  # as from a machine whose clock is behind
         assert "is still running, and is left alone" in load(cluster, "clean").stderr and left(cluster)
         assert run.stdout is not None and run.stderr is not None
         run.stdout.close()  # as when the terminal is gone
@@ -76,6 +84,43 @@ def test_a_pod_on_a_real_node_stops_the_run(cluster: Cluster, tmp_path: Path) ->
     assert left(cluster) == []
 
 
+def test_another_workload_gets_no_volume_on_a_hollow_node_and_its_pod_stops_the_run(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    spec = {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Mi"}}}
+    claim = {"apiVersion": "v1", "kind": "PersistentVolumeClaim", "metadata": {"name": "data"}, "spec": spec}
+    with loading(cluster, write_scenario(tmp_path, *STEPS, namespace="guarded"), FLAG, until=BEGUN) as run:
+        [node] = [each.metadata.name for each in cluster.client.list("nodes", labels="knarr.dev/load")]
+        selected = {"metadata": {"annotations": {"volume.kubernetes.io/selected-node": node}}}  # as by a scheduler
+        cluster.client.patch(cluster.client.create(claim, namespace="guarded"), selected)
+        with pytest.raises(ApiError, match="is a hollow node of a load test"):
+            cluster.client.patch(cluster.client.create(claim), selected)
+        tolerant = pod("late", tolerations=[{"operator": "Exists"}], nodeSelector={"kubernetes.io/hostname": node})
+        cluster.client.create(tolerant)
+        _, said = run.communicate(timeout=60)
+    assert run.returncode == 1 and f"pod default/late is not of this run, and got the hollow node {node}" in said
+    assert left(cluster) == []
+
+
+def test_a_removal_names_the_finalizers_that_it_waits_for(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def remove_run() -> None:
+        async with HttpClient(connect(cluster.kubeconfig)) as client:
+            await remove.Removal(client, "0123abcd", print).remove_all()
+
+    metadata = {"name": "stuck", "labels": {"knarr.dev/load": "0123abcd"}}
+    namespace = cluster.client.create({"apiVersion": "v1", "kind": "Namespace", "metadata": metadata})
+    metadata = {"name": "map", "namespace": "stuck", "finalizers": ["example.com/keep"]}
+    kept = cluster.client.create({"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata})
+    cluster.client.delete(namespace)
+    cluster.client.wait(namespace, "condition=NamespaceFinalizersRemaining")
+    with monkeypatch.context() as patched, pytest.raises(Refusal, match=r"stuck: .*example\.com/keep") as raised:
+        patched.setattr(remove, "_STALL_SECONDS_MAX", 0.0)
+        asyncio.run(remove_run())
+    cluster.client.patch(kept, {"metadata": {"finalizers": None}})
+    cluster.client.wait(namespace, "delete")
+    assert "finalizers" in raised.value.hint
+
+
 def test_a_killed_run_is_named_and_cleaned(cluster: Cluster, tmp_path: Path) -> None:
     role = {"apiVersion": "rbac.authorization.k8s.io/v1", "kind": "ClusterRole", "metadata": {"name": "role"}}
     steps = [{"create": {"object": each}} for each in (role, pod("pod"))]
@@ -85,7 +130,7 @@ def test_a_killed_run_is_named_and_cleaned(cluster: Cluster, tmp_path: Path) -> 
         eventually(lambda: pods_on_hollow_nodes(cluster, "default"))
     assert "knarr load clean" in knarr(cluster, "why").stdout
     [lease] = cluster.client.list("leases", "kube-system", labels="knarr.dev/load")
-    cluster.client.patch(lease, {"spec": {"renewTime": "2020-01-01T00:00:00.000000Z"}})
+    cluster.client.patch(lease, LONG_AGO)
     [node] = cluster.client.list("nodes", labels="knarr.dev/load")
     silent = {"conditions": [{"type": "Ready", "status": "Unknown"}]}
     cluster.client.patch(node, {"status": silent}, subresource="status")

@@ -186,7 +186,7 @@ def test_ctrl_c_reports_and_removes_everything(cluster: Cluster) -> None:
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as run:
         assert run.stdout is not None and run.stderr is not None
         assert any(line.startswith("create web: 1 in") for line in run.stderr)  # A slow host first reports progress.
-        assert len(left(cluster)) == 6  # a namespace, two nodes, their Leases and the run's; no policy
+        assert len(left(cluster)) == 8  # a namespace, two nodes, three Leases, and only the claims' policy
         os.kill(run.pid, signal.SIGINT)
         assert "all objects of this run are removed" in run.stderr.read()
         assert re.search(r"^create services(.|\n)*the run is incomplete$", run.stdout.read(), re.M)

@@ -19,6 +19,7 @@ import pytest
 from knarr import Cluster
 from knarr.controllers import NAMES
 from knarr.load.report import format_result
+from knarr.load.verdict import judge
 
 from tests.support.polling import eventually
 from tests.unit.load.command import left, load, loading, pod, workload, write_scenario
@@ -92,6 +93,36 @@ def test_workloads_that_no_controller_handles(cluster: Cluster, tmp_path: Path) 
     assert "2 of 2 objects of 'web' were not ready at the end" in result["gaps"]
     assert "the workloads asked for 2 pods, but only 0 were created" in result["gaps"]
     assert any(gap.startswith("the scenario has a limit for 'start pods'") for gap in result["gaps"])
+
+
+def test_a_daemon_set_without_pods_too_few_nodes_to_fail_and_a_misspelt_field(cluster: Cluster, tmp_path: Path) -> None:
+    create = {"create": {"object": workload("DaemonSet", "set", nodeSelector={"no": "such"}, hostNetwrk=True)}}
+    fail = {"fail": {"nodes": 2, "duration": 0.01}}
+    result = judged(cluster, tmp_path, create, fail, count=1, latency_limits={"start pods": 0.2})
+    assert "the workloads asked for 1 pods, but only 0 were created" in result["gaps"]
+    assert "2 nodes were to fail, but only 1 did" in result["gaps"]
+    assert "no request succeeded" not in format_result(result)
+    assert "warning: the server ignores a part of 'set'" in result["progress"] and "hostNetwrk" in result["progress"]
+
+
+def test_failed_watches_are_a_gap_unless_the_run_has_killed_a_process(cluster: Cluster, tmp_path: Path) -> None:
+    result = judged(cluster, tmp_path, {"watch": {"kind": "configmaps", "count": 2}}, nodes=0)
+    row(result, "watch configmaps").update(count=4, failed=2, p99_ms=None)
+    gap = "watch configmaps in a namespace: 2 of 4 failed"
+    assert gap in judge(result, [], False)["gaps"]
+    assert gap not in judge(result | {"faults": [{"fault": "killed server", "at": 0, "gap": 1}]}, [], False)["gaps"]
+
+
+def test_a_namespace_that_is_deleted_during_the_run(cluster: Cluster, tmp_path: Path) -> None:
+    file = tmp_path / "deleted.py"
+    file.write_text(
+        "nodes, namespace = 0, 'deleted'\n"
+        "async def steps(load):\n"
+        "    await load.client.delete('namespace/deleted')\n"
+        "    await load.step('list', kind='pods', rate=1, duration=1)"
+    )
+    done = load(cluster, file)
+    assert done.returncode == 1 and "gap: 1 of the run's namespaces were deleted" in done.stdout, done.stderr
 
 
 def test_objects_that_no_operator_handles(cluster: Cluster, tmp_path: Path) -> None:
