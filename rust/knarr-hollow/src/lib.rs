@@ -13,11 +13,13 @@
 //!   reflector.rs    a list and a watch that fill one of these caches:
 //!   tracker.rs      which of a run's pods or nodes are ready, bound, gone
 //!   journal.rs      the latest versions of objects of any kind, with their times
+//!   clock.rs        the simulated time
 //!   stalls.rs       how late this process runs
 //! ```
 //!
 //! Start reading at `nodes/`.
 
+mod clock;
 mod journal;
 mod nodes;
 mod reflector;

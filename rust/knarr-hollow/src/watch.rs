@@ -14,6 +14,7 @@ use knarr_client::{Client, Stream};
 use tokio::sync::{Notify, Semaphore, watch};
 
 use crate::Template;
+use crate::clock::Clock;
 use crate::sample::{LastError, RequestFailure, Sample, Samples, json_call, last_resource_version, open_stream};
 
 /// The minimum duration of a watch. Jitter adds up to as much again, as in client-go.
@@ -44,13 +45,14 @@ pub enum Role {
     AgentOther(watch::Receiver<Option<Instant>>),
 }
 
-/// The counters, samples and concurrency limit shared by a set of watches.
+/// The counters, samples, clock and concurrency limit shared by a set of watches.
 #[derive(Debug)]
 pub struct WatchStats {
     watching: AtomicUsize,
     changes: AtomicU64,
     pub(crate) samples: Samples,
     pub last_error: LastError,
+    pub(crate) clock: Clock,
     opening: Semaphore,
     /// The same for agents' pod watches. One node's never waits for the other watches of another.
     opening_pods: Semaphore,
@@ -64,6 +66,7 @@ impl WatchStats {
             changes: AtomicU64::new(0),
             samples: Samples::default(),
             last_error: LastError::default(),
+            clock: Clock::default(),
             opening: Semaphore::new(concurrency),
             opening_pods: Semaphore::new(concurrency),
         }
@@ -159,6 +162,7 @@ impl Watch {
             match Box::pin(self.open(revision, due.take().unwrap_or(asked))).await {
                 Ok(mut stream) => {
                     let (_open, began) = (OpenGuard::new(&self.stats.watching), Instant::now());
+                    let lasting_from = self.stats.clock.now() + LIFETIME_MIN;
                     listener.on_open();
                     let is_resumed = revision > 0;
                     self.set_turn(Some(if is_resumed {
@@ -190,7 +194,7 @@ impl Watch {
                     let is_agent = !matches!(self.role, Role::Reflector);
                     if end == End::Expired {
                         revision = 0;
-                    } else if end == End::Moved || began.elapsed() > LIFETIME_MIN {
+                    } else if end == End::Moved || self.stats.clock.now() > lasting_from {
                         pause = if is_agent { AGENT_PAUSE_FIRST } else { PAUSE_FIRST };
                         if !is_agent || end == End::Closed {
                             continue;
@@ -203,7 +207,7 @@ impl Watch {
                 }
                 Err(_) => {}
             }
-            tokio::time::sleep(pause.mul_f64(1.0 + random_below(1000) as f64 / 1000.0)).await;
+            Box::pin(self.stats.clock.sleep(pause.mul_f64(1.0 + random_below(1000) as f64 / 1000.0))).await;
             pause = (pause * 2).min(PAUSE_MAX);
         }
     }

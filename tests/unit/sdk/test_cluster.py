@@ -127,6 +127,18 @@ def test_skipped_time_ends_the_pods_of_every_cluster() -> None:
             c.client.wait(job, timeout=DEADLINE_SECONDS)
 
 
+@in_own_process
+def test_skipped_time_runs_the_pods_of_a_job_one_after_the_other() -> None:
+    annotations = {"knarr.dev/exit-code": "0", "knarr.dev/exit-after": "600"}
+    template = {"metadata": {"annotations": annotations}, "spec": POD["spec"] | {"restartPolicy": "Never"}}
+    spec = {"completions": 4, "template": template}
+    with Cluster() as c:
+        c.add_nodes(1)
+        job = c.client.create({"apiVersion": "batch/v1", "kind": "Job", "metadata": {"name": "chain"}, "spec": spec})
+        c.advance(hours=4)
+        assert c.client.wait(job, timeout=DEADLINE_SECONDS).status.succeeded == 4
+
+
 def test_a_cluster_that_is_not_running_has_no_client() -> None:
     with pytest.raises(RuntimeError, match="the cluster is not running"):
         _ = Cluster().client

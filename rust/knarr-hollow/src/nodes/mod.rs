@@ -5,7 +5,6 @@
 //! its own for that. Each node has its own connections as long as there are enough; further nodes share them.
 
 mod agent;
-mod clock;
 mod connection;
 mod pods;
 
@@ -21,7 +20,6 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
-use self::clock::Clock;
 use self::connection::Connection;
 use self::pods::HollowKubelet;
 pub use self::pods::OwnPods;
@@ -114,7 +112,6 @@ pub(crate) struct Fleet {
     watches: Vec<Arc<Template>>,
     nodes: RwLock<Vec<Arc<Node>>>,
     stats: Arc<WatchStats>,
-    clock: Clock,
     addresses: AtomicU32,
     /// The newest revision of a Lease.
     revision: AtomicU64,
@@ -146,7 +143,6 @@ impl Nodes {
             watches,
             nodes: RwLock::default(),
             stats: Arc::new(WatchStats::new(CONCURRENCY_MAX)),
-            clock: Clock::default(),
             addresses: AtomicU32::new(0),
             revision: AtomicU64::new(0),
             stopped: AtomicBool::new(false),
@@ -243,7 +239,7 @@ impl Nodes {
 
     /// Moves the nodes' time forward, and with it the start and the end of their pods.
     pub fn advance_clock(&self, by: Duration) {
-        self.fleet.clock.advance(by);
+        self.fleet.stats.clock.advance(by);
     }
 
     pub fn stop(&self) {
@@ -380,7 +376,7 @@ impl Fleet {
 
     fn lease_json(&self, node: &Node, revision: u64) -> String {
         let (name, labels, now) =
-            (self.plan.name.fill(node.number), &self.plan.labels, self.clock.wall_time().rfc3339_micros());
+            (self.plan.name.fill(node.number), &self.plan.labels, self.stats.clock.wall_time().rfc3339_micros());
         let seconds = (node.interval.lock().as_secs_f64() * RENEWALS_PER_LEASE_DURATION).ceil() as u64;
         let known = if revision == 0 { String::new() } else { format!(r#","resourceVersion":"{revision}""#) };
         format!(
@@ -429,7 +425,7 @@ impl Fleet {
         let path = format!("/api/v1/nodes/{}/status", self.plan.name.fill(node.number));
         let body = format!(
             r#"{{"status":{{"conditions":[{{"type":"Ready","status":"True","lastHeartbeatTime":"{}"}}]}}}}"#,
-            self.clock.wall_time().rfc3339()
+            self.stats.clock.wall_time().rfc3339()
         );
         let patch = ApiRequest { content_type: STRATEGIC_MERGE_PATCH, ..json_call(Method::PATCH, path, body, TIMEOUT) };
         // Ignore errors: the status is reported again in the next round.

@@ -168,7 +168,7 @@ impl HollowKubelet {
             end_pause(turn);
         }
         let (fleet, node) = (self.fleet.clone(), self.node.clone());
-        let delay = fleet.clock.sleep(wait);
+        let delay = fleet.stats.clock.sleep(wait);
         tokio::spawn(async move {
             delay.await;
             send_pod_write(&fleet, &node, work).await;
@@ -245,7 +245,7 @@ fn next_step(pod: &Pod<'_>, start: Duration, address: impl FnOnce() -> u32) -> O
 async fn send_pod_write(fleet: &Fleet, node: &Node, work: PodWrite) {
     while node.is_running() && !fleet.is_stopped() {
         let node_address = fleet.plan.node_address_base.wrapping_add(node.number);
-        let call = build_request(&work, &fleet.clock.wall_time().rfc3339(), node_address);
+        let call = build_request(&work, &fleet.stats.clock.wall_time().rfc3339(), node_address);
         let sent = {
             // The semaphore is never closed.
             let _permit = fleet.permits.acquire().await;

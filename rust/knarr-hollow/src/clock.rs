@@ -5,7 +5,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use knarr_base::WallTime;
 use tokio::sync::watch;
 
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub struct Clock {
     /// How far this clock is ahead of the system's.
     offset: watch::Sender<Duration>,
@@ -14,6 +14,10 @@ pub struct Clock {
 impl Clock {
     pub fn advance(&self, by: Duration) {
         self.offset.send_modify(|offset| *offset = offset.saturating_add(by));
+    }
+
+    pub fn now(&self) -> Instant {
+        Instant::now() + *self.offset.borrow()
     }
 
     pub fn wall_time(&self) -> WallTime {
