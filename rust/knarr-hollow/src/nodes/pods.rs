@@ -7,6 +7,7 @@
 //! ```
 //!
 //! For each pod it keeps only a hash of the uid and the last step. A foreign pod never starts, but can be deleted.
+//! In a load test, a pod becomes Ready only once its readiness gates are open.
 
 use std::borrow::Cow;
 use std::net::Ipv4Addr;
@@ -90,6 +91,13 @@ struct Spec<'a> {
     #[serde(borrow)]
     containers: Vec<Container<'a>>,
     node_selector: NodeSelector<'a>,
+    readiness_gates: Vec<ReadinessGate<'a>>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default, rename_all = "camelCase")]
+struct ReadinessGate<'a> {
+    condition_type: Cow<'a, str>,
 }
 
 #[derive(Deserialize, Default)]
@@ -110,6 +118,31 @@ struct Container<'a> {
 #[serde(default)]
 struct Status<'a> {
     phase: Cow<'a, str>,
+    #[serde(borrow)]
+    conditions: Vec<Condition<'a>>,
+}
+
+#[derive(Deserialize, Default)]
+#[serde(default)]
+struct Condition<'a> {
+    #[serde(borrow, rename = "type")]
+    kind: Cow<'a, str>,
+    #[serde(borrow)]
+    status: Cow<'a, str>,
+}
+
+impl Pod<'_> {
+    fn has_condition(&self, kind: &str) -> bool {
+        self.status.conditions.iter().any(|each| each.kind == kind && each.status == "True")
+    }
+
+    fn is_gated(&self) -> bool {
+        self.spec.readiness_gates.iter().any(|gate| !self.has_condition(&gate.condition_type))
+    }
+
+    fn has_just_passed_its_gates(&self) -> bool {
+        !self.spec.readiness_gates.is_empty() && !self.is_gated() && !self.has_condition("Ready")
+    }
 }
 
 /// The finalizer of a Job's pods. Only these report a final phase when deleted, because the Job may wait for it.
@@ -121,6 +154,7 @@ const SIGKILL_EXIT_CODE: i32 = 137;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum PodStage {
     Starting,
+    PassingGates,
     Ending,
     Stopping,
     Deleting,
@@ -144,7 +178,7 @@ impl HollowKubelet {
 
     fn handle_line(&mut self, line: &[u8]) {
         // Skip lines that do not parse as a pod event, such as errors.
-        let Ok(Event { kind, object: pod }) = serde_json::from_slice(line) else { return };
+        let Ok(Event { kind, object: mut pod }) = serde_json::from_slice(line) else { return };
         let uid = hash(&pod.metadata.uid);
         match &*kind {
             "ADDED" | "MODIFIED" => {}
@@ -155,6 +189,9 @@ impl HollowKubelet {
         let is_foreign = plan.own_pods.as_ref().is_some_and(|own| !own.contains(&pod));
         if is_foreign && pod.metadata.deletion_timestamp.is_none() {
             return;
+        }
+        if plan.own_pods.is_none() {
+            pod.spec.readiness_gates.clear(); // A test cluster lacks the controllers that would open them.
         }
         let Some((stage, wait, work)) = next_step(&pod, plan.pod_start, || self.fleet.next_pod_address()) else {
             return;
@@ -211,7 +248,8 @@ fn hash(text: &str) -> u64 {
 /// A write that is due later. It is built when it is sent, because it contains the time.
 enum PodWrite {
     Delete { path: String, uid: String },
-    Report { path: String, uid: String, containers: Vec<[String; 2]>, address: u32, exit: Option<i32> },
+    Report { path: String, uid: String, containers: Vec<[String; 2]>, address: u32, exit: Option<i32>, is_gated: bool },
+    Ready { path: String, uid: String },
 }
 
 /// The next step of a pod, and when it is due.
@@ -227,6 +265,9 @@ fn next_step(pod: &Pod<'_>, start: Duration, address: impl FnOnce() -> u32) -> O
         }
         _ if is_deleted => return Some((PodStage::Deleting, Duration::ZERO, PodWrite::Delete { path, uid })),
         "Pending" => (PodStage::Starting, start, None),
+        "Running" if pod.has_just_passed_its_gates() => {
+            return Some((PodStage::PassingGates, Duration::ZERO, PodWrite::Ready { path: path + "/status", uid }));
+        }
         "Running" => {
             let given = meta.annotations.as_ref()?;
             let code = given.exit_code.as_ref()?.parse().ok()?;
@@ -237,7 +278,7 @@ fn next_step(pod: &Pod<'_>, start: Duration, address: impl FnOnce() -> u32) -> O
     };
     let containers = pod.spec.containers.iter().map(|each| [each.name.to_string(), each.image.to_string()]).collect();
     let address = if exit.is_none() { address() } else { 0 };
-    let work = PodWrite::Report { path: path + "/status", uid, containers, address, exit };
+    let work = PodWrite::Report { path: path + "/status", uid, containers, address, exit, is_gated: pod.is_gated() };
     Some((stage, wait, work))
 }
 
@@ -271,12 +312,19 @@ fn build_request(work: &PodWrite, now: &str, node_address: u32) -> ApiRequest {
             let options = json!({"kind": "DeleteOptions", "apiVersion": "v1", "gracePeriodSeconds": 0, "preconditions": {"uid": uid}});
             json_call(Method::DELETE, path.clone(), options.to_string(), TIMEOUT)
         }
-        PodWrite::Report { path, uid, containers, address, exit } => {
-            let status = build_pod_status(uid, containers, *address, *exit, now, node_address);
-            let body = json!({"metadata": {"uid": uid}, "status": status}).to_string();
-            ApiRequest { content_type: STRATEGIC_MERGE_PATCH, ..json_call(Method::PATCH, path.clone(), body, TIMEOUT) }
+        PodWrite::Report { path, uid, containers, address, exit, is_gated } => {
+            status_patch(path, uid, &build_pod_status(uid, containers, *address, *exit, *is_gated, now, node_address))
+        }
+        PodWrite::Ready { path, uid } => {
+            let ready = json!({"type": "Ready", "status": "True", "lastTransitionTime": now});
+            status_patch(path, uid, &json!({"conditions": [ready]}))
         }
     }
+}
+
+fn status_patch(path: &str, uid: &str, status: &Value) -> ApiRequest {
+    let body = json!({"metadata": {"uid": uid}, "status": status}).to_string();
+    ApiRequest { content_type: STRATEGIC_MERGE_PATCH, ..json_call(Method::PATCH, path.to_owned(), body, TIMEOUT) }
 }
 
 /// The status of a pod that is running, or has ended with an exit code.
@@ -285,6 +333,7 @@ fn build_pod_status(
     containers: &[[String; 2]],
     address: u32,
     exit: Option<i32>,
+    is_gated: bool,
     now: &str,
     node_address: u32,
 ) -> Value {
@@ -309,7 +358,7 @@ fn build_pod_status(
     let conditions = [
         condition("PodReadyToStartContainers", ready),
         condition("Initialized", true),
-        condition("Ready", ready),
+        condition("Ready", ready && !is_gated),
         condition("ContainersReady", ready),
     ];
     let containers: Vec<Value> = containers.iter().map(container).collect();
@@ -364,6 +413,21 @@ mod tests {
 
         let (stage, _, body) = decided(&pod("Failed", r#","deletionTimestamp":"2026-01-01T00:00:00Z""#)).expect("work");
         assert_eq!((stage, &body["gracePeriodSeconds"]), (PodStage::Deleting, &Value::from(0)));
+    }
+
+    #[test]
+    fn a_pod_is_ready_only_once_its_gate_is_open() {
+        let ready_after = |phase: &str, gate: &str| {
+            let conditions = format!(r#""status":{{"conditions":[{{"type":"gate","status":"{gate}"}}],"#);
+            let text = pod(phase, "").replace(r#""spec":{"#, r#""spec":{"readinessGates":[{"conditionType":"gate"}],"#);
+            let (_, _, body) = decided(&text.replace(r#""status":{"#, &conditions))?;
+            let ready = body["status"]["conditions"].as_array()?.iter().find(|each| each["type"] == "Ready")?;
+            Some(ready["status"] == "True")
+        };
+        assert_eq!(ready_after("Pending", "False"), Some(false));
+        assert_eq!(ready_after("Pending", "True"), Some(true));
+        assert_eq!(ready_after("Running", "False"), None);
+        assert_eq!(ready_after("Running", "True"), Some(true));
     }
 
     #[test]
