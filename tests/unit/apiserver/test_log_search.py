@@ -356,6 +356,7 @@ def endless(query):
 def test_searches_are_limited_for_a_user_and_for_all_but_hold_no_thread(tmp_path, monkeypatch):
     """More searches stay open than the server has threads for cold routes."""
     monkeypatch.setattr(streams, "TOTAL_WEIGHT_MAX", 20 * 32)
+    monkeypatch.setattr("knarr.client.outages.OUTAGE_SECONDS_MAX", 0)
     with mock_cluster(tmp_path) as mocks, ExitStack() as stack:
         stack.callback(mocks.clear)
         node = mocks.add("a", endless)

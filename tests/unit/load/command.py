@@ -55,7 +55,8 @@ def load(cluster: Cluster, *arguments: str | Path) -> subprocess.CompletedProces
 @contextmanager
 def loading(cluster: Cluster, *arguments: str | Path, until: str) -> Iterator[subprocess.Popen[str]]:
     """A run that has printed a line that starts with `until`. It is killed unless it ends within the block."""
-    command = [KNARR, "load", *arguments, "--kubeconfig", cluster.kubeconfig]
+    with_signals = ["env", "--default-signal=INT,HUP"]  # A suite that runs in the background may ignore them.
+    command = [*with_signals, KNARR, "load", *arguments, "--kubeconfig", cluster.kubeconfig]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as run:
         try:
             assert run.stderr is not None

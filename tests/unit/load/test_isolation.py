@@ -73,7 +73,7 @@ def test_only_the_runs_pods_start_on_its_nodes_and_a_hangup_removes_all(cluster:
         run.stdout.close()  # as when the terminal is gone
         run.stderr.close()
         run.send_signal(signal.SIGHUP)
-        assert run.wait() != 0
+        assert run.wait(timeout=120) != 0
     assert left(cluster) == [] and pods_on_hollow_nodes(cluster, "default") == []
 
 
