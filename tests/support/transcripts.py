@@ -39,10 +39,10 @@ MASKS: tuple[tuple[re.Pattern[str], str], ...] = tuple(
         (rf"(?<=-){HASH}-{RANDOM}{{5}}\b", "HASH-RANDOM"),
         (rf"(?<=-){HASH}\b", "HASH"),
         (rf"(?<=pod-template-hash[=:])\s*\"?{HASH}\"?", "HASH"),
-        # addresses that the transcripts specify themselves are kept
+        # addresses and ports that the transcripts specify themselves are kept; the ports are never drawn at random
         (r"\b10\.(?!96\.0\.1\b|96\.77\.[78]\b|1\.2\.)\d+\.\d+\.\d+\b", "ADDRESS"),
-        (r"(?<=odePort = )3(?!123)\d{4}\b", "NODEPORT"),
-        (r"(?<=:)3(?!123)\d{4}(?=/TCP)", "NODEPORT"),
+        (r"(?<=odePort = )3(?!003)\d{4}\b", "NODEPORT"),
+        (r"(?<=:)3(?!003)\d{4}(?=/TCP)", "NODEPORT"),
         (r"(Resource Version: +)\d+", r"\1RV"),
         (r"(?<=in record \()\d+", "RV"),
         # the beginning of a klog line
