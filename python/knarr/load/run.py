@@ -306,10 +306,17 @@ class _Run:
         if self._scenario.script is not None:
             await self._run_script(self._scenario.script)
         await self._steps.settle()
-        with suppress(ApiError):  # The steps report a server that fails.
-            found = list_objects(self._client, NAMESPACES, label_selector=f"{LABEL}={self._id}")
-            if lost := {*self._namespaces} - {name_of(each) async for each in found if not is_terminating(each)}:
-                self._steps.gaps.append(f"{len(lost)} of the run's namespaces were deleted before its end")
+        await self._check_namespaces_exist()
+
+    async def _check_namespaces_exist(self) -> None:
+        try:
+            found = list_objects(self._client._patient(), NAMESPACES, label_selector=f"{LABEL}={self._id}")
+            present = {name_of(each) async for each in found if not is_terminating(each)}
+        except ApiError as error:
+            self._steps.gaps.append(f"cannot check that the run's namespaces still exist: {error.message}")
+            return
+        if lost := {*self._namespaces} - present:
+            self._steps.gaps.append(f"{len(lost)} of the run's namespaces were deleted before its end")
 
     async def _run_script(self, script: Callable[[Load], Awaitable[None]]) -> None:
         async with Client(self._client.connection, namespace=self._namespaces[0]) as client:

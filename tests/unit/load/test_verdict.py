@@ -256,3 +256,25 @@ def test_a_harness_without_cpu_time(cluster: Cluster, tmp_path: Path) -> None:
     assert run.returncode == 1 and not result["held"]
     assert any(gap.startswith("the harness got no CPU time") for gap in result["gaps"])
     assert row(result, "create configmaps")["p99_ms"] > 1000
+
+
+def test_a_run_that_cannot_check_its_namespaces_is_inconclusive(cluster: Cluster, tmp_path: Path) -> None:
+    scenario = tmp_path / "scenario.py"
+    scenario.write_text(f"""
+import knarr.load.run
+from knarr.client.errors import ConnectionFailed
+
+nodes = 0
+
+
+def fail(*arguments, **options):
+    raise ConnectionFailed("connection refused")
+
+
+async def steps(load):
+    await load.step("create", object={CONFIG_MAP}, count=1)
+    knarr.load.run.list_objects = fail
+""")
+    done = load(cluster, scenario, "-o", "json")
+    assert done.returncode == 1, done.stderr
+    assert any("cannot check that the run's namespaces" in gap for gap in json.loads(done.stdout)["gaps"])
