@@ -12,7 +12,7 @@ from knarr.kits.objects import Object
 from knarr.sdk.sync import SyncClient
 
 from tests.peers.differential.devices import build, claim
-from tests.unit.controllers.device_world import owned_by, pod
+from tests.unit.controllers.devices.device_world import owned_by, pod
 
 GPU = "example.com/gpu"
 NAMES = (f"requests.{GPU}", "requests.deviceclass.resource.kubernetes.io/c", "c.deviceclass.resource.k8s.io/devices")

@@ -16,7 +16,7 @@ SLOW = [
     "unit/load/test_verdict.py",
     "unit/*/test_odd_*.py",
     "unit/sdk/test_*.py",
-    "unit/controllers/test_*_safety.py",
+    "unit/controllers/*/test_*_safety.py",
     "unit/controllers/test_large_objects.py",
     "unit/controllers/test_server.py",
     "tidy/test_core.py",

@@ -27,8 +27,8 @@ from knarr.errors import Conflict, Invalid
 from knarr.network.services import parse_service
 
 from tests.unit.agent.pods import test_isolation as isolation
-from tests.unit.controllers import test_service_lb as balancers
-from tests.unit.controllers import test_storage as storage
+from tests.unit.controllers.services import test_service_lb as balancers
+from tests.unit.controllers.storage import test_storage as storage
 from tests.unit.controllers.support import World
 
 REAL = AsyncMock(**{"probe_tcp.return_value": None})  # a runtime that leaves probes to the agent

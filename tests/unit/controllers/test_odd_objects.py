@@ -22,9 +22,9 @@ from knarr.controllers import load
 from knarr.controllers.runtime.declare import META_PATHS, Catalog, Meta, Question
 from knarr.kits.text.timestamps import format_time
 
+from tests.unit.controllers.access.test_certificates import CLIENT, asked, authority
 from tests.unit.controllers.odd_values import RESOURCES, SEEDS, odd_objects, stored
 from tests.unit.controllers.support import START, World, settle
-from tests.unit.controllers.test_certificates import CLIENT, asked, authority
 
 CONTROLLERS = load()
 SETTINGS = authority()

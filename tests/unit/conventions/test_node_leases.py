@@ -1,5 +1,5 @@
 """Goal: the masters announce the interval that size, settings and feature level allow, and a Lease states it.
-Method: tables. tests/unit/controllers/test_lease_intervals.py has the timing."""
+Method: tables. tests/unit/controllers/nodes/test_lease_intervals.py has the timing."""
 
 import time
 

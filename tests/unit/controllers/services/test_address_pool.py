@@ -22,8 +22,8 @@ from knarr.network.virtual.pool import (
     parse_pool,
 )
 
+from tests.unit.controllers.services.test_service_lb import addresses, node, service
 from tests.unit.controllers.support import World
-from tests.unit.controllers.test_service_lb import addresses, node, service
 
 POOL = "10.0.0.201-10.0.0.202"
 

@@ -12,7 +12,7 @@ from knarr.controllers.devices.device_taint_eviction import CONTROLLER
 from knarr.kits.text.timestamps import format_time
 
 from tests.peers.differential.devices import claim, resource_slice, rule
-from tests.unit.controllers.device_world import NAMED, allocated, pod, run_pod, run_pod_with_extended_resource
+from tests.unit.controllers.devices.device_world import NAMED, allocated, pod, run_pod, run_pod_with_extended_resource
 from tests.unit.controllers.support import START, World
 
 TAINT = {"key": "broken", "value": "fan", "effect": "NoExecute", "timeAdded": format_time(START)}

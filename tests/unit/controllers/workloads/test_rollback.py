@@ -9,7 +9,7 @@ from knarr.client.resources import DEPLOYMENTS, REPLICA_SETS
 from knarr.client.rollouts import RolloutFailed, rollout_status
 from knarr.conventions.rollouts import COMPLETED_REVISION, RESTART_ON_CHANGE, ROLLBACK_ON_FAILURE, ROLLED_BACK
 
-from tests.unit.controllers.rollout_world import DEADLINE, RolloutWorld, running, workload
+from tests.unit.controllers.workloads.rollout_world import DEADLINE, RolloutWorld, running, workload
 
 ON = {ROLLBACK_ON_FAILURE: "true"}
 LONG = 10 * DEADLINE

@@ -16,7 +16,7 @@ from knarr.controllers.runtime.main import RunConfig, serve
 from knarr.conventions import rollouts
 
 from tests.support.polling import eventually
-from tests.unit.controllers.rollout_world import workload
+from tests.unit.controllers.workloads.rollout_world import workload
 
 BOTH = {rollouts.RESTART_ON_CHANGE: "true", rollouts.ROLLBACK_ON_FAILURE: "true"}
 

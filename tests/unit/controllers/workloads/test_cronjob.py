@@ -18,7 +18,7 @@ from knarr.controllers.workloads import cronjob
 from knarr.kits.cron import Schedule, latest_due_run
 
 from tests.unit.controllers.support import START, World
-from tests.unit.controllers.test_job_failures import step_refusing
+from tests.unit.controllers.workloads.test_job_failures import step_refusing
 
 KEY = "default/c"
 DONE = {"type": "Complete", "status": "True"}

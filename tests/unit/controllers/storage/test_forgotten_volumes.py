@@ -14,8 +14,8 @@ from knarr.controllers.storage._rows import SELECTED_NODE
 from knarr.conventions.volume_reports import UNCONFIRMED_MAX, UNCONFIRMED_PREFIX, unconfirmed_volumes
 from knarr.kits.text.timestamps import format_time
 
+from tests.unit.controllers.storage.test_storage import MODULES, change, claim, state, world
 from tests.unit.controllers.support import World
-from tests.unit.controllers.test_storage import MODULES, change, claim, state, world
 
 
 class Cluster:

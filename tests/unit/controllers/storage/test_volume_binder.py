@@ -16,8 +16,8 @@ from knarr.controllers.storage._rows import (
     SELECTED_NODE,
 )
 
+from tests.unit.controllers.storage.test_storage import CHOSEN, change, claim, state, volume, world
 from tests.unit.controllers.support import World
-from tests.unit.controllers.test_storage import CHOSEN, change, claim, state, volume, world
 
 BINDER = "persistentvolume-binder"
 BY_NAME = {"namespace": "a", "name": "c"}

@@ -10,7 +10,7 @@ from knarr.controllers import load
 from knarr.conventions.resource_claims import ADMIN_ACCESS_LABEL, FINALIZER, POD_CLAIM_ANNOTATION, pod_claims
 
 from tests.peers.differential.devices import claim
-from tests.unit.controllers.device_world import (
+from tests.unit.controllers.devices.device_world import (
     GENERATED,
     NAMED,
     allocated,

@@ -12,7 +12,7 @@ from knarr.client.resources import CONFIG_MAPS, CONTROLLER_REVISIONS, DAEMON_SET
 from knarr.controllers.workloads.restart_on_change import SOURCES_MAX, WAIT_SECONDS_MAX
 from knarr.conventions.rollouts import RESTART_ON_CHANGE, RESTARTED
 
-from tests.unit.controllers.rollout_world import RolloutWorld, running, workload
+from tests.unit.controllers.workloads.rollout_world import RolloutWorld, running, workload
 
 ALL_KINDS = pytest.mark.parametrize("resource", [DEPLOYMENTS, STATEFUL_SETS, DAEMON_SETS], ids=lambda each: each.kind)
 SECRET = {"secretRef": {"name": "db"}}

@@ -28,8 +28,8 @@ from knarr.controllers.workloads._daemonset import rollout
 from knarr.controllers.workloads._statefulset import claims
 from knarr.kits.text.timestamps import format_time
 
-from tests.unit.controllers import test_daemonset, test_statefulset
 from tests.unit.controllers.lagging import Lagging, Written
+from tests.unit.controllers.workloads import test_daemonset, test_statefulset
 
 SEEDS = range(40)
 SEEDS_FOR_FAULTS = range(400)  # the first failure ends the search

@@ -9,8 +9,8 @@ from knarr.client.resources import ENDPOINT_SLICES, NODES, PODS, SERVICES
 from knarr.controllers.services import endpointslice
 from knarr.controllers.services._topology import UnsafeHintsError, assign_zone_hints
 
+from tests.unit.controllers.services.test_endpoints import pod, service
 from tests.unit.controllers.support import World
-from tests.unit.controllers.test_endpoints import pod, service
 
 THIRDS = dict.fromkeys("abc", 1 / 3)
 

@@ -14,8 +14,8 @@ from knarr.network.family import IPV4, IPV6
 from knarr.network.services import parse_service
 from knarr.network.virtual.pool import REQUESTED_ANNOTATION, SUBNET_ANNOTATIONS, parse_assignment, parse_pool
 
+from tests.unit.controllers.services.test_service_lb import addresses, change_spec, node, service
 from tests.unit.controllers.support import World
-from tests.unit.controllers.test_service_lb import addresses, change_spec, node, service
 
 POOL_4, POOL_6 = "10.0.0.201-10.0.0.202", "fd00::201-fd00::202"
 BOTH = (POOL_6, POOL_4)

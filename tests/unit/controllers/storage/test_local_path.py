@@ -10,8 +10,8 @@ from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_V
 from knarr.controllers.storage import local_path, pv_protection
 from knarr.controllers.storage._rows import OLD_PROVISIONER, PROVISIONER, SELECTED_NODE
 
+from tests.unit.controllers.storage.test_storage import CHOSEN, change, claim, state, volume, world
 from tests.unit.controllers.support import World
-from tests.unit.controllers.test_storage import CHOSEN, change, claim, state, volume, world
 
 RETAIN = {"persistentVolumeReclaimPolicy": "Retain"}
 LARGER = {"resources": {"requests": {"storage": "3Gi"}}}

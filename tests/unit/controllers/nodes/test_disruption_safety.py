@@ -21,7 +21,7 @@ from knarr.controllers.runtime.plan import Plan
 from knarr.kits.text.timestamps import format_time
 
 from tests.unit.controllers.lagging import Lagging
-from tests.unit.controllers.test_disruption import put_budget, put_owner, put_pod
+from tests.unit.controllers.nodes.test_disruption import put_budget, put_owner, put_pod
 
 Reconcile = Callable[[Views, str, datetime], Plan]
 

@@ -10,7 +10,7 @@ from knarr.client.resources import NODES, SERVICES
 from knarr.kits.objects import find_condition
 from knarr.network.balancer_status import CONFLICT_CONDITION
 
-from tests.unit.controllers.test_service_lb import addresses, node, service, world
+from tests.unit.controllers.services.test_service_lb import addresses, node, service, world
 
 
 def written(web: Object, manager: str, address: str = "") -> Object:

@@ -7,8 +7,8 @@ from knarr import Cluster
 
 from tests.peers.differential.devices import rule
 from tests.support.polling import eventually
-from tests.unit.controllers.device_world import GENERATED, allocated, consumer, pod, template
-from tests.unit.controllers.test_restart_and_rollback_server import running_apart
+from tests.unit.controllers.devices.device_world import GENERATED, allocated, consumer, pod, template
+from tests.unit.controllers.workloads.test_restart_and_rollback_server import running_apart
 
 NAMES = ("device_taint_eviction", "resource_claim", "resource_claim_template")
 

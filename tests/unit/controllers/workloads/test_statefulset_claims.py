@@ -12,7 +12,7 @@ from knarr.controllers.runtime.plan import Write
 from knarr.controllers.workloads import statefulset
 
 from tests.unit.controllers.support import Refused, World, settle
-from tests.unit.controllers.test_statefulset import CLAIM, body, change, kept, names, pod, world
+from tests.unit.controllers.workloads.test_statefulset import CLAIM, body, change, kept, names, pod, world
 
 OPERATOR = {"apiVersion": "example.com/v1", "kind": "Database", "name": "db", "uid": "operator"}
 RETAIN = kept("Retain", "Retain")

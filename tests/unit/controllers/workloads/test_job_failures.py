@@ -17,7 +17,7 @@ from knarr.controllers.workloads._job.pods import FAILURES, IGNORED, INDEX, TRAC
 from knarr.kits.text.timestamps import format_time
 
 from tests.unit.controllers.support import START, Refused, World
-from tests.unit.controllers.test_job import KEY, conditions, pods, run, spec, status, the_job, world
+from tests.unit.controllers.workloads.test_job import KEY, conditions, pods, run, spec, status, the_job, world
 
 PER_INDEX: Object = {"completionMode": "Indexed", "backoffLimitPerIndex": 1, "backoffLimit": 2**31 - 1}
 DISRUPTED = {"type": "DisruptionTarget", "status": "True"}
