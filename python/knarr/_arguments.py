@@ -37,7 +37,7 @@ def is_text(value: object) -> bool:
 
 
 def is_flag(value: object) -> bool:
-    """Whether its truth is what it says. The string "false" is true."""
+    """Whether a value's truthiness matches its meaning. That fails for the string "false", which is truthy."""
     return not isinstance(value, str) or value.lower() in ("", "1", "true", "yes", "on")
 
 

@@ -589,7 +589,7 @@ class Scheduler:
 
     def __new__(cls, gateway: Gateway, configuration: bytes | None = None) -> Scheduler: ...
     def metrics(self) -> str:
-        """Its metrics in Prometheus' format; empty once it has stopped."""
+        """The scheduler's metrics in Prometheus' format; empty once it has stopped."""
 
     def stop(self) -> None:
         """Stop the thread. A second call does nothing."""
@@ -1069,7 +1069,7 @@ class Track:
         end, and `started`, `failed` or `deleted`."""
 
     def waiting(self) -> list[tuple[str, float]]:
-        """The other pods: key, and seconds since it was first seen."""
+        """For each of the other pods: its key, and the seconds since it was first seen."""
 
     def cancel(self) -> None: ...
 

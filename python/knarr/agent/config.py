@@ -25,7 +25,7 @@ CRASH_BACKOFF_MAX = 300
 class AgentConfig(CheckedFields):
     """The settings of one node."""
 
-    kubeconfig: Path  # Its user is system:node:NODE_NAME.
+    kubeconfig: Path  # The kubeconfig's user is system:node:NODE_NAME.
     node_name: str
     node_ip: str
     data_dir: Path
@@ -36,7 +36,7 @@ class AgentConfig(CheckedFields):
     cluster_dns: tuple[str, ...] = ()  # the nameservers of ClusterFirst pods
     cluster_domain: str = "cluster.local"
     cluster_cidr: str = "10.244.0.0/16"
-    pod_cidr: str = ""  # It overrides the Node's spec.podCIDR.
+    pod_cidr: str = ""  # This range overrides the Node's spec.podCIDR.
     bridge: str = "knarr0"
     cni_bin_dirs: tuple[str, ...] = ("/opt/cni/bin", "/usr/lib/cni", "/usr/libexec/cni")
     port: int = 10250  # 0 starts no node server.
@@ -47,8 +47,8 @@ class AgentConfig(CheckedFields):
     client_ca: Path | None = None
     pki_dir: Path | None = None  # the certificates whose expiry the metrics report
     renewal_failures: Path | None = None  # a file with the number of failed certificate renewals
-    labels: Mapping[str, str] = field(default_factory=dict)  # They are set at every start.
-    taints: Sequence[Mapping[str, str]] = ()  # They are set only on a new Node.
+    labels: Mapping[str, str] = field(default_factory=dict)  # The labels are set at every start.
+    taints: Sequence[Mapping[str, str]] = ()  # The taints are set only on a new Node.
     max_pods: int = 110
     system_reserved_memory: int = 100 << 20  # withheld from pods, unless eviction_hard sets memory.available
     resolv_conf: Path = Path("/etc/resolv.conf")
@@ -77,9 +77,10 @@ class AgentConfig(CheckedFields):
     volume_bin_seconds: float = 3 * 86400  # how long deleted volumes stay in the bin
     node_ipv6: str = ""  # the node's second address in a cluster with IPv6; "" detects it
     routed_cidrs: tuple[str, ...] = ()  # pod ranges that the network routes to the nodes: they are not masqueraded
-    directories: tuple[Directory, ...] = ()  # those that this host writes to; the agent reports their faults
+    directories: tuple[Directory, ...] = ()  # the directories that this host writes to; the agent reports their faults
     shared_settings: Mapping[str, str] = field(default_factory=dict)  # see conventions/shared_settings.py
-    _forwarder: Forwarder | None = None  # that of a cluster's host, which both kubeconfigs name as their server
+    # The forwarder of a cluster's host, which both kubeconfigs name as their server.
+    _forwarder: Forwarder | None = None
 
     @property
     def real(self) -> bool:

@@ -31,8 +31,10 @@ PROXY_USER = "system:kube-proxy"
 PODS_WAIT_SECONDS_MAX = 30.0
 """How long other watches wait for their turn after a lost connection."""
 TURN_FACTOR = 20
-"""Their turn comes at random, within this many times as long as the pod watch took to resume. A master that has just
-got thousands of nodes is slow, and so gets their other watches gradually."""
+"""The other watches' turn comes at random, within this many times as long as the pod watch took to resume.
+
+A master that has just got thousands of nodes is slow, and so gets their other watches gradually.
+"""
 NODES_PER_SECOND = 300
 """The pause is at most a second for this many nodes. In a small cluster, a slow master is not helped by it."""
 
@@ -177,7 +179,7 @@ class _ProxyClient(_AgentClient):
                 async for chunk in super().stream(path, **options):
                     yield chunk
                     del chunk  # Free it while the watch is idle.
-            except Forbidden as error:  # It comes before the first chunk.
+            except Forbidden as error:  # The refusal comes before the first chunk.
                 if was_separate:
                     raise
                 self._stop_impersonating(error)

@@ -67,9 +67,10 @@ class Record:
     claim_uid: str = ""
     is_reused: str = ""  # "true" once a second claim has mounted it
     exceeded: str = ""  # the size that it has passed, which an Event has reported
-    mounted_inode: str = ""  # of the directory that the last container got
+    mounted_inode: str = ""  # the inode of the directory that the last container got
     mounted_since: str = ""  # when that took the place of another one, in RFC 3339
-    pod_uid: str = ""  # of the last pod that mounted it. A pod with one claim does not replace a pod with several.
+    # The UID of the last pod that mounted the volume. A pod with one claim does not replace a pod with several.
+    pod_uid: str = ""
     pod_claims: str = ""  # the names of that pod's claims, separated by commas
     # A restore or a move sets the remaining fields. They are about the directory that has this `inode`.
     inode: str = ""

@@ -56,7 +56,8 @@ async def serve(
 
 async def _start(agent: Agent, on_ready: Callable[[], None] | None, companions: Sequence[CompanionTask]) -> None:
     await agent.serve(companions)
-    if "pod-network" not in agent.config.disabled:  # Otherwise it waits for an add-on, which needs a running cluster.
+    # Otherwise readiness waits for an add-on, which needs a running cluster.
+    if "pod-network" not in agent.config.disabled:
         await agent.node.ready.wait()
     if on_ready is not None:
         on_ready()

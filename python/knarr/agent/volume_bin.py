@@ -44,7 +44,8 @@ class BinEntry:
     claim: str  # NAMESPACE/NAME, or "" if it is unknown
     time: float
     reason: str
-    record: Mapping[BinKey, str]  # It also has the other fields of a `Record`. It is empty if the disk was full.
+    # The record also has the other fields of a `Record`. It is empty if the disk was full.
+    record: Mapping[BinKey, str]
 
     @property
     def namespace(self) -> str:

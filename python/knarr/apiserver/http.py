@@ -104,7 +104,7 @@ class StreamedResponse:
     content_type: str
     chunks: AsyncIterator[bytes]
     weight: int  # How much this response counts towards the limits on concurrent streams.
-    keep_alive: bytes = b""  # This is sent while there are no chunks.
+    keep_alive: bytes = b""  # These bytes are sent while there are no chunks.
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,7 +124,7 @@ class Route:
 
     method: str
     pattern: str
-    handler: Callable[[Any, Request], Response | StreamedResponse]  # Its first argument is the `ApiServer`.
+    handler: Callable[[Any, Request], Response | StreamedResponse]  # The handler's first argument is the `ApiServer`.
     authorizes: bool = False  # The handler checks permissions itself. This is not allowed on a resource's path.
     reads: Sequence[Reads] = ()  # The first that applies is authorized instead of the path.
 

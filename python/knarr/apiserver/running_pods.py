@@ -32,7 +32,7 @@ class RunningPod(NamedTuple):
     node: str
     labels: bytes  # The pod's labels, as JSON.
     containers: list[str]  # The names of the running containers.
-    annotations: Mapping[str, str]  # Only those that set the usage on hollow nodes.
+    annotations: Mapping[str, str]  # Only the annotations that set the usage on hollow nodes.
 
 
 def list_running(local: Local, namespace: str, selectors: Mapping[str, str]) -> Iterator[RunningPod]:

@@ -28,19 +28,19 @@ _FEATURES: Final = {
 
 
 class Upgrade(TypedDict):
-    level: int  # that the cluster uses
+    level: int  # the feature level that the cluster uses
     nextLevel: int
     heldBack: list[str]
     olderMasters: list[str]
     absentMasters: list[str]
-    secondsLeft: int  # They pass only while both lists of masters are empty.
+    secondsLeft: int  # The seconds pass only while both lists of masters are empty.
 
 
 @dataclass(slots=True)
 class Countdown:
-    level: int  # that it leads to
+    level: int  # the feature level that the countdown leads to
     seconds: int = 0  # for which all masters have run with that level
-    term: int = 0  # of the last leader that had that level
+    term: int = 0  # the term of the last leader that had that level
     installations: dict[str, str] = field(default_factory=dict)  # by master; see GroupRecord
 
 

@@ -314,7 +314,7 @@ def fetch_from_agent(
 
 
 def is_hollow(node: Object) -> bool:
-    """Whether it is a hollow node, which runs no containers."""
+    """Whether a node is hollow, and so runs no containers."""
     version: str = (node["status"].get("nodeInfo") or {}).get("containerRuntimeVersion", "")
     return not version or version.startswith("hollow:")  # The nodes of load tests name no runtime.
 

@@ -19,9 +19,10 @@ if TYPE_CHECKING:
 COMMAND_WORDS: Final = "knarr.command_words"  # the key in click's context of words such as `volume restore`
 #: A subcommand can be called by each name of its row.
 _ALIASES: Final = (("list", "ls"), ("remove", "rm", "delete"))
-#: These are not global, but many commands have them. Their value may look like a command: `--data-dir store`.
+#: These flags are not global, but many commands have them. Their value may look like a command: `--data-dir store`.
 _COMMON_WITH_VALUE: Final = ("--data-dir", "--config", "--output", "-o")
-#: Their own --kubeconfig selects the cluster, like the global flag. For a host's commands it names a file to write.
+#: The --kubeconfig of these commands selects the cluster, like the global flag. For a host's commands it names a file
+#: to write.
 _READ_KUBECONFIG: Final = ("controllers", "scheduler")
 
 

@@ -20,8 +20,8 @@ if TYPE_CHECKING:
 
 Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
-_KEY: Final = "knarr.global_flags"  # of the given flags in click's context
-#: These take effect only in requests that are sent through a Session.
+_KEY: Final = "knarr.global_flags"  # the key of the given flags in click's context
+#: These flags take effect only in requests that are sent through a Session.
 _SESSION_ONLY: Final = ("request-timeout", "v", "warnings-as-errors", "match-server-version")
 
 
@@ -48,7 +48,10 @@ def session_flags(function: Decorated) -> Decorated:
 
 
 def _with_options(function: Decorated, kind: type[ConnectionOption]) -> Decorated:
-    """Only the two most common flags are options of click, so that the help stays short."""
+    """Add the connection flags to a command.
+
+    Only the two most common flags are options of click, so that the help stays short.
+    """
 
     def keep(context: click.Context, option: click.Parameter, value: str | None) -> None:
         if value is not None:

@@ -22,8 +22,8 @@ from knarr.kits.objects import Object
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import format_micro_time
 
-_CHANGES_MAX: Final = 10  # of one entry in an overview
-_LINES_MAX: Final = 12  # of one change in an overview
+_CHANGES_MAX: Final = 10  # the most changes shown per entry in an overview
+_LINES_MAX: Final = 12  # the most lines shown per change in an overview
 _AUTHOR_MAX: Final = 80  # characters of a user's or a program's name
 
 Causes = Mapping[int, Change]
@@ -34,7 +34,7 @@ class View(NamedTuple):
     """How to print."""
 
     now: datetime
-    namespace: str | None = None  # the one that was asked for; the others are named
+    namespace: str | None = None  # the namespace that was asked for; other namespaces are named in the output
     is_detailed: bool = False  # whether to print whole objects and values
     shows_secrets: bool = False
 

@@ -26,9 +26,9 @@ GROUPS: Final = {
     "Protect and repair": "volume snapshot upgrade certs keys secrets store recover reset",
     "Advanced": "unit loglevel envtest load server controllers scheduler agent",
 }
-#: These work on any system, as kubectl's commands do. All others manage or measure a Linux host.
+#: These commands work on any system, as kubectl's commands do. All others manage or measure a Linux host.
 CLIENT_VERBS: Final = ("compose", "dashboard", "envtest", "history", "plan", "tenant", "undo", "why")
-#: These run servers or controllers, whose writes are not one act of a user.
+#: These commands run servers or controllers, whose writes are not one act of a user.
 _LONG_RUNNING: Final = (
     "agent",
     "controllers",

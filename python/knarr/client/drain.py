@@ -150,7 +150,7 @@ async def _evict_pods(
             except ApiError as error:
                 if not any(cause.get("reason") == "NamespaceTerminating" for cause in error.causes()):
                     yield f"error when evicting {which}: {error.message}"
-                elif "deletionTimestamp" in pod["metadata"]:  # it cannot be evicted, but it is leaving
+                elif "deletionTimestamp" in pod["metadata"]:  # the pod cannot be evicted, but it is leaving
                     leaving += [] if options.dry_run else [pod]
                 else:
                     which = f'pod "{name}" from terminating namespace "{namespace}"'

@@ -149,7 +149,7 @@ class Recorder:
             elif isinstance(outcome, NotFound) and known is not None:
                 self._sent.pop(key, None)
                 expired[key] = each
-            elif outcome is not None:  # None: its namespace is being deleted
+            elif outcome is not None:  # None: the event's namespace is being deleted
                 self.dropped += each.times
                 _log.info("event not recorded", extra={"reason": each.event.reason, "error": str(outcome)})
         return expired

@@ -37,7 +37,7 @@ def short_form(change: FieldChange, *, width: int | None = _WIDTH) -> str:
         return f"{path}: {_shown(_value_text(change.new if change.old is None else change.old), width)}"
     old = _value_text(change.old)
     new = _value_text(change.new)
-    if old == new:  # they differ in type, as 1 and "1" do
+    if old == new:  # the values differ in type, as 1 and "1" do
         old = json.dumps(change.old)
         new = json.dumps(change.new)
     if width is not None and max(len(old), len(new)) > width and (skipped := _common_length(old, new) - _LEAD) > 0:

@@ -23,7 +23,7 @@ from knarr.conventions import helm
 from knarr.conventions.helm import LOCKING_STATUSES, Record, Release
 from knarr.kits.objects import labels_of
 
-DURATION_MAX: Final = timedelta(hours=6)  # of a command
+DURATION_MAX: Final = timedelta(hours=6)  # the longest that a Helm command is assumed to run
 #: Between two writes of a command that does not wait for anything.
 _STEP: Final = timedelta(seconds=3)
 #: How long a command may write before its first record, as for definitions, and after its last, to clean up.
@@ -42,8 +42,8 @@ class Command:
     release: Release
     verb: str  # install, upgrade, rollback, uninstall or test
     first: Change  # the write of a record by which it is known
-    writes: list[Change] = field(default_factory=list)  # of records, oldest first
-    has_ended: bool = False  # Otherwise it was killed, or is still running.
+    writes: list[Change] = field(default_factory=list)  # the writes of release records, oldest first
+    has_ended: bool = False  # Otherwise the command was killed, or is still running.
     has_rolled_back: bool = False
 
     @property
@@ -78,7 +78,10 @@ def record_of(change: Change) -> Record | None:
 
 
 def is_helm_itself(program: str) -> bool:
-    """Other programs, such as Terraform and Flux, contain Helm, and make other writes too."""
+    """Whether a program is Helm itself.
+
+    Other programs, such as Terraform and Flux, contain Helm, and make other writes too.
+    """
     return program.startswith("Helm/")
 
 
@@ -198,7 +201,10 @@ def candidates(commands: Sequence[Command], change: Change) -> list[Command]:
 
 
 def _steps_from_record(command: Command, change: Change) -> float:
-    """In revisions. Helm writes its record just before it creates a hook, and just after deleting a former one."""
+    """The distance in revisions between a change and the command's record.
+
+    Helm writes its record just before it creates a hook, and just after deleting a former one.
+    """
     steps = (change.revision - each.revision for each in command.writes)
     if change.operation == "create" and helm.is_hook(change.after):
         return min((each for each in steps if each > 0), default=math.inf)

@@ -38,7 +38,7 @@ class Change:
     user: str = ""  # empty if the master that made the write records no history
     program: str = ""  # the User-Agent
     command: str = ""  # such as `knarr apply`, if the program sent one
-    verb: str = ""  # of the request: a deletion that waits for finalizers is an update with the verb `delete`
+    verb: str = ""  # the request's verb; a deletion that waits for finalizers is an update with the verb `delete`
     subresource: str = ""
     category: str = "edit"  # edit, controller or status
     operation: str = "update"  # create, update, delete or erase

@@ -23,7 +23,7 @@ class HelmEntry(Entry):
     helm: Command
     pieces: frozenset[str]  # the ids of those stored entries
     unsure: tuple[Change, ...]  # changes that this or another command has made, whichever entry has them now
-    rivals: frozenset[Command]  # those other commands
+    rivals: frozenset[Command]  # the other commands
 
 
 async def read_commands(client: Client, *, limit: int | None = None, **filters: Unpack[Filters]) -> History:
@@ -46,7 +46,7 @@ async def read_commands(client: Client, *, limit: int | None = None, **filters: 
 
 
 async def join_commands(client: Client, history: History) -> History:
-    """The same changes, grouped by command. If none is Helm's, it makes no request and returns its argument."""
+    """A history's changes, grouped by command. If none is Helm's, this makes no request and returns its argument."""
     changes = _changes_of(history)
     commands, is_stale = await _commands_near(client, changes)
     if not commands:

@@ -112,7 +112,7 @@ class HttpClient:
 
             wire = AsyncioWire()
         self.wire = wire
-        self.timeout_seconds = _READ_TIMEOUT  # for one response of `call` and `request`
+        self.timeout_seconds = _READ_TIMEOUT  # the timeout for one response of `call` and `request`
         self._retries_reads = False
         self._manager_params = {"fieldManager": field_manager} if field_manager else None
 

@@ -332,7 +332,7 @@ class ObjectSink(_ParsingSink):
     def __init__(
         self,
         handler: Handler | None = None,
-        objects: type[Object] = dict,  # their dict class
+        objects: type[Object] = dict,  # the dict class of the objects
         keep: Callable[[Object], Object] | None = None,  # selects the parts to store; by default all
     ) -> None:
         super().__init__(objects)

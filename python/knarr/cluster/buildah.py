@@ -36,14 +36,16 @@ _NEWER_SYNTAX: Final = (
 
 
 class Invocation(NamedTuple):
-    arguments: list[str]  # of `buildah build`
+    arguments: list[str]  # the arguments of `buildah build`
     environment: dict[str, str]  # variables to add
     needs_docker_format: bool
     cure: str  # what may help if the build fails; empty if nothing is known
 
 
 def prepare(arguments: Sequence[str], scratch: Path) -> Invocation:
-    """arguments: those of `docker build`, beginning with --file=. scratch must last until the build ends.
+    """Convert the arguments of `docker build`, which begin with --file=, for buildah.
+
+    scratch must last until the build ends.
 
     Raises OSError.
     """

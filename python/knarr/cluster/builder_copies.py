@@ -25,7 +25,7 @@ _ERRORS: Final = (OSError, ValueError, subprocess.CalledProcessError)
 
 
 class _Copy(NamedTuple):
-    builder: tuple[str, ...]  # its command
+    builder: tuple[str, ...]  # the builder's command
     name: str
     id: str
 

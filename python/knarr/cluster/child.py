@@ -61,7 +61,10 @@ def compute_in_child(work: Callable[[], bytes], failed: str) -> bytes:
 
 
 def create_memory_file(name: str) -> int:
-    """Returns its descriptor. Portable builds of Python, such as conda's, lack os.memfd_create."""
+    """Create a file in memory, and return its descriptor.
+
+    Portable builds of Python, such as conda's, lack os.memfd_create.
+    """
     descriptor: int = ctypes.CDLL(None, use_errno=True).memfd_create(name.encode(), _MFD_CLOEXEC)
     if descriptor < 0:
         number = ctypes.get_errno()

@@ -140,7 +140,10 @@ def builder_images(config: Config) -> dict[str, set[str]]:
 
 
 def _build_repeatably_with_buildah(invocation: buildah.Invocation, say: Say) -> None:
-    """Its cache fails on a base image without a history. Fixed times then keep the id, if each step is repeatable."""
+    """Build with buildah so that the image id repeats.
+
+    buildah's cache fails on a base image without a history. Fixed times then keep the id, if each step is repeatable.
+    """
     output = bytearray()
     with subprocess.Popen(
         [*BUILDAH, "build", "--layers", buildah.DOCKER_FORMAT, *invocation.arguments],

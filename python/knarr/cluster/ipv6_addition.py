@@ -56,7 +56,7 @@ def add(config: Config, request: Request, warn: Callable[[str], None]) -> list[s
         service_cidr = _new_service_cidr(added, service_cidrs) if added.services else None
         if service_cidr:  # An admission policy may forbid it.
             call(config, "POST", f"{SERVICE_CIDRS}?dryRun=All", service_cidr)
-        if added.pods:  # These come first, because a Service with IPv6 needs pods that have it.
+        if added.pods:  # The pod ranges come first, because a Service with IPv6 needs pods that have it.
             system["metadata"]["annotations"] = ipv6.annotations_with(system, added)
             call(config, "PUT", NAMESPACE_PATH, system)
         if service_cidr:

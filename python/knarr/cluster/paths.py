@@ -42,7 +42,7 @@ class Paths:
     masters = _Entry("masters.json")  # The last known addresses of the masters.
     invitation = _Entry("invitation")  # This master's identity in the group that it joined.
     group = _Entry("group.json")  # This host's group of masters and, on a master, its store's applied index.
-    progress = _Entry("progress")  # That index, if it has grown since group.json was written.
+    progress = _Entry("progress")  # The applied index, if it has grown since group.json was written.
     replaced = _Entry("replaced")  # The stores and keys that a restore or a join has replaced.
     backups = _Entry("backups")  # The default directory of backups.
     kept_backups = _Entry("kept-backups")  # The paths that `reset` or `leave` has kept, separated by NUL bytes.

@@ -236,7 +236,7 @@ def with_current_address(config: Config, say: Say) -> Config:
 
 
 def no_address_error(config: Config) -> Refusal:
-    """For a host that has lost its detected address, and has none to move to."""
+    """The error for a host that has lost its detected address, and has none to move to."""
     lost = f"{config.node_ip} is not an address of this host any more"
     if config.node_ip_on_vpn:
         return Refusal(f"{lost}: its VPN is down", "start the VPN, or name another address with --node-ip")

@@ -70,7 +70,7 @@ def copy_to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say
         raise Refusal(str(cause), "nothing has changed here; see docs/operating/etcd.md") from None
     earlier = latest_group(config)
     move_store_aside(config)
-    if not kept and config.paths.history.is_dir():  # It refers to the old revisions.
+    if not kept and config.paths.history.is_dir():  # The history refers to the old revisions.
         move_entries(config.paths.history, old_store_path(config) / config.paths.history.name)
     # Allow the legacy CA again: etcd has its own feature level, so an older version may run and copy the data back.
     (config.paths.pki / raft_ca.REQUIRED).unlink(missing_ok=True)

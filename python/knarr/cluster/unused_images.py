@@ -34,13 +34,13 @@ _WORKLOADS: Final = (  # Pods come first: they are many, and the templates shoul
 
 @dataclass(frozen=True)
 class UnusedImages:
-    """Those of one revision of the list, oldest first."""
+    """The unused images of one revision of the list, oldest first."""
 
     revision: int = 0
     superseded: Sequence[Entry] = ()  # A later build of the same repository was loaded.
     last_builds: Sequence[Entry] = ()
     new: Sequence[Entry] = ()  # last builds that were loaded within NEW_SECONDS
-    stale_keys: Collection[str] = ()  # of load times whose entries are gone
+    stale_keys: Collection[str] = ()  # the keys of load times whose entries are gone
 
     @property
     def all(self) -> list[Entry]:
@@ -58,7 +58,7 @@ async def find(client: HttpClient, now: float) -> UnusedImages:
 
 
 async def users_of(client: HttpClient, images: Collection[Entry]) -> dict[Entry, list[str]]:
-    """For those images that are in use, the kind and name of each user; workloads come first. Raises ApiError."""
+    """For each image that is in use, the kind and name of each user; workloads come first. Raises ApiError."""
     users: dict[Entry, list[str]] = {}
     async for title, references in _workloads(client):
         names, digests = _names_and_digests(references)

@@ -56,7 +56,7 @@ def _describe(path: str) -> tuple[int, int, int, str]:
 
 
 def _ignore_lines(build: Build) -> list[str]:
-    """Those of .dockerignore. There are none if a builder might prefer another file, or if a pattern is unusual."""
+    """The lines of .dockerignore. There are none if a builder might prefer another file, or if a pattern is unusual."""
     file = Path(build.folder, ".dockerignore")
     rivals = (f"{build.folder}/.containerignore", f"{build.file}.dockerignore", f"{build.file}.containerignore")
     if not file.is_file() or any(map(os.path.exists, rivals)):

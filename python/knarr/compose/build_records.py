@@ -25,7 +25,7 @@ _ERRORS: Final = (OSError, ValueError, CalledProcessError, Refusal)
 
 
 class _Record(NamedTuple):
-    digest: str  # of the inputs
+    digest: str  # the digest of the build's inputs
     name: str  # the image's name in the Compose file
     image: str
     builder_state: list[str]

@@ -19,7 +19,7 @@ class Build(NamedTuple):
     inline: str  # the Dockerfile's text, instead of `file`
     arguments: tuple[str, ...]
     target: str
-    flags: tuple[str, ...]  # those that Docker and buildah have in common
+    flags: tuple[str, ...]  # the flags that Docker and buildah have in common
 
 
 def image_name(service: Service) -> str:

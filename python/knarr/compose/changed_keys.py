@@ -66,7 +66,11 @@ _SIDE_EFFECTS: Final = (
 
 
 def changed_keys(before: Sequence[Object], after: Sequence[Object]) -> list[str]:
-    """Both are one service's workload and routes. Only `image` and `scale` come with values, which are never secret."""
+    """The Compose keys that have changed.
+
+    `before` and `after` are one service's workload and routes. Only `image` and `scale` come with values, which are
+    never secret.
+    """
     old = _by_role(before)
     new = _by_role(after)
     keys: list[str] = []

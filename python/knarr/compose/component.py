@@ -40,11 +40,11 @@ class Component:
 
     title: str
     workload: Object
-    data: list[Object]  # its Secrets and ConfigMaps
-    names: list[Object]  # its headless Services
-    routes: list[Object]  # its other Services, its Ingress and its NetworkPolicy
+    data: list[Object]  # the service's Secrets and ConfigMaps
+    names: list[Object]  # the service's headless Services
+    routes: list[Object]  # the service's other Services, its Ingress and its NetworkPolicy
     claims: list[str]
-    needs_this_machine: bool  # whether it has a bind mount
+    needs_this_machine: bool  # whether the service has a bind mount
     build: Build | None
     dependencies: list[Dependency]
     restarts: Restarts
@@ -70,7 +70,7 @@ class Component:
 
 
 def dependencies_of(service: Service) -> list[Dependency]:
-    """Those in the active profiles. Compose has rejected the file if a required one is missing."""
+    """A service's dependencies in the active profiles. Compose has rejected the file if a required one is missing."""
     section = service.keys.section("depends_on")
     active = service.context.top.section("services").values
     dependencies = []

@@ -20,7 +20,7 @@ from knarr.kits.objects import Object, name_of
 
 @dataclass(frozen=True, slots=True)
 class Application:
-    labels: dict[str, str]  # of all its objects
+    labels: dict[str, str]  # the labels of all the application's objects
     components: list[Component]  # each after those that it depends on
     claims: list[Object]
     external_claims: list[str]
@@ -52,7 +52,7 @@ def convert(project: Project, target: Target) -> Application:
     _refuse_conflicts(components, context.top.section("services"))
     if not target.is_known:
         _warn_of_differences(components, context.top)
-    for section in ("volumes", "secrets", "configs"):  # One that no service uses does nothing.
+    for section in ("volumes", "secrets", "configs"):  # An entry that no service uses does nothing.
         context.top.section(section).skip_rest()
     context.top.report_unread()
     report.raise_refusals()

@@ -76,14 +76,14 @@ class Deployed:
 
     def with_dependencies(self, workloads: Sequence[Object]) -> list[Object]:
         names = [name_of(each) for each in workloads]
-        for name in names:  # It grows.
+        for name in names:  # The list grows during the loop.
             names += [each for each in dependencies_of(self.workloads[name]) if each in self.workloads.keys() - names]
         return [self.workloads[name] for name in names]
 
     def with_restarting_dependents(self, workloads: Sequence[Object]) -> list[Object]:
         """Adds the services that depend on these with `restart: true`, or as a proxy that resolves once."""
         names = [name_of(each) for each in workloads]
-        for name in names:  # It grows.
+        for name in names:  # The list grows during the loop.
             following = [other for other, terms in self.terms_of_dependents(name).items() if terms.get("restart")]
             following += [other for other, each in self.workloads.items() if _is_proxy_of(each, name)]
             names += [each for each in dict.fromkeys(following) if each in self.workloads.keys() - names]

@@ -68,7 +68,7 @@ class Differences:
         return self.present.get(reference_to(item))
 
     def objects(self) -> list[Object]:
-        """Those that `up` writes, apart from `new`."""
+        """The objects that `up` writes, apart from `new`."""
         own = (item for each in self.components for item in (*each.names, each.workload, *each.routes))
         return [self.application.policy, *own]
 
@@ -76,7 +76,10 @@ class Differences:
         return [name_of(each) for each in self.new if each["kind"] == CLAIM]
 
     def check_accepted(self, stored: Stored) -> dict[str, Object]:
-        """It needs the namespace. Raises Refusal, ApiError."""
+        """Check that the server accepts the objects and their pods.
+
+        The namespace must exist. Raises Refusal, ApiError.
+        """
         accepted = checks.check_accepted(stored, self.new, self.objects())
         checks.check_pods_admitted(stored, [each for each in self.components if each.title in self.replaced])
         return accepted
@@ -97,7 +100,7 @@ class Differences:
             item["metadata"]["namespace"] = self._stored.namespace
 
     def _is_leaving(self, item: Object) -> bool:
-        """With named services, only their own objects go."""
+        """Whether an object is to be deleted. With named services, only their own objects go."""
         if service_of(item) in self.untouched:
             return False
         if self._request.services and service_of(item) not in {each.name for each in self.components}:
@@ -132,7 +135,10 @@ class Differences:
         return (self._images and self._images.earlier_form(earlier or component)) or earlier
 
     def _differs(self, component: Component, present: Object | None, must_restart: bool) -> bool:
-        """Whether it needs new containers. This also sets a Job's digest, and the time of a Deployment's restart."""
+        """Whether a service needs new containers.
+
+        This also sets a Job's digest, and the time of a Deployment's restart.
+        """
         workload = component.workload
         if component.restarts.is_job:
             digest = short_id(json.dumps(workload["spec"], sort_keys=True))
@@ -177,7 +183,10 @@ class Differences:
                 yield component.title, obstacle
 
     def _has_filled_volumes(self, workload: Object) -> bool:
-        """Whether it is a finished task whose volumes go to a server of its name. Its own paths do not count then."""
+        """Whether a workload is a finished task whose volumes go to a server of its name.
+
+        Its own paths do not count then.
+        """
         spec = workload["spec"]["template"]["spec"]
         server = next((each for each in self.components if each.name == name_of(workload)), None)
         is_task = is_condition_true(workload, "Complete") and not {"ports", "readinessProbe"} & {*spec["containers"][0]}

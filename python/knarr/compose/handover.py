@@ -66,7 +66,7 @@ def predecessors(component: Component, present: Object | None, leaving: Sequence
 
 
 def _holdings(workload: Object) -> set[tuple[str, object]]:
-    """What only one service at a time should have."""
+    """The things in a workload that only one service at a time should have."""
     spec = workload["spec"]["template"]["spec"]
     container = spec["containers"][0]
     written = {each["name"] for each in container.get("volumeMounts") or () if not each.get("readOnly")}

@@ -14,7 +14,7 @@ from knarr.kits.objects import Object, name_of
 class Release(NamedTuple):
     components: Sequence[Component]
     replaced: Sequence[Object]  # the present workloads that it updates or removes
-    untouched: Sequence[Object]  # those of other profiles
+    untouched: Sequence[Object]  # the objects of other profiles
     claims: Sequence[Object]  # the project's present ones
     new_claims: Sequence[str]
 

@@ -73,7 +73,10 @@ class Move(NamedTuple):
 
 
 def find_moves(stored: Stored, application: Application, real: HttpClient | None = None) -> list[Move]:
-    """It changes nothing. real: reaches the nodes, if `stored` is a plan's copy. Raises Refusal, ApiError."""
+    """Find the image data that must move, without changing anything.
+
+    real: reaches the nodes, if `stored` is a plan's copy. Raises Refusal, ApiError.
+    """
     http = real or stored.client
     workloads = {service_of(each): each for each in stored.own(*WORKLOADS)}
     pods = [each for each in stored.pods() if is_active(each) and _image_id(each)]
@@ -84,7 +87,8 @@ def find_moves(stored: Stored, application: Application, real: HttpClient | None
     for component in application.components:
         workload = workloads.get(component.name)
         own = [each for each in pods if service_of(each) == component.name and controller_uid(each)]
-        is_task = component.restarts.is_job and not component.restarts.serves  # Its files are meant to end with it.
+        # A task's files are meant to end with it.
+        is_task = component.restarts.is_job and not component.restarts.serves
         if workload is None or not own or is_task:
             continue
         pod = min(own, key=lambda each: (not is_ready(each), each["metadata"]["creationTimestamp"]))
@@ -161,7 +165,7 @@ def _claim_paths(component: Component) -> Iterator[tuple[str, str]]:
 
 
 def _image_volumes(http: HttpClient, move: Move, paths: Sequence[str]) -> list[str]:
-    """Those paths that are a VOLUME of the running image. Raises Refusal if the node cannot hand them over."""
+    """The paths that are a VOLUME of the running image. Raises Refusal if the node cannot hand them over."""
     if not paths:
         return []
     pod: Object = move.pod | {"kind": "Pod"}
@@ -243,7 +247,10 @@ def _running_template(stored: Stored, move: Move) -> Object:
 
 
 def _with_claims(template: Object, move: Move) -> Object:
-    """In the order of a conversion, so that an unchanged service needs no second restart."""
+    """The template with the move's claims.
+
+    They are in the order of a conversion, so that an unchanged service needs no second restart.
+    """
     spec = template["spec"]
     container = spec["containers"][0]
     taken = {each["name"] for each in spec.get("volumes") or ()}

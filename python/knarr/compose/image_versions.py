@@ -64,7 +64,7 @@ class Images:
     def prepare(
         self, pull: str | None = None, seconds: float = float("inf"), titles: Collection[str] | None = None
     ) -> dict[str, KnownImage]:
-        """For `Target.images`. Raises Refusal if a service cannot get its image.
+        """Choose the images for `Target.images`. Raises Refusal if a service cannot get its image.
 
         pull: `always`, `missing` or `never` replaces each `pull_policy`. titles: only these services.
         """

@@ -145,7 +145,7 @@ class Lifecycle:
         wait_until(f"{self._title(workload)} to stop", pending, self._deadline, self._why(workload), self._say)
 
     def _pods(self, workload: Object) -> list[Object]:
-        """Also shortens the grace period of those that are stopping."""
+        """A workload's pods. This also shortens the grace period of the pods that are stopping."""
         pods = self._deployed.pods([name_of(workload)])
         if self._grace_seconds is not None:
             seconds = max(self._grace_seconds, 1)  # With 0, the pod would vanish while its container still runs.
@@ -171,7 +171,7 @@ class Lifecycle:
                     self._show(self._title(each), "restarted" if replaces else "started")
 
     def _awaited_conditions(self, workload: Object, starting: Sequence[Object], also_waiting: str) -> set[str]:
-        """Without the file, the most that a dependent can have asked for."""
+        """The conditions to wait for. Without the file, this is the most that a dependent can have asked for."""
         terms = self._deployed.terms_of_dependents(name_of(workload))
         strictest = COMPLETED if is_condition_true(workload, "Complete") else HEALTHY
         dependents = [name_of(each) for each in starting if name_of(workload) in dependencies_of(each)]

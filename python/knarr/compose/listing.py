@@ -16,7 +16,7 @@ from knarr.kits.text.timestamps import seconds_or_zero
 
 @dataclass(frozen=True, slots=True)
 class Container:
-    name: str  # of its pod; empty for a service that has none
+    name: str  # the name of the container's pod; empty for a service that has none
     image: str
     service: str
     state: str  # created, running, restarting, removing or exited
@@ -28,7 +28,7 @@ class Container:
 
 
 def list_containers(deployed: Deployed, workloads: Sequence[Object], now: float) -> Iterator[Container]:
-    """Those of `compose run` follow their service's. Raises ApiError."""
+    """List the containers. Containers of `compose run` follow their service's own. Raises ApiError."""
     pods = sorted(deployed.stored.pods(), key=lambda each: (each["metadata"]["creationTimestamp"], name_of(each)))
     services = deployed.stored.own("Service")
     for workload in workloads:

@@ -39,7 +39,7 @@ class Mounts:
         self._mounts: dict[str, Object] = {}  # by their path in the container
         self.filled: list[str] = []  # the volumes that start with the image's files
         self.claims: list[str] = []
-        self.inodes: list[str] = []  # of the mounted files of this machine
+        self.inodes: list[str] = []  # the inodes of the mounted files of this machine
         self.needs_this_machine = False
         self.has_writable_data = False
         self._kept_paths: list[str] = []  # the image's VOLUMEs that have got a claim
@@ -54,7 +54,10 @@ class Mounts:
             self._add_image_volumes(owner, is_read_only)
 
     def warn_of_downtime(self, *, stops_first: bool) -> None:
-        """stops_first: whether it has ports, and stops before its successor starts. The file may not show why."""
+        """Warn that an update interrupts the service.
+
+        stops_first: whether the service has ports, and stops before its successor starts. The file may not show why.
+        """
         keys = self._service.keys
         is_chosen = (keys.values.get("deploy") or {}).get("update_config", {}).get("order")
         if stops_first and self._kept_paths and not self._has_own_data and not is_chosen:
@@ -119,7 +122,10 @@ class Mounts:
             self.filled.append(name)
 
     def _add_image_volumes(self, owner: Service, is_read_only: bool) -> None:
-        """As with Docker, only a mount at the very same path replaces one. A mount above or below it does not."""
+        """Add the image's volumes.
+
+        As with Docker, only a mount at the very same path replaces such a volume. A mount above or below it does not.
+        """
         known = owner.context.target.images.get(owner.title)
         taken = {each["mountPath"] for each in self.mounts()}
         if owner.title != self._service.title:  # `volumes_from` does not pass on a tmpfs.
@@ -140,7 +146,11 @@ class Mounts:
             self.filled.append(self._mount(claim, source, path, readOnly=is_read_only))
 
     def _image_claim_title(self, owner: Service, path: str) -> str:
-        """That of an anonymous volume at this path, so that listing it changes nothing. A named volume comes first."""
+        """The title of the claim for an image's volume.
+
+        It is the title of an anonymous volume at this path, so that listing that volume changes nothing. A named volume
+        comes first.
+        """
         context = owner.context
         declared = context.top.section("volumes").values
         names = (str((each or {}).get("name", key)) for key, each in declared.items())

@@ -34,7 +34,7 @@ def new_object(kind: str, name: str, labels: dict[str, str], **content: Any) -> 
 
 
 def reference_to(item: Object) -> str:
-    """As on a command line: `deployment/web`."""
+    """An object's name as on a command line: `deployment/web`."""
     return f"{item['kind'].lower()}/{name_of(item)}"
 
 

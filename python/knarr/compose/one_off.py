@@ -78,7 +78,7 @@ class OneOff:
         self.release = b"\x04" if tty else b"\n"
 
     def _restoring_variables(self) -> list[str]:
-        """Some shells drop variables with names such as `discovery.type`."""
+        """The `env` command that restores variables. Some shells drop variables with names such as `discovery.type`."""
         names = [each["name"] for each in self._component.container.get("env", ())]
         hidden = (each["stringData"] for each in self._component.data if name_of(each).endswith("-env"))
         names += [name for each in hidden for name in each]
@@ -115,7 +115,7 @@ class OneOff:
 
     @contextmanager
     def existing(self, *, stays: bool = False) -> Iterator[None]:
-        """stays: whether it outlasts a block that succeeds."""
+        """Create the Job and its objects for a block. stays: whether the Job outlasts a block that succeeds."""
         try:
             self._create_all()
             yield

@@ -83,7 +83,7 @@ def _parse_volume(text: str, config: dict[str, Any]) -> dict[str, Any]:
 
 
 def _detach_anonymous_volumes(component: Component, project: Project) -> None:
-    """As with Docker Compose, the container gets new ones, which go with it."""
+    """Give the container new anonymous volumes, as Docker Compose does. They are deleted with it."""
     volumes = project.config["services"][component.title].get("volumes") or ()
     anonymous = (each for each in volumes if each["type"] == "volume" and not each.get("source"))
     paths = {str(PurePosixPath("/", each["target"])) for each in anonymous}

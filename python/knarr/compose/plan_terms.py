@@ -59,7 +59,10 @@ class ProjectChange:
         return [each for each in harms if each not in repeated]
 
     def reword(self, report: PlanReport) -> PlanReport:
-        """Only for the text. Programs get the objects' own kinds and names."""
+        """Rename a report's objects in Compose's terms, for the text only.
+
+        Programs get the objects' own kinds and names.
+        """
         owners = {(each["kind"], name_of(each)): service_of(each) for each in (*self.before, *self.after)}
 
         def renamed(record: _Record) -> _Record:
@@ -84,7 +87,7 @@ class ProjectChange:
         written = {owners.get((each.kind, each.name), "") for each in report.objects} - {""}
         services = [self._change_of(each) for each in sorted(written)]
         others = [each for each in map(renamed, report.objects) if each.kind != "service"]
-        if services:  # Their Secrets, ConfigMaps and the project's policy follow from their keys.
+        if services:  # The services' Secrets, ConfigMaps and the project's policy follow from their keys.
             others = [each for each in others if each.kind not in (*DATA, "NetworkPolicy")]
         return replace(
             report,

@@ -52,7 +52,7 @@ def _host_aliases(keys: Keys) -> list[Object]:
 
 
 def placement_fields(keys: Keys, node: str) -> Object:
-    """node: the only one that may run the pod, or empty."""
+    """The fields that place a pod. node: the only node that may run the pod, or empty."""
     selector = {HOSTNAME: node} if node else {}
     system, _, processor = keys.get("platform", "linux").partition("/")
     if system != "linux":

@@ -66,7 +66,7 @@ def _waiting_reason(container: Object) -> str:
 
 
 def _exit_code(container: Object) -> int | None:
-    """Of its last run, if it is not running now."""
+    """The exit code of a container's last run, if the container is not running now."""
     ended = _state(container, "terminated") or _state(container, "terminated", "lastState")
     return None if ended is None or _is_running(container) else int(ended["exitCode"])
 

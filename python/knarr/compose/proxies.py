@@ -16,7 +16,7 @@ _PROGRAMS: Final = re.compile(r"(?:^|[\s/;&])(?:nginx|nginx-debug|openresty|hapr
 
 
 def resolves_once(workload: Object) -> bool:
-    """Whether its command line, or else its image's, runs such a proxy."""
+    """Whether a workload's command line, or else its image's, runs such a proxy."""
     container = workload["spec"]["template"]["spec"]["containers"][0]
     words = [*container.get("command", ()), *container.get("args", ())]
     known = recorded_image(workload)

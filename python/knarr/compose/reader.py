@@ -77,9 +77,9 @@ def _candidates(directory: Path) -> list[Path]:
 @dataclass(frozen=True, slots=True)
 class Project:
     config: Mapping[str, Any]  # in Compose's canonical form, with the services of the active profiles
-    written: Mapping[str, Any]  # the same before variables and env files are filled in; empty if unknown
+    written: Mapping[str, Any]  # the configuration before variables and env files are filled in; empty if unknown
     inactive: frozenset[str] = frozenset()  # the services of other profiles
-    variables: Mapping[str, str] | None = None  # those that secrets and configs name in `environment`
+    variables: Mapping[str, str] | None = None  # the variables that secrets and configs name in `environment`
     warnings: Sequence[str] = ()
     files: Sequence[Path] = ()
     every_profile: Mapping[str, Any] = field(default_factory=dict)  # `config` with all services; empty if unknown
@@ -90,7 +90,7 @@ class Project:
 
 
 def read_project(selection: Selection, services: Sequence[str] = ()) -> Project:
-    """services: those that the user has named. Their profiles become active. Raises Refusal."""
+    """Read a project. services: the services that the user has named. Their profiles become active. Raises Refusal."""
     text = sys.stdin.buffer.read() if "-" in selection.files else b""
     every_profile = replace(selection, profiles=["*"])
     titles = frozenset(_output(_config(every_profile, text, "--services")).split())

@@ -26,7 +26,7 @@ def stop_workloads(stored: Stored, workloads: Sequence[Object], show: Show, seco
 
 
 def _stop_one_offs(stored: Stored, staying: Collection[str], seconds: float) -> None:
-    """Those of `compose run`, which may hold the volumes."""
+    """Stop the pods of `compose run`, which may hold the volumes."""
 
     def running() -> list[Object]:
         return [each for each in stored.one_offs() if labels_of(each)[ONE_OFF] not in staying]
@@ -70,7 +70,7 @@ def down(
         return None
     staying = [each for each in everything if service_of(each) in names]
     workloads = [each for each in everything if each not in staying]
-    if staying:  # They need the project's NetworkPolicy too.
+    if staying:  # The remaining services need the project's NetworkPolicy too.
         others = [each for each in others if service_of(each) not in {"", *names}]
     deleted = claims if confirm else []
     if names:

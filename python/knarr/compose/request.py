@@ -57,7 +57,7 @@ def selected_part(application: Application, request: Request, running: Collectio
 
 
 def dependencies_of(components: Sequence[Component], titles: Collection[str]) -> set[str]:
-    """Also the indirect ones. Each component comes after its dependencies."""
+    """The direct and indirect dependencies of some services. Each component comes after its dependencies."""
     reached: set[str] = set()
     for each in reversed(components):
         if each.title in titles or each.title in reached:

@@ -17,14 +17,14 @@ _SWARM_POLICIES: Final = {"none": "no", "any": "always", "on-failure": "on-failu
 class Restarts(NamedTuple):
     is_job: bool
     is_stated: bool  # whether the file has a policy
-    retries_max: int | None = None  # of a Job; None for no limit
+    retries_max: int | None = None  # the most retries of a Job; None for no limit
     serves: bool = False  # whether a Job is a server rather than a task
 
     def job_fields(self) -> Object:
         return {"backoffLimit": _UNLIMITED if self.retries_max is None else self.retries_max}
 
     def pod_fields(self) -> Object:
-        """With `Never`, a Job counts its attempts exactly, and keeps the log of each."""
+        """The pod's restart policy. With `Never`, a Job counts its attempts exactly, and keeps the log of each."""
         return {"restartPolicy": "OnFailure" if self.retries_max is None else "Never"} if self.is_job else {}
 
 

@@ -49,7 +49,7 @@ class Context:
 @dataclass(frozen=True, slots=True)
 class Service:
     context: Context
-    title: str  # its name in the Compose file
+    title: str  # the service's name in the Compose file
 
     @property
     def name(self) -> str:

@@ -14,7 +14,7 @@ from knarr.kits.objects import Object, condition, has_ended, is_ready, name_of, 
 
 
 def cut_off_pods(stored: Stored, pods: Sequence[Object]) -> list[Object]:
-    """None of them, if the user may not read nodes. Raises ApiError."""
+    """The pods that are cut off on silent nodes; none if the user may not read nodes. Raises ApiError."""
     suspects = [each for each in pods if each["spec"].get("nodeName") and not is_ready(each) and not has_ended(each)]
     silent = {name for name in {each["spec"]["nodeName"] for each in suspects} if _is_silent(stored, name)}
     return [each for each in suspects if each["spec"]["nodeName"] in silent]

@@ -23,7 +23,10 @@ def _about_it(title: str, text: str) -> str:
 
 
 class Steps:
-    """The same on the cluster and on a plan's copy. The methods raise Fault, Refusal and ApiError."""
+    """The steps of a release, which are the same on the cluster and on a plan's copy.
+
+    The methods raise Fault, Refusal and ApiError.
+    """
 
     def __init__(
         self,
@@ -138,7 +141,10 @@ class Steps:
         return not self._stored.remaining([job])
 
     def _stop_predecessors(self, component: Component, present: Object | None) -> bool:
-        """They stay until every migration has passed that can run without their successors."""
+        """Stop the workloads that a service replaces.
+
+        They stay until every migration has passed that can run without their successors.
+        """
         if not (predecessors := handover.predecessors(component, present, self._leaving)):
             return True
         components = self._differences.components

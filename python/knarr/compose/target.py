@@ -25,7 +25,7 @@ _DEFAULT_CLASS: Final = "ingressclass.kubernetes.io/is-default-class"
 
 
 def data_directory(kubeconfigs: Sequence[Path]) -> str | None:
-    """That of this host, if one of these files is its admin.conf; None for the default one."""
+    """This host's data directory, if one of these files is its admin.conf; None for the default one."""
     directories = (str(each.absolute().parent) for each in kubeconfigs if each.name == "admin.conf")
     return next(filter(saved_settings, directories), None)
 

@@ -79,7 +79,7 @@ class Up(Change):
 
     @cached_property
     def differences(self) -> Differences:
-        """It is read at its first use, when it is this release's turn."""
+        """The differences from the cluster. They are read at the first use, when it is this release's turn."""
         found = Differences(self._stored, self._prepared, self._request)
         for text in found.placements.warnings:
             self._output.warn(text)
@@ -208,7 +208,10 @@ class Up(Change):
         return component is not None and not component.restarts.serves
 
     def may_go_back(self, workload: Object) -> bool:
-        """A one-off service has no `failure_action`. It follows the changed services that wait for it."""
+        """Whether a workload may be rolled back.
+
+        A one-off service has no `failure_action`. It follows the changed services that wait for it.
+        """
         if (component := self._components.get(name_of(workload))) is None:
             return False
         deciding = self._replaced_dependents(component) if component.restarts.is_job else [component]

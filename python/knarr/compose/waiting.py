@@ -66,7 +66,10 @@ class Follower:
         self._states[title] = Progress("", met=frozenset([STARTED, HEALTHY]), is_done=True)
 
     def require_running(self, title: str) -> None:
-        """It has run until now, so it is no one-off task, and the exit code 0 is a failure too."""
+        """Require a service to keep running.
+
+        It has run until now, so it is no one-off task, and the exit code 0 is a failure too.
+        """
         self._required.add(title)
 
     def tolerate(self, title: str) -> None:

@@ -15,26 +15,26 @@ State = Literal[
     "unwritable-empty",
     "unwritable",
     "unwritable-host-path",  # A writable hostPath is empty, or was closed to the user while it ran.
-    "data-beside-claim",  # Its claims are empty, and it has written data elsewhere.
-    "files-beside-claim",  # The same with files that may be a cache.
-    "data-in-image-volume",  # It has written a file to its image's VOLUME, which no volume replaces.
+    "data-beside-claim",  # The container's claims are empty, and it has written data elsewhere.
+    "files-beside-claim",  # Like the trouble above, but the files may be a cache.
+    "data-in-image-volume",  # The container has written a file to its image's VOLUME, which no volume replaces.
     "unkept-data",  # A volume that ends with the pod has data. This and the next two are for plans, and no faults.
-    "unkept-files",  # It has only files from the container's first seconds, or too many to examine.
+    "unkept-files",  # The volume has only files from the container's first seconds, or too many to examine.
     "unkept-nothing",
     "no-pids",
     "killed",  # A process was killed for memory, and the container lives on.
     "killed-and-missing",  # No process of that name has started since.
     "killed-often",
-    "no-network",  # Its network namespace has no route: its interface is gone or down, or has lost its address.
+    "no-network",  # The pod's network namespace has no route: its interface is gone or down, or has lost its address.
     "api-unreachable",
-    "dead-address",  # It keeps connecting to a cluster IP that no Service has.
-    "no-cluster-dns",  # Its DNS servers do not know a Service that it is configured with.
+    "dead-address",  # The pod keeps connecting to a cluster IP that no Service has.
+    "no-cluster-dns",  # The pod's DNS servers do not know a Service that it is configured with.
     "wildcard-search",  # A search domain has an address for every name.
-    "empty-wildcard-search",  # It says that every name exists, but has no address.
+    "empty-wildcard-search",  # A search domain says that every name exists, but has no address.
     "network-untried",  # The node has failed to make these checks.
     "slow",  # The examination has not ended yet.
-    "hanging",  # It has not ended for a long time.
-    "unexamined",  # It has failed, with the error in `detail`.
+    "hanging",  # The examination has not ended for a long time.
+    "unexamined",  # The examination has failed, with the error in `detail`.
     "denied",  # The mount's file server admits the container's user, perhaps, but not the node's root.
 ]
 

@@ -8,7 +8,7 @@ from knarr.kits.objects import Object, annotations_of, labels_of, name_of, names
 
 RECORD_PLURALS: Final = ("secrets", "configmaps")
 RECORD_SELECTOR: Final = "owner=helm"
-#: While its newest record has one of these, Helm does not upgrade or install a release.
+#: Helm does not upgrade or install a release while its newest record has one of these statuses.
 LOCKING_STATUSES: Final = ("pending-install", "pending-upgrade", "pending-rollback", "uninstalling")
 
 

@@ -20,7 +20,11 @@ State = Literal[
 
 
 class ImageReport(NamedTuple):
-    """digest: that in its registry; empty for an image that was loaded or built. config: None if it cannot be read."""
+    """A node's report on an image.
+
+    digest: the image's digest in its registry; empty for an image that was loaded or built. config: None if it cannot
+    be read.
+    """
 
     node: str
     state: State

@@ -16,7 +16,7 @@ from typing import Any, Final, NamedTuple
 REQUEST_LABEL: Final = "knarr.dev/needs-image-space"
 RESPONSE_ANNOTATION: Final = "knarr.dev/unused-images"
 UNUSED_IMAGES: Final = "; unused loaded images take "
-"""In the message of DiskPressure, this is followed by their size."""
+"""In the message of DiskPressure, this text is followed by the images' size."""
 PRUNE_HINT: Final = "remove unused images on a master, with `knarr image prune` or `knarr image remove NAME`"
 
 
@@ -38,7 +38,7 @@ class SpaceRequest(NamedTuple):
 
 
 class SpaceResponse(NamedTuple):
-    revision: int = 0  # of the list, after the removals
+    revision: int = 0  # the revision of the list after the removals
     size: int = 0  # the bytes of the node's unused images that remain
 
     def text(self) -> str:

@@ -104,7 +104,7 @@ def slim_node(node: Object) -> dict[str, Any]:
 
 
 def missing(wanted: Ipv6Ranges, stored: Ipv6Ranges) -> Ipv6Ranges:
-    """Those of the wanted ranges that the cluster lacks."""
+    """The wanted ranges that the cluster lacks."""
     pods = tuple(each for each in wanted.pods if each not in stored.pods)
     services = tuple(each for each in wanted.services if each not in stored.services)
     return Ipv6Ranges(pods, services, wanted.node_prefix)

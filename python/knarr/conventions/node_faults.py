@@ -62,7 +62,7 @@ DISK_SHARE_HINT: Final = (
     " knarr.dev/frees-disk-space=true"
 )
 _AGENT_ANNOTATION: Final = "knarr.dev/volumes"  # Every agent sets it, and no kubelet.
-_LOCAL_TABLE: Final = "255"  # Its rule comes before all others.
+_LOCAL_TABLE: Final = "255"  # This table's rule comes before all others.
 _TASKS_OF_FILES: Final = frozenset({"containerd-config", "registries"})
 _CONDITIONS: Final = {
     MEMORY_PRESSURE: ("is low on memory", "it evicts pods until memory is free: set requests and limits"),

@@ -5,9 +5,9 @@ PODS_CANNOT_START = "PodsCannotStart"
 NO_POD_NETWORK = "NoPodNetwork"
 """The reason of a node whose runtime works, and which waits for an add-on to provide the pod network."""
 BEYOND_SHARE = "these namespaces have used up their share: "
-"""In the message of DiskPressure, this is followed by the namespaces that fill the disk."""
+"""In the message of DiskPressure, this text is followed by the namespaces that fill the disk."""
 LARGEST_CLAIMS = "; the largest claims are "
-"""In the message of DiskPressure, this is followed by the claims that fill the disk."""
+"""In the message of DiskPressure, this text is followed by the claims that fill the disk."""
 
 
 def serves_traffic(status: str | None, reason: str | None) -> bool:

@@ -13,7 +13,7 @@ _Fields = Mapping[str, Any]
 
 
 class PodClaim(NamedTuple):
-    entry: str  # Its name in `spec.resourceClaims`, or "" for the claim of the pod's extended resources.
+    entry: str  # The claim's name in `spec.resourceClaims`, or "" for the claim of the pod's extended resources.
     name: str | None  # The name of the ResourceClaim, or None until it has been created from its template.
     template: str | None = None
 

@@ -48,7 +48,7 @@ class BackupResult:
     error: str = ""
     hint: str = ""
     reason: str = ""  # DAMAGED, NODE_ABSENT, or "" for any other error
-    as_of: str = ""  # It has every write before this instant, such as that of its freeze, by the node's clock.
+    as_of: str = ""  # The backup has every write before this instant, such as that of its freeze, by the node's clock.
     frozen: str = ""  # for how many seconds its pods were frozen
     checked: str = ""  # when a scheduled backup last checked and thinned its repository
 

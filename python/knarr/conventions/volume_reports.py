@@ -28,7 +28,7 @@ _VALUE: Final = re.compile(r"([a-z0-9][-a-z0-9]{0,62})/([a-z0-9][-a-z0-9.]{0,252
 
 
 class UnconfirmedVolume(NamedTuple):
-    """Its names are safe to show in a command."""
+    """A volume that is not confirmed. Its names are safe to show in a command."""
 
     name: str
     node: str

@@ -12,7 +12,7 @@ from knarr.kits.objects import Object, at, name_of
 NAMESPACE: Final = "kube-system"
 LABEL: Final = "knarr.dev/volume-task"
 PREFIX: Final = "knarr-volume-task-"
-READING_OPERATIONS: Final = ("backup", "list-backups")  # They change no volume.
+READING_OPERATIONS: Final = ("backup", "list-backups")  # These operations change no volume.
 
 
 def new_task(request: dict[str, Any]) -> dict[str, Any]:
@@ -24,11 +24,11 @@ def new_task(request: dict[str, Any]) -> dict[str, Any]:
 class TaskSummary(NamedTuple):
     """What the verdict on a claim needs of a task."""
 
-    name: str  # of its ConfigMap
+    name: str  # the name of the task's ConfigMap
     operation: str
     claims: tuple[str, ...]
     phase: str
-    has_begun: bool  # It had a plan, so it was not refused at once.
+    has_begun: bool  # The task had a plan, so it was not refused at once.
     is_seen: bool  # A command has shown its failure.
     is_cancelled: bool
     error: str
@@ -45,7 +45,7 @@ class TaskSummary(NamedTuple):
 
     @property
     def is_seen_refusal(self) -> bool:
-        """Whether it is a restore that changed nothing, and whose user knows that."""
+        """Whether the task is a restore that changed nothing, and whose user knows that."""
         return self.is_failed_restore and self.is_seen and not self.has_begun
 
 

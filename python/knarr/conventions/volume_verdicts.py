@@ -90,7 +90,7 @@ def claim_ref(claim: str) -> ObjectRef:
 
 
 def judge_claim(claim: ObjectRef, volume: Object | None, facts: VolumeFacts, now: float) -> ClaimVerdict:
-    """claim: it need not exist. volume: its PersistentVolume, or None if it has none."""
+    """The verdict on a claim, which need not exist. volume: its PersistentVolume, or None if it has none."""
     found: list[tuple[State, Finding | None]] = []
     if volume is not None and facts.knows_nodes:
         found.append(("stranded", _node_missing(claim, volume, facts) or _node_not_ready(claim, volume, facts, now)))

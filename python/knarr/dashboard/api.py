@@ -30,7 +30,7 @@ from knarr.diagnosis.custom import is_custom
 from knarr.diagnosis.run import has_check
 from knarr.logs.query import LogQuery
 
-ROWS_MAX: Final = 500  # in one response
+ROWS_MAX: Final = 500  # the most rows in one response
 _REVISION_DIGITS_MAX: Final = 18
 _OVERVIEW_IDLE_SECONDS: Final = 900.0  # the plots go on while the user looks at other pages
 _USAGE_SECONDS: Final = 10.0
@@ -180,7 +180,7 @@ class Api:
         return details | {"owners": owners, "cards": cards}
 
     async def _timeline(self, query: Query) -> Object:
-        """That of one object if `resource` is given, and otherwise of a namespace or of all."""
+        """The timeline of one object if `resource` is given, and otherwise of a namespace or of all."""
         filters: Filters = {
             "namespace": _namespace_param(query) or None,
             "include": "all" if _bool_param(query, "all") else "edits",

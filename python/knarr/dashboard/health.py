@@ -48,7 +48,8 @@ _TRUE_IS_BAD: Final = {
 }
 _CLUSTER: Final = ("knarr.dev/v1", "Cluster")  # the object of a fault that belongs to no host
 _RATIO: Final = re.compile(r"(\d{1,9})/(\d{1,9})", re.ASCII)
-_EXIT: Final = re.compile(r"(ExitCode|Signal):[1-9]\d*", re.ASCII)  # of a container that has ended without a reason
+# The status of a container that has ended without a reason.
+_EXIT: Final = re.compile(r"(ExitCode|Signal):[1-9]\d*", re.ASCII)
 
 
 def status_tone(status: str) -> Tone:

@@ -23,7 +23,7 @@ _FIRST: Final = ("cpu", "memory", "pods")
 
 
 async def read_requests(http: HttpClient, node: str) -> Object:
-    """Either `requests`, the total of the node's pods that have not ended, or `requestsError`."""
+    """Returns either `requests`, the total of the node's pods that have not ended, or `requestsError`."""
     selector = {"fieldSelector": f"spec.nodeName={node},status.phase!=Succeeded,status.phase!=Failed"}
     try:
         async with asyncio.timeout(_PODS_TIMEOUT_SECONDS):

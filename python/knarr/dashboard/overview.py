@@ -27,7 +27,7 @@ from knarr.kits.text.quantity import quantity
 _MASTERS_SECONDS: Final = 2.0
 _USAGE_SECONDS: Final = 10.0
 _SAMPLES_MAX: Final = 360
-_FAULT_ANNOTATIONS: Final = (node_reports.KEY, "knarr.dev/conflicts")  # those that `node_findings` judges by
+_FAULT_ANNOTATIONS: Final = (node_reports.KEY, "knarr.dev/conflicts")  # the annotations that `node_findings` judges by
 _NODE_FIELDS: Final = (
     "status.allocatable",
     "spec.unschedulable",
@@ -130,7 +130,10 @@ def _cores_and_bytes(resources: Object | None) -> tuple[float, float]:
 
 
 def _percent(used: float | None, available: float) -> int | None:
-    """At most 100: a full node can measure a little more, and its usage includes what is reserved for the system."""
+    """The usage in percent, at most 100.
+
+    A full node can measure a little more, and its usage includes what is reserved for the system.
+    """
     return None if used is None or available <= 0 else min(100, round(100 * used / available))
 
 

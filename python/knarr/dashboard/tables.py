@@ -119,7 +119,7 @@ class RowStore:
                 continue
             try:
                 cells = tuple(map(_format_cell, row["cells"]))
-            except BaseException as error:  # noqa: BLE001 - it costs only this row
+            except BaseException as error:  # noqa: BLE001 - an error costs only this row
                 self._errors[key] = f"this row cannot be shown: {describe_or_raise(error)}"
                 cells = tuple(key[1] if each["name"] == "Name" else "" for each in self.columns)
             text = "\n".join((*key, *cells)).lower()

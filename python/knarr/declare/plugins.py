@@ -17,7 +17,7 @@ class Plugin(CheckedFields):
     order: int  # plugins run from low to high
     resources: frozenset[str]  # `group/plural` (`/pods` in the core group), or `*` for all namespaced kinds
     settings: Mapping[str, Any] = field(default_factory=dict)
-    reads: tuple[str, ...] = ()  # the other resources that it reads, for the documentation
+    reads: tuple[str, ...] = ()  # the other resources that the plugin reads, for the documentation
     optional: bool = False  # whether the administrator must enable it
 
     def applies(self, group: str, plural: str, namespaced: bool) -> bool:

@@ -141,7 +141,7 @@ class _Survey:
             self._add_cause(claim, BACKUP_OVERDUE, "a volume's backup is overdue", evidence, _OVERDUE_HINT, identity="")
 
     async def _add_events(self, claim: Object, is_local: bool) -> None:
-        """For a user who may not read PersistentVolumes."""
+        """Read a claim's backups from its Events, for a user who may not read PersistentVolumes."""
         events = await self._inquiry.reader.events(claim)
         attempts = [each for each in events if each.reason in ("BackupMade", "BackupFailed")]
         if attempts and attempts[0].reason == "BackupFailed":

@@ -24,7 +24,7 @@ from knarr.diagnosis.route_faults import GATEWAY_GROUP
 from knarr.kits.objects import name_of, namespace_of
 from knarr.kits.text.wording import command, format_names
 
-#: They cannot close an entrance by a policy, and other checks report them.
+#: These kinds cannot close an entrance by a policy, and other checks report them.
 _NOT_NEEDED: Final = ("Secret", "EndpointSlice", "ReferenceGrant")
 _PARENT_KINDS: Final = ("GatewayClass", "Gateway", "ListenerSet")
 _WHY: Final = {
@@ -131,7 +131,7 @@ def _mismatch_cause(inquiry: Inquiry, row: Entrance, end: Obstacle) -> Cause:
     evidence += "does not reach" if "client" in end.fields else "reaches"
     edit = command("knarr edit networkpolicy/{} -n {}", name, namespace)
     where = ref_to(NETWORK_POLICIES, name, namespace)
-    hint = f"add port {right} to the rule that has port {wrong}: {edit}"  # Other pods may need that one.
+    hint = f"add port {right} to the rule that has port {wrong}: {edit}"  # Other pods may need the present port.
     cause = inquiry.cause("error", "PolicyPortMismatch", text, where, f"{evidence} {row.key}", hint=hint)
     cause.fields = end.fields
     return cause

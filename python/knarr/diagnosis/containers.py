@@ -40,7 +40,7 @@ _PULL_HINTS: Final = (
     (r"no such host|dial tcp|timeout|connection re", "check the image's name, and that the node reaches its registry"),
     (r"not found|manifest unknown", "correct the image's name or tag, or push it"),
 )
-_PULL_SECRETS_MAX: Final = 20  # that are looked up
+_PULL_SECRETS_MAX: Final = 20  # the most pull secrets that are looked up
 _BOOT_SECONDS: Final = 90  # Few applications have a startup probe that says how long they need.
 _STOPPED_CODES: Final = (0, 128 + signal.SIGKILL, 128 + signal.SIGTERM)
 
@@ -315,7 +315,7 @@ async def _running_causes(container: Container, running: Object, last: Object | 
     runs = f"in pod {name_of(container.pod)}, it has run for {inquiry.age(since)}"
     if container.is_init:
         hint = f"see what it waits for: {container.logs_command(previous=False)}"
-        is_task = controller_of(container.pod).get("kind") == "Job"  # Its main work may be in an init container.
+        is_task = controller_of(container.pod).get("kind") == "Job"  # A Job's main work may be in an init container.
         severity = "progressing" if is_task else inquiry.severity(since, START_SECONDS)
         cause = await container.cause(severity, "Initializing", f"{container} has not finished", runs, hint=hint)
         await container.add_log(cause, previous=False)

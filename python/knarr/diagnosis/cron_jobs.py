@@ -51,7 +51,7 @@ class _Record:
     item: Object
     scheduled: float
     succeeded: float
-    active: list[_Run]  # those that matter for the next success, the oldest first
+    active: list[_Run]  # the runs that matter for the next success, the oldest first
     usual_seconds: float | None
 
     @property

@@ -31,13 +31,13 @@ def is_custom(group: str) -> bool:
 
 
 def is_young(inquiry: Inquiry, item: Object) -> bool:
-    """Whether its operator may still be setting a custom object up."""
+    """Whether a custom object's operator may still be setting it up."""
     age = inquiry.now - seconds_or_zero(item["metadata"].get("creationTimestamp"))
     return age < START_SECONDS and is_custom(item["apiVersion"].rpartition("/")[0])
 
 
 def reports_health(item: Object) -> bool:
-    """Whether its conditions say that it works, and none says otherwise."""
+    """Whether an object's conditions say that it works, and none says otherwise."""
     statuses = {each["type"]: str(each["status"]).capitalize() for each in conditions_of(item)}
     is_ready = any(statuses.get(each) == "True" for each in _READY_TYPES)
     return is_ready and not any(_is_bad(*each) for each in statuses.items())

@@ -40,7 +40,7 @@ class DataLoss(NamedTuple):
     path: DataPath
     former: DataRow
     text: str
-    is_certain: bool = True  # It is not if a variable from elsewhere may lead to the same directory.
+    is_certain: bool = True  # The loss is uncertain if a variable from elsewhere may lead to the same directory.
 
 
 class _Container(NamedTuple):
@@ -127,7 +127,7 @@ def _loss_in(ref: ObjectRef, path: DataPath, former: DataRow, old: _Workloads, n
     if ordinal is not None and ref.kind == "StatefulSet" and ordinal not in (wanted := ordinals_of(new.items[ref])):
         had = ordinals_of(old.items[path.workload])
         ordinal = next((each for each in (wanted[0], wanted[-1]) if each not in had), None)
-        if ordinal is None:  # It was scaled down, and the claim waits for its pod.
+        if ordinal is None:  # The StatefulSet was scaled down, and the claim waits for its pod.
             return ""
     if path.container in containers:
         candidates = [containers[path.container]]

@@ -43,8 +43,8 @@ _FIELDS_OF_A_PLACE: Final = ("local", "hostPath", "nfs", "iscsi", "fc")
 class DataPath(NamedTuple):
     """The key of a row."""
 
-    workload: ObjectRef  # the one that users edit, or a pod without such an owner
-    ordinal: int | None  # of a StatefulSet's pod, if each has its own claim
+    workload: ObjectRef  # the workload that users edit, or a pod without such an owner
+    ordinal: int | None  # the ordinal of a StatefulSet's pod, if each has its own claim
     container: str
     path: str
 
@@ -60,9 +60,9 @@ class DataRow:
     claim_state: ClaimState | None = None
     is_from_template: bool = False  # A StatefulSet makes an empty claim if there is none.
     volume: str = ""  # the name of the PersistentVolume
-    identity: str = ""  # of the volume's data. Unlike a claim's name, it is never given to other data.
+    identity: str = ""  # The identity of the volume's data. Unlike a claim's name, it is never given to other data.
     nodes: frozenset[str] = frozenset()  # the host name of a local volume, or the nodes of the pods
-    pod_uids: frozenset[str] = frozenset()  # of the pods that the data goes with
+    pod_uids: frozenset[str] = frozenset()  # the uids of the pods that the data goes with
     backup: BackupResult = _NO_BACKUP  # the newest
     bin_entry: str = ""  # ID@NODE
 

@@ -52,7 +52,7 @@ def volume_hint(volume: Object) -> str:
 async def claim_causes(inquiry: Inquiry, claim: Object, deleted: str) -> list[Cause]:
     """The cause for a claim whose own deletion, or that of its namespace, began at the time `deleted`."""
     namespace, name = namespace_of(claim), name_of(claim)
-    if "spec" not in claim:  # only its metadata was listed
+    if "spec" not in claim:  # only the claim's metadata was listed
         claim = await inquiry.reader.get(PERSISTENT_VOLUME_CLAIMS, name, namespace, optional=True) or claim
     index = await inquiry.reader.all_pods(namespace)
     users = index.by_claim.get((namespace, name), []) if index else []

@@ -11,7 +11,7 @@ from knarr.client.protocol import Object
 
 LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1")
 DOCKER_HOST: Final = "host.docker.internal"
-_VARIABLES_MAX: Final = 200  # of a container
+_VARIABLES_MAX: Final = 200  # the most variables per container
 _VALUE_LENGTH_MAX: Final = 1024
 #: The usual ports of databases and brokers, by the words for them in a URL's scheme or a variable's name.
 _DATABASE_PORTS: Final = {
@@ -44,7 +44,7 @@ class Address(NamedTuple):
     variable: str
     host: str
     port: int  # 0 if it is not known
-    is_database: bool  # Otherwise it may be an address for browsers.
+    is_database: bool  # Otherwise the address may be meant for browsers.
 
     @property
     def possible_ports(self) -> set[int]:
@@ -117,7 +117,7 @@ def _unfilled(container: Object) -> Iterator[Unfilled]:
             yield Unfilled(container["name"], name, "path")
         elif shell_variable(value) and not is_template:
             yield Unfilled(container["name"], name, "shell")
-        if container.get("envFrom"):  # That may define any variable.
+        if container.get("envFrom"):  # `envFrom` may define any variable.
             continue
         used = re.findall(r"(?<!\$)\$\((\w+)\)", value)
         if later.intersection(used):

@@ -23,7 +23,7 @@ NO_SERVICE_HINT: Final = (
 )
 DOCKER_HOST_EVIDENCE: Final = f"only Docker defines the name {DOCKER_HOST}"
 DOCKER_HOST_HINT: Final = "use the host's address; a variable gets that of its node from the fieldRef status.hostIP"
-_PORTS_MAX: Final = 100  # of a Service
+_PORTS_MAX: Final = 100  # the most ports per Service
 #: The evidence and the hint for each kind of `Unfilled`.
 _UNFILLED: Final = {
     "shell": (
@@ -76,7 +76,10 @@ async def _causes_of_pod(inquiry: Inquiry, pod: Pod) -> list[Cause]:
 
 
 async def _own_address(inquiry: Inquiry, pod: Pod, entry: Address) -> _Warning | None:
-    """Only the pod's sockets tell whether the server is one of its own containers."""
+    """The warning for an address that leads to the pod itself.
+
+    Only the pod's sockets tell whether the server is one of its own containers.
+    """
     if not entry.is_database or not pod.ready or inquiry.now - pod.started < REACTION_SECONDS:
         return None
     facts = await inquiry.nodes.facts(pod)

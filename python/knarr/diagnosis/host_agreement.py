@@ -46,7 +46,7 @@ async def disagreement_causes(inquiry: Inquiry) -> list[Cause]:
 
 
 def _seniority(node: Object) -> tuple[bool, str, str]:
-    """In a tie, the side of the oldest master counts as right."""
+    """A sort key for nodes. In a tie, the side of the oldest master counts as right."""
     return _MASTER not in labels_of(node), node["metadata"].get("creationTimestamp") or "", name_of(node)
 
 
@@ -108,7 +108,7 @@ async def _clock_findings(inquiry: Inquiry, nodes: Sequence[Object]) -> list[Fin
     writes = ((resource_version_of(leases[ahead]), times[ahead]), (resource_version_of(by_name[ahead]), heartbeat))
 
     def is_behind_for_sure(name: str) -> bool:
-        """Whether its Lease was written after an object that has a much later time."""
+        """Whether a node's Lease was written after an object that has a much later time."""
         revision = resource_version_of(leases[name])
         return any(revision > earlier and time - times[name] > tolerance for earlier, time in writes)
 

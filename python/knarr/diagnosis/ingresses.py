@@ -45,7 +45,7 @@ async def check_ingress(inquiry: Inquiry, ingress: Object) -> Verdict:
     routes += await fault_causes(inquiry, ingress, (each for each in faults if each.reason not in _CERTIFICATE_REASONS))
     certificates = await _certificate_causes(inquiry, ingress, faults)
     causes = routes + certificates
-    if not inquiry.reader.covers(namespace_of(ingress)):  # Otherwise their Services report them.
+    if not inquiry.reader.covers(namespace_of(ingress)):  # Otherwise the Services report these causes.
         causes += [replace(each, severity="warning") for each in harmless]
     if addresses := at(ingress, "status", "loadBalancer", "ingress"):
         summary = f"it has the address {format_names(each.get('ip') or each.get('hostname', '') for each in addresses)}"

@@ -29,7 +29,7 @@ T = TypeVar("T")
 #: How long a controller may take to react, and how long a start may take, before either counts as trouble.
 REACTION_SECONDS: Final = 30
 START_SECONDS: Final = 300
-CAUSES_MAX: Final = 50  # of one object
+CAUSES_MAX: Final = 50  # the most causes per object
 _INTERMEDIATE: Final = workload_resources(INTERMEDIATE_KINDS)
 _AFFECTED_MAX: Final = 20
 _EVIDENCE_MAX: Final = 6
@@ -59,9 +59,9 @@ class Cause:
     is_new: bool = True  # False for a duplicate, so that checks fetch its evidence only once
     missing: Absent | None = None  # the object whose absence is the cause
     history: Literal["related", "own", "none"] = "related"  # the objects whose edits may explain it
-    is_dormant: bool = False  # whether it harms only the next start of pods that run
+    is_dormant: bool = False  # whether the cause harms only the next start of pods that run
     origin: Cause | None = None  # the fault of which this is a milder form
-    oldest_pod: Object | None = None  # of the examined pods that have this cause
+    oldest_pod: Object | None = None  # the oldest of the examined pods that have this cause
     holders: list[Object] = field(default_factory=list)  # the first other examined objects, dependents before owners
     last_edit: LastEdit | None = None
     fields: Mapping[str, str] = field(default_factory=dict)
@@ -136,7 +136,7 @@ class Inquiry:
             self._verdicts[uid] = Verdict("")  # references can form a cycle, as when a webhook blocks its own pods
             try:
                 verdict = await self._examine(self, item)
-            except BaseException as error:  # noqa: BLE001 - it costs only this object
+            except BaseException as error:  # noqa: BLE001 - an error costs only this object
                 verdict = Verdict("it could not be examined", [self._failure_cause(ref_of(item), error)])
             verdict = self._verdicts[uid] = verdict._replace(causes=self.bounded(ref_of(item), verdict.causes))
             for cause in verdict.causes:
@@ -149,7 +149,7 @@ class Inquiry:
         """Do work for an object outside its check. As in `check`, a failure becomes a cause for that object."""
         try:
             return self.bounded(where, await work)
-        except BaseException as error:  # noqa: BLE001 - it costs only this object
+        except BaseException as error:  # noqa: BLE001 - an error costs only this object
             return [self._failure_cause(where, error)]
 
     def bounded(self, where: ObjectRef, causes: Iterable[Cause]) -> list[Cause]:

@@ -35,7 +35,7 @@ LEAD_SECONDS: Final = 30 * 60
 UNDATED_SECONDS: Final = 24 * 60 * 60
 _ROUNDING_SECONDS: Final = 1  # The times in a status are cut to whole seconds.
 _FAULTS_MAX: Final = 20
-_CHANGES_MAX: Final = 500  # that one query reads
+_CHANGES_MAX: Final = 500  # the most changes that one query reads
 _POD_CHANGES_MAX: Final = 200
 _OWNERS_MAX: Final = 4
 _OWNERS: Final = {(each.api_version, each.kind): each for each in (*workload_resources(), resources.PODS)}
@@ -151,7 +151,8 @@ async def _related(inquiry: Inquiry, cause: Cause) -> Related:
     if pod:
         related.keys |= used_by(pod)
         related.all_nodes = not pod["spec"].get("nodeName") and not cause.missing
-    elif where.kind == "Service" and not cause.missing and cause.reason != "NoLoadBalancer":  # That needs no pods.
+    elif where.kind == "Service" and not cause.missing and cause.reason != "NoLoadBalancer":
+        # That cause needs no pods.
         await _add_backends(inquiry, where, related)
     elif cause.reason in ("PodSecurity", "Rejected"):  # A namespace's labels select its policies and webhooks.
         related.keys.add(("", "Namespace", "", where.namespace))

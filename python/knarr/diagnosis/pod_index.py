@@ -59,11 +59,11 @@ class Pod:
     host_ports: tuple[tuple[str, int, int, str], ...]  # (hostIP, hostPort, containerPort, protocol)
     probed_ports: frozenset[int]  # the TCP ports that must accept connections for it to be ready
     uses_host_network: bool
-    address: str  # its first one, or ""
+    address: str  # the pod's first address, or ""
     has_ipv6: bool
     controller: tuple[str, ...]  # apiVersion, kind and name; empty without one
-    started: float  # when its oldest running container started, or 0
-    is_hollow: bool  # whether it lacks real containers
+    started: float  # when the pod's oldest running container started, or 0
+    is_hollow: bool  # whether the pod lacks real containers
     read_once: tuple[tuple[str, str, bool], ...]  # as from `_objects_read_once`
     environment: tuple[Address | Unfilled, ...]
     needs: tuple[Need, ...]
@@ -96,7 +96,7 @@ class _SpecSummary(NamedTuple):
     needs: tuple[Need, ...]
     requests: tuple[tuple[str, int], ...]
     size: int
-    is_suspect: bool  # whether it may have a mistake that a ready pod does not show
+    is_suspect: bool  # whether the spec may have a mistake that a ready pod does not show
 
 
 class PodIndex:
@@ -279,7 +279,7 @@ def is_crash_loop(status: Object, now: float) -> bool:
     for twice as long as last time."""
     last = at(status, "lastState", "terminated")
     if not last or last.get("reason") in ("RestartingAllContainers", "ContainerStatusUnknown", "Unknown"):
-        return False  # These have no times, or are restarts of the host.
+        return False  # These ends have no times, or are restarts of the host.
     ended = seconds_or_zero(last.get("finishedAt"))
     lasted = ended - (seconds_or_zero(last.get("startedAt")) or ended)
     is_oom = last.get("reason") == "OOMKilled"

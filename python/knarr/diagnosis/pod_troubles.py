@@ -93,7 +93,7 @@ async def _trouble_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble) -> Cause 
 
 
 async def _replace_hint(inquiry: Inquiry, pod: Pod) -> str:
-    """Only this pod is ended, because other replicas may be well."""
+    """The hint that replaces a pod. Only this pod is ended, because other replicas may be well."""
     hint = command("knarr delete pod {} -n {}", pod.name, pod.namespace)
     if not pod.controller:
         hint = "save the pod's manifest, delete the pod, and create it again"

@@ -97,7 +97,7 @@ class _Backends:
         return {(target, protocol) for name, number, protocol in self.declared for target in (name, number)}
 
     def sockets(self, pod: Pod, listeners: list[Listener], protocol: str, number: int) -> list[Listener]:
-        """Those of the pod's listeners that have this port."""
+        """The pod's listeners that have this port."""
         if pod.uid not in self._sockets:
             self._budget.spend(pod.namespace, len(listeners))
             self._sockets[pod.uid] = {}
@@ -120,7 +120,8 @@ class _PortCheck:
         self._target, self._protocol = port["targetPort"], port["protocol"]
         self._number_in = partial(backends.target_number, port)
         self._route = f"{title(service)} sends port {port['port']}/{self._protocol} to port {self._target}"
-        self._is_headless = service["spec"].get("clusterIP") == "None"  # Its clients choose the port themselves.
+        # A headless Service's clients choose the port themselves.
+        self._is_headless = service["spec"].get("clusterIP") == "None"
         self._has_ipv6 = "IPv6" in (service["spec"].get("ipFamilies") or ())
 
     def _cause(self, severity: Severity, reason: str, clause: str, *evidence: str, hint: str) -> Cause:

@@ -61,7 +61,7 @@ _Listed = dict[tuple[str, str], Object]  # by namespace and name
 class Event(NamedTuple):
     """The summary of an Event."""
 
-    time: float  # when it last happened, in seconds since 1970
+    time: float  # when the event last happened, in seconds since 1970
     warning: bool
     reason: str
     message: str
@@ -346,7 +346,7 @@ class Reader:
         async for item in list_items(self._http, resource.path(scope), query, accept=accept):
             try:
                 drop_unused_fields(resource, item)
-            except BaseException as error:  # noqa: BLE001 - it costs only this object
+            except BaseException as error:  # noqa: BLE001 - an error costs only this object
                 self._record_malformed(resource, item, error)
             else:
                 self.budget.record_input(namespace_of(item), 1)
@@ -420,7 +420,7 @@ class Reader:
     def _add_pod(self, index: PodIndex, item: Object) -> None:
         try:
             pod = index.add(item)
-        except BaseException as error:  # noqa: BLE001 - it costs only this object
+        except BaseException as error:  # noqa: BLE001 - an error costs only this object
             self._record_malformed(PODS, item, error)
         else:
             self.budget.record_input(pod.namespace, pod.size)

@@ -14,7 +14,7 @@ from knarr.diagnosis.inquiry import Cause, Inquiry
 from knarr.kits.objects import at, condition, name_of, namespace_of, title
 from knarr.kits.text.wording import command
 
-_SIMILARITY_MIN: Final = 0.8  # of a misspelled annotation
+_SIMILARITY_MIN: Final = 0.8  # the least similarity at which an annotation counts as misspelled
 _UNDO_HINT: Final = (
     "ConfigMaps and Secrets are not rolled back. If one is the cause, find its change with `knarr history`,"
     " and take it back with `knarr undo ID KIND/NAME`"

@@ -17,7 +17,7 @@ ACME: Final = "kubernetes.io/tls-acme"
 DETAIL_ANNOTATION: Final = "knarr.dev/detail"
 """On an Event: the fault's text alone. The message has the hint too."""
 GATEWAY_GROUP: Final = "gateway.networking.k8s.io"
-FAULTS_MAX: Final = 8  # for one object
+FAULTS_MAX: Final = 8  # the most faults per object
 #: The reasons that `why` takes from Events, each with a headline and a hint. A namespace's users can write Events, so
 #: their text is only evidence.
 REPORTED: Final = {
@@ -174,7 +174,8 @@ def condition_faults(item: Object) -> Iterator[Fault]:
         holders.append((f"its parent {at(each, 'parentRef', 'name')}", each))
     for subject, holder in holders:
         bad = [each for each in entries_at(holder, "conditions") if _is_bad(each) and not is_outdated(item, each)]
-        if entry := min(bad, key=lambda each: each["type"] == "Programmed", default=None):  # Others say why it is not.
+        # The other conditions say why it is not programmed.
+        if entry := min(bad, key=lambda each: each["type"] == "Programmed", default=None):
             text = f"{subject} reports {entry['type']}={entry['status']} ({reason_and_message(entry)})"
             yield Fault("Condition", text, _CONDITION_HINTS.get(str(entry.get("reason")), ""))
 

@@ -30,7 +30,10 @@ _ADDRESS: Final = re.compile(
 
 
 class _Use(NamedTuple):
-    """labels: those of the host, without the namespace and the cluster's domain."""
+    """A workload's use of a host name.
+
+    labels: the name's DNS labels, without the namespace and the cluster's domain.
+    """
 
     workload: str
     labels: tuple[str, ...]
@@ -61,7 +64,7 @@ async def pod_name_causes(inquiry: Inquiry, stateful_set: Object) -> list[Cause]
         if len(labels) != 2 or not pod_name.fullmatch(labels[0]):
             continue
         if labels[1] != domain and not await inquiry.reader.get(SERVICES, labels[1], namespace, optional=True):
-            continue  # It may be a host outside the cluster.
+            continue  # The name may be a host outside the cluster.
         text = f"the pods of {title(stateful_set)} have no names in DNS"
         evidence = f"{user} is configured with {'.'.join(labels)}"
         hint = f"they need a Service {labels[1]} with clusterIP: None that selects them"

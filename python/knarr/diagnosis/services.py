@@ -108,7 +108,8 @@ async def _missing_pods_causes(inquiry: Inquiry, service: Object, ended: list[Po
     ]
     if workloads := [item for index in indexes for item in index.selected(selector)]:
         return await _workload_causes(inquiry, service, min(workloads, key=_is_parked))
-    if service["spec"].get("clusterIP") == "None":  # It may only give names to the pods of a Job while they run.
+    # A headless Service may only give names to the pods of a Job while they run.
+    if service["spec"].get("clusterIP") == "None":
         jobs = await inquiry.once(_index_workloads, JOBS, where.namespace)
         if jobs.selected(selector):
             return []
@@ -133,7 +134,7 @@ async def _missing_pods_causes(inquiry: Inquiry, service: Object, ended: list[Po
 
 
 def _is_parked(workload: Object) -> bool:
-    """Whether it is meant to have no pods."""
+    """Whether a workload is meant to have no pods."""
     return bool(workload["spec"].get("replicas", at(workload, "status", "desiredNumberScheduled")) == 0)
 
 
@@ -148,7 +149,7 @@ async def _workload_causes(inquiry: Inquiry, service: Object, workload: Object) 
     if _is_parked(workload):
         severity = "warning"
     elif verdict.summary and await inquiry.reader.pods(namespace_of(workload), workload["spec"]["selector"]) == []:
-        severity = "progressing"  # Its last pod went after its status was written.
+        severity = "progressing"  # The workload's last pod went after its status was written.
     hint = "scale it up when it should serve again" * (workload["spec"].get("replicas") == 0)
     return [inquiry.cause(severity, "NoEndpoints", text, ref_of(service), evidence, hint=hint)]
 

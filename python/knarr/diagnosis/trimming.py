@@ -17,7 +17,7 @@ from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.kits.text.wording import shorten
 
 MESSAGE_MAX: Final = 4096  # Messages are shortened to this many characters, because users can write parts of them.
-_CERTIFICATES_MAX: Final = 10  # of one Secret
+_CERTIFICATES_MAX: Final = 10  # the most certificates per Secret
 _DATA_FIELDS: Final = frozenset(("f:data", "f:stringData", "f:binaryData"))
 _SCHEDULE_FIELDS: Final = frozenset(("f:schedule", "f:suspend", "f:timeZone"))
 
@@ -28,11 +28,11 @@ def drop_unused_fields(resource: Resource, item: Object) -> Object:
     metadata["name"] = metadata.get("name") or ""
     if len(metadata.get("ownerReferences") or ()) > 1 and resource != PERSISTENT_VOLUME_CLAIMS:
         metadata["ownerReferences"] = [owner] if (owner := controller_of(item)) else []
-    if resource != NAMESPACES:  # Its conditions list all that remains in it.
+    if resource != NAMESPACES:  # A Namespace's conditions list all that remains in it.
         _shorten_messages(item.get("status"))
     writers = metadata.pop("managedFields", None) or ()
     if resource.kind == "Deployment" and ROLLED_BACK in (metadata.get("annotations") or ()):
-        metadata["managedFields"] = writers  # They tell whether a template was applied after the rollback.
+        metadata["managedFields"] = writers  # The managers tell whether a template was applied after the rollback.
     (metadata.get("annotations") or {}).pop("kubectl.kubernetes.io/last-applied-configuration", None)
     match resource.group_resource:
         case "configmaps" if _is_volume_task(item):

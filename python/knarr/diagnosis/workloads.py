@@ -35,7 +35,7 @@ from knarr.kits.objects import (
 from knarr.kits.text.wording import command, format_count, format_fraction
 from knarr.values import selector_text
 
-_FAILURES_MIN: Final = 3  # of new pods, before they count as a series
+_FAILURES_MIN: Final = 3  # the fewest failures of new pods that count as a series
 
 
 async def pods_of(inquiry: Inquiry, item: Object, owners: set[str] | None) -> list[Pod] | None:

@@ -9,7 +9,7 @@ import re
 from typing import Final, NamedTuple
 
 _ODD: Final = "\u00a0\u2000-\u200b\u202f\u205f\u3000"
-# These are compiled on first use, because every command reads a kubeconfig and few need them.
+# These patterns are compiled on first use, because every command reads a kubeconfig and few need them.
 _ANYWHERE: Final = f"[{_ODD}]"
 _AT_LINE_START: Final = rf"""[ -]*(?P<key>["']?[\w./-]+["']?:)?(?P<space>[{_ODD}])"""
 #: How a plain value begins if it was meant to be an item of a list, or a key with its value.
@@ -29,7 +29,7 @@ def find_odd_space(data: bytes) -> OddSpace | None:
     suspects = {number: match for number, line in enumerate(lines, 1) if (match := re.match(_AT_LINE_START, line))}
     if not suspects or (number := min(_broken_lines(text, set(suspects)), default=None)) is None:
         return None
-    import unicodedata  # Its tables would stay in the memory of every process.
+    import unicodedata  # This module's tables would stay in the memory of every process.
 
     space = suspects[number]["space"]
     name = unicodedata.name(space).lower()
@@ -40,7 +40,7 @@ def find_odd_space(data: bytes) -> OddSpace | None:
 
 
 def _broken_lines(text: str, suspects: set[int]) -> set[int]:
-    """Those of the suspect lines that the parser misreads."""
+    """The suspect lines that the parser misreads."""
     from knarr.codec import yaml_nodes
 
     try:

@@ -22,7 +22,10 @@ class ZoneClock:
     """The clock of a time zone. Instants are whole seconds since 1970."""
 
     def __init__(self, zone: str | None) -> None:
-        """Without a zone, use the process's own. Raises ZoneInfoNotFoundError, or ValueError for an invalid name."""
+        """Without a zone, use the process's time zone.
+
+        Raises ZoneInfoNotFoundError, or ValueError for an invalid name.
+        """
         self.zone: tzinfo | None = None
         if zone is not None:
             from zoneinfo import ZoneInfo  # loads `sysconfig`, which an idle process does not need

@@ -36,7 +36,8 @@ def obeying_at(run: Run) -> Run:
         time = parse_past_moment("--at", line.flags.at)
         namespace = None if line.flags.all_namespaces else session.namespace
         denial = session.finish(check_past(session.http, time, namespace))
-        if denial and (hint := permission_hint(denial)):  # It is not raised, because a file may name other namespaces.
+        # The denial is not raised, because a file may name other namespaces.
+        if denial and (hint := permission_hint(denial)):
             session.hints.append(hint)
         session.http = client_at(session.http, time)
         token = SHOWN_TIME.set(time)

@@ -74,7 +74,8 @@ def _check_trigger(trigger: Any) -> None:
 
 
 def _check_watch(watch: declare.Watch) -> None:
-    check_type("Watch.resource", watch.resource, Resource)  # Its names are checked when the controller is used.
+    # The resource's names are checked when the controller is used.
+    check_type("Watch.resource", watch.resource, Resource)
     check_row("Watch.row", watch.row)
     if (own := getattr(watch.row, "_resource", None)) not in (None, watch.resource):
         raise UsageError(f"{watch.row.__name__} is a row of {own}, not of {watch.resource}")

@@ -27,7 +27,8 @@ class ElectionWithSubstitute(Election):
     def __init__(self, client: Client, name: str, identity: str, substitute: str) -> None:
         super().__init__(client, name, identity)
         self._substitute = Election(client, substitute, identity)
-        self._substitute_valid_until = 0.0  # Its holder may work until then, even if it can no longer be read.
+        # The substitute's holder may work until then, even if it can no longer be read.
+        self._substitute_valid_until = 0.0
         self._is_substitute_forbidden = False
 
     async def _acquire_or_renew(self, now: str) -> bool:
@@ -72,7 +73,10 @@ class ElectionWithSubstitute(Election):
         return str((lease["metadata"].get("annotations") or {}).get(_SUBSTITUTE_FOR, ""))
 
     async def _create_substitute(self) -> None:
-        """It starts out as held, so that a holder of the requested Lease has stopped before anyone acquires it."""
+        """Create the substitute Lease.
+
+        It starts out as held, so that a holder of the requested Lease has stopped before anyone acquires it.
+        """
         metadata = {"name": self._substitute._name, "annotations": {_SUBSTITUTE_FOR: self._name}}
         spec = {"holderIdentity": f"the holder of {self._name}", "leaseDurationSeconds": DURATION_SECONDS}
         await self._substitute._create(

@@ -40,7 +40,7 @@ class Progress(NamedTuple):
     series: int  # How many of them have continued the current series.
     is_woken: bool
     has_unsent_plan: bool  # Unless only a timer has caused it.
-    is_suspicious: bool  # Its writes keep changing although nothing that it reads changes.
+    is_suspicious: bool  # The key's writes keep changing although nothing that it reads changes.
 
 
 class _Object(NamedTuple):
@@ -73,7 +73,7 @@ class _Round:
 
     digests: dict[_Target, int | None]
     changed: set[_Target]
-    rewritten: list[_Target] = field(default_factory=list)  # Those of `changed` that continue the series.
+    rewritten: list[_Target] = field(default_factory=list)  # The targets in `changed` that continue the series.
     reads: Reads | None = None  # Only kept during a series, because there may be many rows.
     has_same_reads: bool = False
     woken_by: set[Resource] = field(default_factory=set)  # The kinds that have woken the key since its reconcile.
@@ -90,7 +90,7 @@ class _History:
     written_at: float = 0.0
     is_reported: bool = False
     plans: int = 0
-    has_failed: bool = False  # Since its last plan was made.
+    has_failed: bool = False  # Whether the key has failed since its last plan was made.
 
 
 class Rewrites:

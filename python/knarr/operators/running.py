@@ -198,7 +198,7 @@ class Operator(Hooks):
                     self.report(problem)
 
     async def _fetch_schema(self, resource: Resource) -> Object | None:
-        """From OpenAPI, which every user may read, unlike the CRD."""
+        """Fetch a kind's schema from OpenAPI, which every user may read, unlike the CRD."""
         document = await self._client.call("GET", f"/openapi/v3/apis/{resource.api_version}")
         kind = {"group": resource.group, "version": resource.version, "kind": resource.kind}
         schemas = document.get("components", {}).get("schemas", {}).values()

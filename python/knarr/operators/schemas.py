@@ -29,7 +29,7 @@ class Shape:
 
     type: str  # One of OpenAPI's types, or "map", or "any".
     fields: dict[str, Shape] = field(default_factory=dict)
-    items: Shape | None = None  # Those of an array or map.
+    items: Shape | None = None  # The shape of the items of an array or map.
 
     def member(self, name: str) -> Shape:
         """Raises UsageError if there is no such member."""
@@ -101,7 +101,7 @@ def is_built_in(resource: Resource) -> bool:
 
 
 def shape_of(resource: Resource, schema: Object | None = None) -> Shape:
-    """Without its schema, only the metadata of a custom kind is known."""
+    """The shape of a resource's objects. Without its schema, only the metadata of a custom kind is known."""
     shapes = _built_in_shapes()
     if resource in shapes:
         return shapes[resource]

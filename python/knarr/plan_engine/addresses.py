@@ -54,7 +54,10 @@ def _node_ports(service: Object) -> set[int]:
 
 
 def taken_ports(course: Course, after: State) -> Iterator[Harm]:
-    """For a cluster whose load balancers use the ports of the nodes. The scheduler keeps two host ports apart."""
+    """The harms of port conflicts, in a cluster whose load balancers use the ports of the nodes.
+
+    The scheduler keeps two host ports apart.
+    """
     of_nodes = {each for node in course.before.nodes.values() for each in node.addresses}
     earlier = _port_users(course, course.before, of_nodes)
     for port, users in _port_users(course, after, of_nodes).items():

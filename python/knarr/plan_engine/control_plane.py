@@ -140,7 +140,8 @@ class ControlPlane:
             started.set_result(None)
             return Plan()
 
-        # Its watches give each copied kind a view that `Steps` can wait for. It starts with the garbage collector.
+        # The witness's watches give each copied kind a view that `Steps` can wait for. It starts with the garbage
+        # collector.
         watches = tuple(Watch(each, Identity) for each in copied)
         witness = Controller("witness", "witness", watches, (), report_start, workers=1, catalog=True, initial=("/",))
         controllers = map(self._creation.wrap, load(controller_names(is_knarr=is_knarr)))

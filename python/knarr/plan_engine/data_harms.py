@@ -54,7 +54,7 @@ class Moment:
 
 
 def touched_workloads(before: Moment, after: Moment) -> set[Ref]:
-    """Those that were created, edited or deleted, or have other pods."""
+    """The workloads that were created, edited or deleted, or have other pods."""
     old, new = before.outlines.workloads, after.outlines.workloads
     return {ref for ref in {*old, *new} if old.get(ref) != new.get(ref) or before.uids(ref) != after.uids(ref)}
 

@@ -23,9 +23,9 @@ from knarr.plan_engine.records import Ref, State
 CLOSED: Final = "entrance-closed"
 DOUBTED: Final = "entrance"
 _MISLED: Final = "entrance-misled"
-#: These depend on which clients run, so they say nothing about a port in the cluster unless a client is shut out.
+#: These codes depend on which clients run, so they say nothing about a port in the cluster unless a client is shut out.
 _OF_CLIENTS: Final = ("ClientNotAllowed", "EgressNotAllowed", "DnsNotAllowed", "UnknownClient")
-#: Their pods use no Service of an application, except through a route, which has its own row.
+#: The pods of these namespaces use no Service of an application, except through a route, which has its own row.
 _SYSTEM_NAMESPACES: Final = ("kube-system", BUILT_IN[0])
 
 
@@ -125,7 +125,7 @@ class Comparison:
     def _end(self, old: Entrance, new: Entrance) -> Obstacle | None:
         doubt = new.way.doubt
         if doubt and doubt.code == "UnknownClass" and not (old.way.doubt and old.way.doubt.code == doubt.code):
-            return doubt  # It had a class, so the address in its status is that of the former controller.
+            return doubt  # The object had a class, so the address in its status is that of the former controller.
         return None if old.way.end and new.way.ready else new.way.end
 
     def _subject(self, old: Entrance, new: Entrance, end: Obstacle) -> Ref:
@@ -157,8 +157,10 @@ class Comparison:
                 yield Failure(CLOSED, policy, cause, code, clients=frozenset(clients))
 
     def _is_unpublished(self, old: Entrance) -> bool:
-        """Whether its port was open to everybody and public, and is no longer public. Other namespaces then lose it
-        together with the outside."""
+        """Whether an entrance's port was open to everybody and public, and is no longer public.
+
+        Other namespaces then lose it together with the outside.
+        """
         before, now = self._public_ports
         return _ports_behind(old) <= before - now and OUTSIDE in self._before.table.clients(old)
 

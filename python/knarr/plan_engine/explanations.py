@@ -39,7 +39,7 @@ def pending_reasons(
 
 
 def _ask_why(client: HttpClient, key: Key) -> str:
-    """Of the evidence, only the scheduler's own is the same in each run."""
+    """Ask `why` about a pod. Of the evidence, only the scheduler's own is the same in each run."""
     from knarr.diagnosis import diagnose
 
     diagnosis = finish(diagnose(client, resources.PODS, key[1], key[0]))

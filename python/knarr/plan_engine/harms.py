@@ -70,7 +70,7 @@ def _usable_nodes(state: State) -> dict[Key, Node]:
 
 
 def _reaching(volume: Volume, nodes: dict[Key, Node]) -> Iterator[str]:
-    """Those of the nodes that a volume with a node affinity can be used on."""
+    """The nodes that a volume with a node affinity can be used on."""
     if volume.affinity and nodes:
         affinity = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": volume.affinity}}
         placement = Placement({"affinity": affinity})

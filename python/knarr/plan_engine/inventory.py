@@ -49,7 +49,7 @@ def place_of(resource: Resource) -> tuple[str, str, str]:
 def load_objects(server: ApiServer, resource: Resource, objects: list[Object]) -> None:
     """Store objects as they are. The kinds of CRDs are served on return."""
     type_meta = {"apiVersion": resource.api_version, "kind": resource.kind}
-    if resource == resources.SERVICE_CIDRS:  # These are made for the copy, and have no uid yet.
+    if resource == resources.SERVICE_CIDRS:  # ServiceCIDRs are made for the copy, and have no uid yet.
         for each in objects:
             server.local.create(each)
         return

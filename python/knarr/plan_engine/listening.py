@@ -40,7 +40,7 @@ class Sockets:
         self._found: dict[tuple[str, str], list[Listener] | None] = {}
 
     def of(self, namespace: str, pod: Pod) -> list[Listener] | None:
-        """None if they are not known."""
+        """A pod's listeners; None if they are not known."""
         if not self.runs_as_before(namespace, pod):
             return None
         key = namespace, pod.program.digest

@@ -22,7 +22,7 @@ class _Found(NamedTuple):
 
 
 class Needs:
-    """It reads each object once, so use it only while the copy does not change."""
+    """Finds what pods need. It reads each object once, so use it only while the copy does not change."""
 
     def __init__(self, inventory: Inventory, coverage: Coverage) -> None:
         self._inventory = inventory

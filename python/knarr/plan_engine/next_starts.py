@@ -52,7 +52,7 @@ class NextStarts:
             self._by_namespace.setdefault(ref.namespace, []).append(ref)
         self._seen: set[tuple[str, bool]] = set()
         self._unmet: dict[Ref, dict[Need, str]] = {}  # before the change
-        self._refusals: dict[Ref, str] = {}  # likewise
+        self._refusals: dict[Ref, str] = {}  # the refusals before the change
         self._image_list = inventory.get(resources.CONFIG_MAPS, LOADED_IMAGES)
 
     def before_write(self, target: Target) -> None:

@@ -25,7 +25,7 @@ class Outlines:
     """Objects are kept as JSON, which takes a fifth of the memory, and shows at once whether one has changed."""
 
     def __init__(self, inventory: Inventory) -> None:
-        self.workloads: dict[Ref, str] = {}  # Those that users edit, and that run pods.
+        self.workloads: dict[Ref, str] = {}  # The workloads that users edit, and that run pods.
         self._claims: dict[Key, str] = {}
         self._volumes: dict[str, str] = {}
         for item in _list_workloads(inventory):
@@ -66,7 +66,10 @@ class Outlines:
                 yield node
 
     def _placements_of_volumes(self, workload: Object) -> Iterator[Placement]:
-        """Of a StatefulSet's own claims, those of its first pod."""
+        """The placements that a workload's volumes require.
+
+        Of a StatefulSet's own claims, only its first pod's count.
+        """
         volumes = pod_spec_of(workload).get("volumes") or ()
         names = [name for each in volumes if (name := at(each, "persistentVolumeClaim", "claimName"))]
         first = at(workload, "spec", "ordinals", "start") or 0

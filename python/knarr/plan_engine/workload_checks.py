@@ -31,7 +31,7 @@ Selectors = dict[Key, dict[str, str]]
 
 
 class Result(NamedTuple):
-    """ended_pods: those about which only their real nodes can tell more."""
+    """The result of the checks. ended_pods: the pods about which only their real nodes can tell more."""
 
     harms: list[Harm]
     unknowns: list[Unknown]
@@ -47,7 +47,7 @@ class WorkloadChecks:
         self._before = Outlines(inventory)
         self._images = NodeImages(inventory)
         self._starts = NextStarts(inventory, coverage, self._before, self._images)
-        self._selectors: dict[str, Selectors] = {}  # Those of the Services before the change, by namespace.
+        self._selectors: dict[str, Selectors] = {}  # The selectors of the Services before the change, by namespace.
         self._passwords = self._read_passwords()
 
     def before_request(self, method: str, path: str) -> None:
@@ -90,7 +90,7 @@ class WorkloadChecks:
         return {(namespace, name_of(each)): each["spec"].get("selector") or {} for each in services}
 
     def _takeovers(self, before: Moment, after: Moment) -> dict[Ref, list[Ref]]:
-        """For each workload with lasting volumes, the new ones that get requests of a Service that has led to it."""
+        """For each workload with lasting volumes, the new workloads that get requests of a Service that led to it."""
         added = sorted(after.outlines.workloads.keys() - before.outlines.workloads.keys())
         takeovers: dict[Ref, list[Ref]] = {}
         for namespace in {each.namespace for each in added} & self._selectors.keys():

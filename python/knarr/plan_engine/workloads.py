@@ -28,7 +28,7 @@ class Findings:
     reasons: Mapping[Key, str] = field(default_factory=dict)  # Why a pod is Pending.
     refusals: Mapping[Ref, str] = field(default_factory=dict)  # Why a direct owner cannot create its pods.
     earlier_refusals: frozenset[Ref] = frozenset()  # The owners for which that was so before the change.
-    rolled_back: Mapping[Ref, str] = field(default_factory=dict)  # Why its new pods were Pending, or "".
+    rolled_back: Mapping[Ref, str] = field(default_factory=dict)  # Why each workload's new pods were Pending, or "".
 
 
 @dataclass(slots=True)

@@ -50,7 +50,7 @@ class Cleaner:
 
     def __init__(self, is_copied: Callable[[Object, str], bool]) -> None:
         self._is_copied = is_copied
-        self._key = os.urandom(32)  # It never leaves this process, so the copy cannot test guesses of a value.
+        self._key = os.urandom(32)  # The key never leaves this process, so the copy cannot test guesses of a value.
         self._masks: set[str] = set()
         self._addresses = 0
         self.dropped_finalizers: dict[tuple[str, str, str], list[str]] = {}  # By kind, namespace and name.
@@ -127,7 +127,10 @@ class Cleaner:
             secret["metadata"]["annotations"] = _mapped(annotations, self._mask) | kept
 
     def _mask_applied(self, text: str) -> str:
-        """It must remain a manifest, because a server-side apply reads it."""
+        """Mask a Secret's last applied configuration.
+
+        It must remain a manifest, because a server-side apply reads it.
+        """
         try:
             manifest = json.loads(text)
             masked = self.clean(resources.SECRETS, manifest)

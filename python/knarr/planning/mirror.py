@@ -67,7 +67,7 @@ class Mirror:
         self._writes: dict[Key, Write] = {}
         self._written: dict[Key, Object | None] = {}  # Each object after its last write, or None if it was deleted.
         self.idle_sleeps = 0
-        self.blocked_pods: set[tuple[str, str]] = set()  # Their last eviction was refused.
+        self.blocked_pods: set[tuple[str, str]] = set()  # Pods whose last eviction was refused.
         #: Whether the command waits for the deletion of such an object, without sleeping through this wire.
         self.awaits_deletion: Callable[[Resource], bool] = lambda resource: False
         self.to_object: Callable[[Object], Object] = lambda item: item
@@ -253,7 +253,7 @@ class Mirror:
         after = self._current(target) if held and target.subresource else item
         self._writes[key] = Write(resource, target.namespace, name, first, after, is_copied=held is not None)
         is_whole = not is_guess and bool(held or not target.subresource)
-        has_masks = held == resources.ENDPOINT_SLICES  # They would pass for real addresses.
+        has_masks = held == resources.ENDPOINT_SLICES  # The masks would pass for real addresses.
         fields = changed_fields(resource.kind, first, after) if is_whole and not has_masks else ()
         self._changes[key] = ObjectChange(
             kind=resource.kind, namespace=target.namespace, name=name, action=action, fields=fields

@@ -37,5 +37,5 @@ def has_image(node: Object, full_name: str) -> bool | None:
 
 
 def _checksum(name: str) -> str:
-    """Of a name with a digest, only that counts."""
+    """The checksum of an image's name. If the name has a digest, only the digest counts."""
     return format(zlib.crc32(name.rpartition("@")[2].encode()), "x")

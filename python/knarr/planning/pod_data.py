@@ -17,7 +17,10 @@ _FAILURES_MAX: Final = 3  # Each may take a timeout.
 
 
 class EndedPod(NamedTuple):
-    """paths: those of its own volumes, and whether each may hold data. Unless it is replaced, it only restarts."""
+    """A pod that a change ends.
+
+    paths: the paths of its own volumes, and whether each may hold data. Unless it is replaced, it only restarts.
+    """
 
     kind: str
     namespace: str
@@ -32,7 +35,9 @@ class EndedPod(NamedTuple):
 def judge_ended_pods(
     real: HttpClient, pods: Iterable[EndedPod], *, is_knarr: bool, kept: Container[tuple[str, str]] = ()
 ) -> tuple[list[Harm], list[Unknown]]:
-    """At most one harm or unknown for each workload and path. Only knarr's nodes can be asked.
+    """Judge the ended pods, with at most one harm or unknown for each workload and path.
+
+    Only knarr's nodes can be asked.
 
     kept: a pod's uid and a path whose files the command saves.
     """
@@ -60,7 +65,7 @@ def judge_ended_pods(
 
 
 def judge_pod(pod: EndedPod, troubles: Iterable[Trouble]) -> dict[str, Harm | Unknown]:
-    """By path. troubles: what the pod's node has found, if anything."""
+    """The harm or unknown for each path of a pod. troubles: what the pod's node has found, if anything."""
     subject: dict[str, Any] = {"kind": pod.kind, "namespace": pod.namespace, "name": pod.workload}
     found: dict[str, Harm | Unknown] = {}
     unseen = {path for path, may_hold_data in pod.paths.items() if may_hold_data and pod.is_replaced}

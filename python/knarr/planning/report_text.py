@@ -11,7 +11,7 @@ from knarr.kits.text.wording import format_count, printable
 from knarr.planning.harm_types import IMPACTS
 from knarr.planning.report_records import Harm, ObjectChange, Unknown, WorkloadChange
 
-#: They hold for every plan, so the manual has them, and the text does not.
+#: These assumptions hold for every plan, so the manual has them, and the text does not.
 STANDING_ASSUMPTIONS: Final = (
     "new pods become Ready",
     "stopped pods end in time",

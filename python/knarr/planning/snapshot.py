@@ -56,7 +56,7 @@ class Snapshot:
         self.scheduler_names = {"default-scheduler"}
         self.owner_kinds: list[Resource] = []  # The custom kinds that were copied.
         self.gateway_kinds: list[Resource] = []  # The kinds of the Gateway API. Their objects were copied whole.
-        self._ipv6_address = ""  # That of any Service.
+        self._ipv6_address = ""  # The IPv6 address of any Service.
         self._objects = 0
         self._pods = 0
         self._referenced: set[tuple[str, str]] = set()  # The group and kind of each owner.
@@ -230,7 +230,7 @@ class Snapshot:
                 return [each for page in self._pages(resource) for each in page]
         except ConnectionFailed:
             raise
-        except ApiError:  # Its conversion webhook or its API server is down.
+        except ApiError:  # The kind's conversion webhook or its API server is down.
             pass
         self.coverage.unread_custom.append(resource.group_resource)
         return None

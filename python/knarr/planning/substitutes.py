@@ -111,7 +111,7 @@ def definition_of(served: ServedResource) -> Object:
 
 
 def outline_of(owner: Object) -> Object:
-    """As much of a custom object as the garbage collector and disruption budgets read."""
+    """The parts of a custom object that the garbage collector and disruption budgets read."""
     kept = ("namespace", "name", "uid", "ownerReferences", "creationTimestamp")
     outline: Object = {"metadata": {key: owner["metadata"][key] for key in kept if key in owner["metadata"]}}
     if isinstance(spec := owner.get("spec"), dict) and isinstance(spec.get("replicas"), int):

@@ -79,7 +79,7 @@ def _forwarded(http: HttpClient, path: str, port: int, errors: list[str]) -> Ite
 
 
 def _ask(connection: socket.socket, check: Check) -> Answer:
-    """Any certificate is accepted: a new site has none yet, and the request has no secret."""
+    """Send a check's request. Any certificate is accepted: a new site has none yet, and the request has no secret."""
     connection.settimeout(RESPONSE_SECONDS)
     try:
         if not check.is_tls:

@@ -64,7 +64,7 @@ class Switch(Protocol):
         """Wait until these workloads have rolled out, and these Jobs are complete."""
 
     def has_ready_pod(self, workload: Object) -> bool:
-        """Whether one of its new pods was ready when `check` or `wait` last looked."""
+        """Whether one of a workload's new pods was ready when `check` or `wait` last looked."""
 
     def sleep(self, seconds: float) -> None: ...
 
@@ -85,7 +85,7 @@ class Change(ABC):
     has_images: bool = False
     #: Whether an entrance must answer even if it did not before the release.
     is_strict: bool = False
-    #: Whether its steps tell the user when a workload is ready.
+    #: Whether the change's steps tell the user when a workload is ready.
     shows_progress: bool = False
     #: Set by a release that has worked: the entrances that gave 502 or 504 before it, and still do.
     bad_gateways: Sequence[str] = ()
@@ -96,7 +96,7 @@ class Change(ABC):
 
     @abstractmethod
     def writes(self) -> Sequence[Write]:
-        """Each of its objects, also the unchanged ones, with `apiVersion`, `kind` and `metadata.namespace`.
+        """The change's objects, also the unchanged ones, with `apiVersion`, `kind` and `metadata.namespace`.
 
         `before` is the live object, or None. `after` is the result of a dry run if one is possible, and otherwise the
         object as it will be sent; None for a removal. A Job that is replaced has no uid in `after`, or another one.
@@ -147,7 +147,7 @@ class Change(ABC):
         return False
 
     def restart_warning(self, client: Object) -> str:
-        """For one of `clients` that has stopped answering."""
+        """The warning for one of `clients` that has stopped answering."""
         return f"{self.title(ref_of(client))} is restarted, because it may have kept the address of a replaced pod"
 
     def must_stay(self, workload: Object) -> bool:

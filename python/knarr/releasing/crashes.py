@@ -17,8 +17,8 @@ from knarr.releasing.symptoms import must_not_exit
 
 
 class CrashWatch:
-    """workloads: those to watch. A Job may complete, and a worker may exit with 0.
-    servers: those of them that an entrance leads to, even if they declare no port.
+    """Watches workloads for crashes. A Job may complete, and a worker may exit with 0.
+    servers: the workloads that an entrance leads to, even if they declare no port.
 
     The client must be a blocking one, and all methods raise ApiError."""
 
@@ -70,7 +70,7 @@ class CrashWatch:
 
     def _crash_of(self, pod: Object, *, is_server: bool) -> str:
         uid = uid_of(pod)
-        if uid in self._earlier and uid not in self._ready:  # It is left over, such as an evicted pod.
+        if uid in self._earlier and uid not in self._ready:  # The pod is left over, such as an evicted pod.
             return ""
         for status in _statuses(pod):
             has_restarted = status.get("restartCount", 0) > self._restarts.get((uid, status["name"]), 0)

@@ -17,7 +17,7 @@ _SPECIAL_FILES: Final = ("Socket", "CharDevice")
 
 
 def runs_same_program(write: Write, writes: Sequence[Write]) -> bool:
-    """Whether its new pods differ only in limits and probes, and the release changes no configuration."""
+    """Whether a workload's new pods differ only in limits and probes, and the release changes no configuration."""
     if not (write.before and write.after and has_new_template(write)):
         return False
     if any(each.resource.kind in ("ConfigMap", "Secret") and is_changed(each) for each in writes):
@@ -52,7 +52,7 @@ def _containers(pod: Object) -> list[Object]:
 
 
 def writable_volumes(pod: Object, containers: Collection[str], old_claims: Collection[str] | None) -> Iterator[str]:
-    """What these containers can write to, and was there before the release."""
+    """The volumes that these containers can write to, and that were there before the release."""
     own = [each for each in _containers(pod) if each["name"] in containers]
     mounts = [
         mount for each in own for mount in (*(each.get("volumeMounts") or ()), *(each.get("volumeDevices") or ()))

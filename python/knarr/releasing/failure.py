@@ -88,8 +88,8 @@ class Failure:
         return ReleaseFailed(f"{message}\n{sequel}", "; ".join(hints), state, entry, details)
 
     def _diagnosis(self, ref: ObjectRef | None) -> Diagnosis | None:
-        """Without the ways back that `why` offers, which take back only one object or step, and without its advice to
-        give the old pods the new configuration."""
+        """The diagnosis of an object, without the ways back that `why` offers, which take back only one object or step,
+        and without its advice to give the old pods the new configuration."""
         write = next((each for each in self._writes if ref_of_write(each) == ref), None)
         if write is None:
             return None
@@ -156,7 +156,10 @@ class Failure:
         return is_changed(write) and is_changed(write._replace(after=live))
 
     def _is_first(self, changes: Sequence[Edit] | None) -> bool:
-        """Whether it has only created objects, also in its earlier runs. It may have deleted their stuck pods."""
+        """Whether the release has only created objects, also in its earlier runs.
+
+        It may have deleted their stuck pods.
+        """
         if changes is None:
             return (
                 all(each.before is None for each in self._writes if is_changed(each)) and not self._turn.record.working
@@ -173,7 +176,7 @@ class Failure:
         return next(self._holds(writes, None, set(map(ref_of_write, writes))), "")
 
     def _new_versions(self) -> Iterator[Write]:
-        """Without those that the release has not come to, or that run the same program as before."""
+        """The writes of new versions, unless the release has not reached them or they run the same program."""
         for write in self._writes:
             if write.before and (is_new(write) or has_new_template(write)):
                 rollout = read_rollout(self._http, ref_of_write(write)) if runs_now(write.before) else None
@@ -200,7 +203,7 @@ class Failure:
                     yield f"the new version of {self._change.title(ref)} has run on {volume}"
 
     def _restarted_readers(self) -> Iterator[Object]:
-        """They are restarted once more when their configuration goes back."""
+        """The readers that were restarted. They are restarted once more when their configuration goes back."""
         for write in readers(self._writes, are_restarted=True):
             rollout = read_rollout(self._http, ref_of_write(write))
             if rollout and write.before and not _is_unchanged(write.before, rollout.workload):
@@ -228,7 +231,7 @@ class Failure:
         return missing + going_back.undo_entry(self._http, entry, self._options.timeout_seconds, checks, restored)
 
     def _go_back_in_part(self, entry: str, changes: Sequence[Edit], workloads: Sequence[Object]) -> list[str]:
-        """Only these workloads go back, with the routes that lead to no other new version."""
+        """Take back only these workloads, with the routes that lead to no other new version."""
         self._guard()
         refs = set(map(ref_of, workloads))
         started = (each for each in self._writes if str(ref_of_write(each)) in self._turn.record.started)
@@ -266,7 +269,8 @@ class Failure:
         switching.newcomers = set(map(ref_of, items))  # A pod that the release has made crash may still be backing off.
         lasting = (ref_of(each) for each in items if runs_now(each) and each["kind"] not in ("Job", "Pod"))
         awaited = set(only or (each for each in lasting if str(each) in self._turn.record.working))
-        # These go back together with what they follow, so they may have found the address of the failed version.
+        # These workloads go back together with what they follow, so they may have found the address of the failed
+        # version.
         followers = {ref_of(each) for each in filter(has_rollouts, items) if self._change.must_follow(each, switched)}
         probes = self._probes(items) or Probes(self._http, [])
         stale_addresses = StaleAddresses(self._http, self._change, self._options, switching, probes)

@@ -81,7 +81,10 @@ class _Ports:
         return not self._addresses.isdisjoint(_balancer_addresses(service))
 
     def _will_be_on_nodes(self, service: Object) -> bool:
-        """With a pool or another load balancer, a Service has an address of its own."""
+        """Whether a Service will use the nodes' ports.
+
+        With a pool or another load balancer, a Service has an address of its own.
+        """
         if not _balanced_ports(service) or service["spec"].get("loadBalancerClass"):
             return False
         present = self._services.get(ref_of(service))

@@ -68,7 +68,10 @@ class Gates:
                     yield target if isinstance(target, int) else container_port(pod, target)
 
     def _backends_after(self, trial: Trial) -> Sequence[Backend]:
-        """Another object may take an entrance over, as when a service is renamed."""
+        """An entrance's backends after the release.
+
+        Another object may take an entrance over, as when a service is renamed.
+        """
         if trial.key.kind == "published":
             number = published_port(trial.key)
             return [

@@ -38,7 +38,7 @@ class Waiting:
     stop: setting it raises KeyboardInterrupt.
     """
 
-    deadline: float = float("inf")  # of time.monotonic
+    deadline: float = float("inf")  # a value of time.monotonic()
     on_pull: Callable[[str], object] = lambda image: None
     stop: Event = field(default_factory=Event)
 
@@ -62,7 +62,7 @@ class NodeImage:
 
     @property
     def digest(self) -> str:
-        """That of the first node. Empty if any node has the image from elsewhere than a registry."""
+        """The image's digest on the first node. Empty if any node has the image from elsewhere than a registry."""
         digests = [each.digest for each in self.found]
         return digests[0] if digests and all(digests) else ""
 
@@ -158,7 +158,7 @@ class ImageFinder:
     def find(
         self, first: Object | None = None, *, loaded_name: str = "", looks_only: bool = False
     ) -> dict[str, NodeImage]:
-        """By the container's name. first: fields that replace those of the first container.
+        """The images, by the container's name. first: fields that replace those of the first container.
 
         loaded_name: if an image was loaded under this name, the first container gets it under a tag that never moves.
         """

@@ -52,7 +52,7 @@ def cautions(report: PlanReport) -> list[Harm | Unknown]:
 
 
 def unpublished_services(writes: Sequence[Write]) -> set[ObjectRef]:
-    """Those that keep a port, but no longer offer it as they did: outside the cluster, or with its protocol."""
+    """The Services that keep a port, but no longer offer it as they did: outside the cluster, or with its protocol."""
     services = (each for each in writes if each.resource.kind == "Service" and each.before and each.after)
     return {ref_of_write(each) for each in services if _narrows_a_port(each)}
 

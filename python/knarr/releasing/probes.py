@@ -87,7 +87,7 @@ class Probes:
         return list(self._before.values())
 
     def restore(self, saved: Sequence[Any]) -> None:
-        """In place of `try_before`. Also raises TypeError and ValueError."""
+        """Restore saved trials, in place of `try_before`. Also raises TypeError and ValueError."""
         self._begin(Survey(self._http, self._namespaces), [Trial.from_json(each) for each in saved])
 
     def _begin(self, survey: Survey, trials: Sequence[Trial]) -> None:
@@ -105,7 +105,7 @@ class Probes:
         return is_selected or any(self._gates.ports_of(trial, workload))
 
     def trials_before(self, workload: Object) -> list[Trial]:
-        """Those that reached a port of its pods."""
+        """The trials before the release that reached a port of the workload's pods."""
         return [each for each in self._before.values() if each.check and each.is_open and self.reaches(each, workload)]
 
     def forget_faults(self) -> None:
@@ -189,7 +189,7 @@ class Probes:
         return [*complaints, *self._closed_ports(survey, after), *self._unpublished_ports(after)]
 
     def _must_not_rest(self, trial: Trial) -> bool:
-        """Whether its address stays and answered before, while its workloads are scaled to zero."""
+        """Whether an entrance's address stays and answered before, while its workloads are scaled to zero."""
         earlier = self._before.get(trial.key)
         is_scaled = all(map(_is_scaled_to_zero, self._workloads_behind(trial)))
         return is_scaled and earlier is not None and _was_served(earlier) and not earlier.is_by_name
@@ -223,7 +223,7 @@ class Probes:
                 yield from filter(None, [judging.regression(trial, now)])
 
     def _result(self, survey: Survey, complaints: Sequence[Complaint], after: dict[Key, Trial]) -> Verification:
-        """Of several entrances that lead to one port, the most public one is reported."""
+        """Sum up the complaints. Of several entrances that lead to one port, the most public one is reported."""
         result = Verification()
         first: dict[object, Complaint] = {}
         for each in sorted(complaints, key=lambda each: (not each.is_failure, each.trial.key.kind == "service")):
@@ -287,7 +287,7 @@ class Probes:
         return [each for each in self._items.values() if any(leads_to(service, each) for service in services)]
 
     def _is_resting(self, trial: Trial) -> bool:
-        """Whether it has no pod on purpose."""
+        """Whether an entrance has no pod on purpose."""
         if not trial.end or trial.end.code not in ("NoEndpoints", "NoReadyPod", "NoLoadBalancer"):
             return False
         workloads = self._workloads_behind(trial)

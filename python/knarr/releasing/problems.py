@@ -21,7 +21,10 @@ class Problem(NamedTuple):
 
 
 def unknown(kind: str, ref: ObjectRef, question: str) -> Unknown:
-    """kind: one of the plan's types of unknown. question: a clause that names the object."""
+    """An unknown about an object.
+
+    kind: one of the plan's types of unknown. question: a clause that names the object.
+    """
     return Unknown(type=kind, kind=ref.kind, namespace=ref.namespace, name=ref.name, message=question)
 
 

@@ -29,7 +29,10 @@ def with_other_readers(http: HttpClient, writes: Sequence[Write]) -> list[Write]
 
 
 def readers(writes: Sequence[Write], *, are_restarted: bool) -> list[Write]:
-    """Those to which the release itself gives no new pods. are_restarted: whether a controller does."""
+    """The readers of changed configuration to which the release itself gives no new pods.
+
+    are_restarted: whether a controller does.
+    """
     changed = _changed_configuration(writes)
     found = (each for each in writes if not is_new(each) and not has_new_template(each) and _reads(each, changed))
     return [each for each in found if is_on(annotations_of(each.after), RESTART_ON_CHANGE) == are_restarted]

@@ -37,10 +37,10 @@ Stage = Literal["preparing", "switching", "watching", "failed", "going-back"]
 
 @dataclass(slots=True, kw_only=True)
 class Record:
-    """session: it and the user give the id of the entry in the history.
+    """The record of a release. session: together with the user, it gives the id of the entry in the history.
     answers: how the entrances answered before the release; only probes.py reads it.
     working, started: the workloads that worked before it, and those to which it has given new pods.
-    claims: those that existed before it, as NAMESPACE/NAME; None if they could not be listed.
+    claims: the claims that existed before it, as NAMESPACE/NAME; None if they could not be listed.
     hold: why going back is not safe; "" if it is.
     """
 
@@ -153,7 +153,10 @@ class Turn:
         return [each for each in found if name_of(each) != self._name and self._objects & _objects_in(each)]
 
     def _is_held(self, lease: Object) -> bool:
-        """Only a holder on this host has the same clock. Any other must be seen not to renew."""
+        """Whether the Lease is still held.
+
+        Only a holder on this host has the same clock. Any other must be seen not to renew.
+        """
         holder = at(lease, "spec", "holderIdentity")
         age = time.time() - seconds_or_zero(at(lease, "spec", "renewTime"))
         unchanged = time.monotonic() - self._seen.setdefault(_version(lease), time.monotonic())
@@ -186,7 +189,7 @@ def _objects_in(lease: Object) -> set[str]:
 
 
 def _record_in(lease: Object) -> Record:
-    """Others may write Leases too. A record that cannot be read has nothing to continue."""
+    """The record in a Lease. Others may write Leases too. A record that cannot be read has nothing to continue."""
     match _json_in(lease, RELEASE):
         case {
             "user": str(user),

@@ -42,7 +42,10 @@ _REPLAY_SECONDS: Final = 10.0
 
 @dataclass(frozen=True, slots=True)
 class Rollout:
-    """new_pods: those of the present template. Until the controller has seen that, all pods count as old."""
+    """A workload and its pods.
+
+    new_pods: the pods of the present template. Until the controller has seen that, all pods count as old.
+    """
 
     workload: Object
     new_pods: list[Object]
@@ -50,7 +53,7 @@ class Rollout:
 
     @property
     def waits_for_user(self) -> bool:
-        """Whether its pods get a new template only after a further command."""
+        """Whether the workload's pods get a new template only after a further command."""
         spec = self.workload["spec"]
         has_old_pods = _is_observed(self.workload) and any(map(is_active, self.old_pods))
         return bool(spec.get("paused") or spec.get("suspend") or (_is_on_delete(self.workload) and has_old_pods))
@@ -77,7 +80,7 @@ class Rollout:
 
     @property
     def is_steady(self) -> bool:
-        """Whether it works, and has not crashed lately. Otherwise its next crash would prove nothing."""
+        """Whether the workload works, and has not crashed lately. Otherwise its next crash would prove nothing."""
         ends = (at(each, "lastState", "terminated") for pod in self.new_pods for each in container_statuses(pod))
         latest = max((seconds_or_zero(each.get("finishedAt")) for each in ends if each), default=0.0)
         return self.is_done and time.time() - latest > _STEADY_SECONDS
@@ -131,7 +134,10 @@ def read_rollout(http: HttpClient, ref: ObjectRef) -> Rollout | None:
 
 
 def read_deleted_job(http: HttpClient, job: Object) -> Rollout | None:
-    """Its last state; None if the server no longer knows that. job: as it was seen earlier. Raises ApiError."""
+    """A deleted Job's last state; None if the server no longer knows that.
+
+    job: as it was seen earlier. Raises ApiError.
+    """
 
     async def read() -> Rollout | None:
         events = http.watch(

@@ -32,7 +32,10 @@ def _status(trial: Trial) -> int:
 
 
 def without_paths(checks: Iterable[Check]) -> list[Check]:
-    """For the gate of a mere restart. To hold such a pod for its status would only keep one with a dead address."""
+    """The checks with their ports only, for the gate of a mere restart.
+
+    To hold such a pod for its status would only keep one with a dead address.
+    """
     return list(dict.fromkeys(Check(each.port) for each in checks))
 
 
@@ -63,7 +66,10 @@ class StaleAddresses:
         self._follow(replaced, stale)
 
     def _is_suspect(self, client: Object, replaced: Sequence[Object]) -> bool:
-        """Only a server of HTTP would show its fault to a trial."""
+        """Whether a client may have kept a replaced pod's address.
+
+        Only a server of HTTP would show its fault to a trial.
+        """
         servers = (each for each in replaced if ref_of(each) != ref_of(client) and self._probes.trials_before(each))
         return any(map(_status, self._probes.trials_before(client))) and any(servers)
 
@@ -87,7 +93,7 @@ class StaleAddresses:
             rollout = read_rollout(self._http, ref_of(workload))
             for pod in rollout.stopping_pods if rollout else ():
                 seconds = DRAIN_SECONDS_MAX + pod["spec"].get("terminationGracePeriodSeconds", 0) + _SLACK_SECONDS
-                is_overdue = time.monotonic() - self._since > seconds  # Its node may be down.
+                is_overdue = time.monotonic() - self._since > seconds  # The pod's node may be down.
                 if not is_overdue and any(at(each, "state", "running") for each in container_statuses(pod)):
                     return True
         return False

@@ -82,7 +82,7 @@ class Survey:
         )
 
     def as_if(self, written: Sequence[Object], deleted: Collection[ObjectRef]) -> Survey:
-        """The same look after these writes. An object keeps the status that it has now."""
+        """The survey as it would be after these writes. An object keeps the status that it has now."""
         other = copy.copy(self)
         other.items = {ref: each for ref, each in self.items.items() if ref not in deleted}
         for item in written:
@@ -106,11 +106,11 @@ class Survey:
         return self.items[ObjectRef("v1", "Pod", pod.namespace, pod.name)]
 
     def is_reachable(self, pod: Pod) -> bool:
-        """Whether it has real containers on a node that works."""
+        """Whether a pod has real containers on a node that works."""
         return not pod.is_hollow and pod.node not in self._nodes_down
 
     def listeners(self, pod: Pod) -> list[Listener] | None:
-        """None if its node does not tell, or if a proxy in the pod takes its connections."""
+        """A pod's listeners; None if its node does not tell, or if a proxy in the pod takes its connections."""
         if not self.is_reachable(pod):
             return None
         key = (pod.node, pod.namespace)

@@ -123,7 +123,7 @@ class Switching:
         self.followed.add(ref)
 
     def are_done(self, refs: Collection[ObjectRef]) -> bool:
-        """As last seen."""
+        """Whether these rollouts were done when they were last seen."""
         return all(self.rollouts[each].is_done for each in refs)
 
     def has_ready_pod(self, workload: Object) -> bool:

@@ -160,7 +160,7 @@ class _Transaction:
         self._switching.sleep(seconds)
 
     def _read_workloads(self) -> dict[ObjectRef, Rollout]:
-        """Those that exist before the release."""
+        """The rollouts of the workloads that exist before the release."""
         refs = [ref_of_write(each) for each in self._writes if each.before and runs_now(each.before)]
         return {ref: rollout for ref in refs if (rollout := read_rollout(self._http, ref))}
 
@@ -293,7 +293,10 @@ class _Transaction:
         return str(ref_of_write(write)) in self._turn.record.working
 
     def _watched(self, present: dict[ObjectRef, Rollout]) -> list[Object]:
-        """Another workload's change or a new ConfigMap can also break one that keeps its pods."""
+        """The workloads to watch.
+
+        Another workload's change or a new ConfigMap can also break one that keeps its pods.
+        """
         steady = {ref for ref, rollout in present.items() if rollout.is_steady}
         watched = self._switching.followed | steady
         return [each.after for each in self._writes if each.after and ref_of_write(each) in watched]

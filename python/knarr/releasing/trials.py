@@ -69,7 +69,7 @@ class Trial(NamedTuple):
 
     @property
     def is_by_name(self) -> bool:
-        """Whether its Service has no ports, so that the name leads to any port of the pods."""
+        """Whether the entrance's Service has no ports, so that the name leads to any port of the pods."""
         return any(each.port is None for each in self.backends)
 
     @classmethod
@@ -104,7 +104,8 @@ class Trials:
         self._http = http
         self._refusals: dict[str, str] = {}  # by namespace: why `portforward` cannot be used, or ""
         self._not_http: set[Key] = set()
-        self._protocols: dict[Key, Protocol] = {}  # of those that answered over HTTP before the release
+        # The protocols of the entrances that answered over HTTP before the release.
+        self._protocols: dict[Key, Protocol] = {}
         self._unreachable: set[Key] = set()
         self._connected: set[Key] = set()  # without HTTP, since the release. Their sockets tell the rest.
 
@@ -191,7 +192,7 @@ class Trials:
 
     def _check_for(self, survey: Survey, row: Entrance, target: Target, pod: Pod, public_host: str) -> Check:
         protocol = protocol_of(survey.whole(pod), target.port, _service_port(survey, row))
-        if protocol == "tcp":  # Its clients still speak HTTP, whatever number the container's port has now.
+        if protocol == "tcp":  # The entrance's clients still speak HTTP, whatever number the container's port has now.
             protocol = self._protocols.get(row.key, protocol)
         if row.key.kind == "route":
             url = urlsplit(row.key.name)

@@ -31,7 +31,7 @@ _ENTRANCES_SECONDS: Final = 3.0  # between two trials of the entrances
 
 
 class Verifying:
-    """Its methods raise Fault and ApiError."""
+    """Verifies a release. The methods raise Fault and ApiError."""
 
     def __init__(
         self, http: HttpClient, change: Change, options: Options, switching: Switching, probes: Probes
@@ -93,7 +93,7 @@ class Verifying:
         may_extend, has_paused = seconds > 0, False
         while True:
             now = time.monotonic()
-            switching.look(switching.followed)  # It also sees a crash just before `begin`.
+            switching.look(switching.followed)  # This look also sees a crash just before `begin`.
             problem = switching.retry_read(crashes.look)
             if problem and not (retries and ref_of(problem.item) in switching.newcomers):
                 raise Fault(problem.text, problem.item, problem.hint)
@@ -127,7 +127,10 @@ class Verifying:
         return crashes
 
     def check_still_in_place(self, writes: Sequence[Write]) -> None:
-        """Otherwise it would be the earlier version that has passed the checks."""
+        """Check that the new templates are still in place.
+
+        Otherwise it would be the earlier version that has passed the checks.
+        """
         for write in filter(has_new_template, writes):
             assert write.before is not None
             assert write.after is not None

@@ -14,7 +14,7 @@ from knarr.planning.writes import Write
 
 RESTARTED_AT: Final = "kubectl.kubernetes.io/restartedAt"
 _ROUTING_KINDS: Final = ("Service", "Ingress", "NetworkPolicy", "Gateway", "ListenerSet", *ROUTE_KINDS)
-#: In these lists, another item lets less through.
+#: In these lists, an additional item lets less through.
 _NARROWING_LISTS: Final = ("except", "matchExpressions", "policyTypes")
 
 
@@ -29,12 +29,12 @@ def is_changed(write: Write) -> bool:
 
 
 def is_new(write: Write) -> bool:
-    """Whether it creates an object, which may replace one of the same name."""
+    """Whether a write creates an object, which may replace one of the same name."""
     return write.after is not None and (write.before is None or uid_of(write.before) != uid_of(write.after))
 
 
 def runs_now(item: Object) -> bool:
-    """Whether it is a pod, or a workload that starts its pods at once."""
+    """Whether an object is a pod, or a workload that starts its pods at once."""
     is_pod = (item["apiVersion"], item["kind"]) == ("v1", "Pod")
     return is_pod or (workload_kind(item["apiVersion"], item["kind"]) is not None and item["kind"] != "CronJob")
 
@@ -44,7 +44,7 @@ def has_rollouts(item: Object) -> bool:
 
 
 def deletes_itself(item: Object) -> bool:
-    """Whether it is a Job that goes when it has ended."""
+    """Whether an object is a Job that goes when it has ended."""
     return at(item, "spec", "ttlSecondsAfterFinished") is not None
 
 
@@ -53,7 +53,7 @@ def is_routing(item: Object) -> bool:
 
 
 def is_for_operator(write: Write) -> bool:
-    """Whether it is of a custom kind whose effect a release cannot see."""
+    """Whether a write concerns a custom kind whose effect a release cannot see."""
     return write.resource.group not in BUILT_IN_GROUPS and not is_routing(write.after or write.before or {})
 
 
@@ -62,14 +62,14 @@ def pod_spec_of(workload: Object) -> Object:
 
 
 def has_new_template(write: Write) -> bool:
-    """Whether it replaces the pods of a workload that exists."""
+    """Whether a write replaces the pods of a workload that exists."""
     if write.before is None or write.after is None or is_new(write) or not has_rollouts(write.after):
         return False
     return bool(write.before["spec"]["template"] != write.after["spec"]["template"])
 
 
 def is_mere_restart(write: Write) -> bool:
-    """Whether its new template differs only in the time of its restart."""
+    """Whether a write's new template differs only in the time of its restart."""
     if not (write.before and write.after and has_new_template(write)):
         return False
     old, new = (each["spec"]["template"] for each in (write.before, write.after))
@@ -78,7 +78,7 @@ def is_mere_restart(write: Write) -> bool:
 
 
 def stops_first(workload: Object) -> bool:
-    """Whether it has a moment without any pod in a rollout, or keeps data in each of them."""
+    """Whether a workload has a moment without any pod in a rollout, or keeps data in each of them."""
     spec = workload["spec"]
     if workload["kind"] == "Deployment":
         return at(spec, "strategy", "type") == "Recreate" or at(spec, "strategy", "rollingUpdate", "maxSurge") in (

@@ -228,7 +228,8 @@ class Cluster:
                 self._operators.remove(other)
                 other.stop()
         account = "-".join(re.findall("[a-z0-9]+", loaded[0].account.lower())) or "operator"
-        while any(other.account == account for other in self._operators):  # They would share their permissions.
+        # Two operators with one account would share their permissions.
+        while any(other.account == account for other in self._operators):
             account += "-2"
         operator = StrictOperator(loaded, load_kubeconfig(self.kubeconfig), watch_namespace, account)
         with contextlib.ExitStack() as on_error:

@@ -137,7 +137,10 @@ class StrictOperator(Operator):
         return "; ".join(f"operator {self.controllers[0].name}: the server has no {each}" for each in missing)
 
     def raise_mistake(self) -> None:
-        """Only in the test's thread, because the operator's own code may use the cluster's client too."""
+        """Raise the operator's mistake, but only in the test's thread.
+
+        The operator's own code may use the cluster's client too.
+        """
         __tracebackhide__ = True
         if self._mistake is not None and threading.current_thread() in self._test_threads:
             mistake, self._mistake, self.last_failure = self._mistake, None, ""

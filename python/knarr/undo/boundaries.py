@@ -33,7 +33,7 @@ async def check_entry(client: HttpClient, plan: UndoPlan) -> None:
     neighbors = await _neighbors(client, entry)
     if isinstance(entry, HelmEntry):
         plan.warnings += _helm_warnings(entry)
-        if is_helm_itself(entry.program):  # Its other commands are known, so only stray writes can be missing.
+        if is_helm_itself(entry.program):  # Helm's other commands are known, so only stray writes can be missing.
             neighbors = [each for each in neighbors if not isinstance(each, HelmEntry)]
     plan.warnings += _guess_warnings(entry, neighbors)
 

@@ -37,7 +37,7 @@ def command_of(entry_id: str, only: Key | None) -> str:
     """The command that the history shows. `choose` reads it."""
     if only is None:
         return f"{UNDO_COMMAND} {entry_id}"
-    name = quote(only.name, safe=":@")  # That of a role may have any character.
+    name = quote(only.name, safe=":@")  # The name of a role may have any character.
     place = f" -n {only.namespace}" if only.namespace else ""
     return f"{UNDO_COMMAND} {entry_id} {only.group_resource}/{name}{place}"
 
@@ -132,13 +132,13 @@ def _check_origin(last: Entry, earlier: Sequence[Entry]) -> str:
 
 
 def _login_of(entry: Entry) -> str:
-    """Empty if its program does not tell."""
+    """The login that made an entry; empty if its program does not tell."""
     origin = origin_of(entry.program)
     return origin.login if origin else ""
 
 
 def _only_reads_volumes(entry: Entry) -> bool:
-    """Whether it only asked a master to list or make backups, as a user may between a mistake and its undo."""
+    """Whether an entry only asked a master to list or make backups, as a user may between a mistake and its undo."""
     return all(
         (each.resource, each.namespace) == (CONFIG_MAPS.plural, volume_tasks.NAMESPACE)
         and labels_of(each.after or each.before or {}).get(volume_tasks.LABEL) in volume_tasks.READING_OPERATIONS

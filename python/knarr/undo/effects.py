@@ -29,7 +29,7 @@ class Effect:
     resource: Resource
     before: Object | None
     after: Object | None
-    revision: int  # of the first change
+    revision: int  # the revision of the first change
     subresources: frozenset[str] = frozenset()
     values_lost: bool = False
     is_taken_along: bool = False  # A controller has deleted it because of the entry.
@@ -184,7 +184,7 @@ def _has_changed(effect: Effect) -> bool:
     if not effect.is_edit or effect.values_lost or effect.subresources - {"status"}:
         return True
     if effect.key.is_custom and effect.before.get("status") != effect.after.get("status"):
-        return True  # Its kind has no subresource for the status, which is then a field like any other.
+        return True  # The object's kind has no subresource for the status, which is then a field like any other.
     has_new_annotations = at(effect.before, "metadata", "annotations") != at(effect.after, "metadata", "annotations")
     return has_new_annotations or editable(effect.before) != editable(effect.after)
 

@@ -119,7 +119,7 @@ class Executor:
     async def run(self) -> None:
         """Raises UndoFailed."""
         plan = self._plan
-        dependents: list[tuple[Step, Object]] = []  # that wait for an owner
+        dependents: list[tuple[Step, Object]] = []  # the objects that wait for an owner
         try:
             for position in range(len(plan.steps)):
                 await self._refresh_claims(dependents, plan.steps[position])
@@ -208,7 +208,7 @@ class Executor:
         except AlreadyExists:
             if not recreation.is_replaceable(step.key, step.before):
                 raise
-            return None  # Its operator was faster.
+            return None  # The object's operator was faster.
         if step.action == "create":
             self._plan.new_uids[uid_of(step.before)] = uid_of(written)
         if step.action != "delete":

@@ -27,7 +27,7 @@ class BinSearch(NamedTuple):
     """The outcome of the search for a deleted local volume. The first two are "" if its data is not found."""
 
     entry: str = ""  # ID@NODE
-    problem: str = ""  # why its node could not be asked
+    problem: str = ""  # why the volume's node could not be asked
     newer: str = ""  # ID@NODE of later data of the claim. The former data gets a new id if it is restored and replaced.
 
 
@@ -41,11 +41,11 @@ class Facts:
     is_hidden: bool = False  # the user may not read all of the entry
     live: dict[Key, Object | None] = field(default_factory=dict)  # lacks what the user may not read
     outdated: set[Key] = field(default_factory=set)  # objects whose kind is served only in other versions now
-    owner_keys: dict[str, Key] = field(default_factory=dict)  # of the deleted objects' owners, by uid
+    owner_keys: dict[str, Key] = field(default_factory=dict)  # the keys of the deleted objects' owners, by uid
     listed: list[Listed] = field(default_factory=list)  # possible dependents and contents
     volumes: dict[str, Object] | None = None  # all PersistentVolumes, if they matter and the user may read them
     bins: dict[Key, BinSearch] = field(default_factory=dict)  # by claim; lacks those that the user may not search for
-    bin_problems: dict[str, BinProblem] = field(default_factory=dict)  # of the volumes at stake, by name
+    bin_problems: dict[str, BinProblem] = field(default_factory=dict)  # the problems of the volumes at stake, by name
     entry_starts: dict[str, int] = field(default_factory=dict)  # the first revisions of entries that 0.5 has undone
     early_states: dict[str, Object] = field(default_factory=dict)  # custom objects before the deletion began, by uid
     late_statuses: set[str] = field(default_factory=set)  # the uids of those whose early state is not known
@@ -73,7 +73,7 @@ class Facts:
         return [each for each in effects if each.key == self.only]
 
     def all_effects(self) -> list[Effect]:
-        """Also those of the deletion that took the chosen object along."""
+        """The entry's effects, and the effects of the deletion that took the chosen object along."""
         return list(map(self._as_before_deletion, with_taken_along(self.own_effects(), self._all_changes())))
 
     def finalizations(self) -> list[Finalization]:

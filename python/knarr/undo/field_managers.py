@@ -82,7 +82,10 @@ def _fields(entry: Object | None) -> set[_Field]:
 
 
 def _members(tree: Object, path: _Field) -> Iterator[_Field]:
-    """In FieldsV1, {} marks a member. A field with children is a member only if it has the key `.`."""
+    """The members of a field set.
+
+    In FieldsV1, {} marks a member. A field with children is a member only if it has the key `.`.
+    """
     for name, children in tree.items():
         if children:
             yield from _members(children, (*path, name))

@@ -24,7 +24,7 @@ class Finalization(NamedTuple):
     """The time in which an operator worked on one deletion."""
 
     after: int  # the revision at which the deletion began, or 0 if that is not known
-    removal: Change  # of the operator's finalizer
+    removal: Change  # the change that removed the operator's finalizer
 
     @property
     def uid(self) -> str:

@@ -21,7 +21,10 @@ def known_keys(facts: Facts, *resources: Resource) -> list[Key]:
 
 
 def former_object(facts: Facts, key: Key) -> Object | None:
-    """None if it did not exist, or nothing is known. A deletion that had begun is left out."""
+    """An object before the entry; None if it did not exist, or nothing is known.
+
+    A deletion that had begun is left out.
+    """
     changes = [each for each in facts.later.get(key, ()) if each.operation != "erase"]
     item = changes[0].before if changes else facts.live.get(key)
     if item is None or seconds_or_zero(at(item, "metadata", "creationTimestamp")) > facts.entry.time.timestamp():

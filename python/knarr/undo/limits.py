@@ -246,7 +246,10 @@ class _Judge:
         return self._keeps_added_subject(key, effect.before, effect.after)
 
     def _later_bindings(self) -> dict[Key, str]:
-        """Those that were added under the entry's limits, perhaps with its rights. Each has the id of its entry."""
+        """The bindings that were added under the entry's limits, perhaps with its rights.
+
+        Each has the id of its entry.
+        """
         namespaces = granted_namespaces(self._effects.values())
         return {
             key: change.entry

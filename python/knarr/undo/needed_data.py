@@ -49,7 +49,7 @@ def _is_lost(facts: Facts, claim: Key) -> bool:
 
 
 def may_need_data(effect: Effect) -> bool:
-    """Whether it is worth reading the claims of its namespace."""
+    """Whether the claims of an effect's namespace are worth reading."""
     if effect.before is None:
         return False
     if effect.key.is_a(*WORKLOADS):
@@ -89,7 +89,7 @@ class Dependents:
                     self._by_owner.setdefault(owner.get("uid", ""), []).append((key, item))
 
     def of(self, key: Key, item: Object) -> dict[Key, Object]:
-        """Also those through several owners."""
+        """An object's direct and indirect dependents."""
         found: dict[Key, Object] = {}
         pending = [item]
         while pending:
@@ -119,13 +119,13 @@ def _of_workloads(facts: Facts, effects: Iterable[Effect]) -> Iterator[tuple[Key
 
 
 def _was_terminating(facts: Facts, claim: Key) -> bool:
-    """Whether its deletion had begun before the entry."""
+    """Whether a claim's deletion had begun before the entry."""
     changes = facts.later.get(claim)
     return is_terminating(changes[0].before if changes else facts.live.get(claim))
 
 
 def _all_claims(workload: Object) -> list[Key]:
-    """Also for one that another workload owns, which has no rows of its own."""
+    """A workload's claims, even if another workload owns it, so that it has no rows of its own."""
     return _claims_taken(workload | {"metadata": workload["metadata"] | {"ownerReferences": []}}, None)
 
 

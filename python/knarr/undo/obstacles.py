@@ -39,7 +39,10 @@ _NEEDED: Final = {
 
 
 async def start_obstacles(client: HttpClient, facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> list[Note]:
-    """It leaves out what the user may not read, and what the plan has named. Raises ApiError."""
+    """The obstacles to starting the pods.
+
+    This leaves out what the user may not read, and what the plan has named. Raises ApiError.
+    """
     named = {each.key for each in plan.missing}
     written = {step.key: step.body for step in plan.steps if step.action in ("create", "update")}
     keys = [each.key for each in facts.effects() if _starts_pods(each) and each.key not in named]
@@ -70,7 +73,7 @@ async def _removed_needs(
     client: HttpClient, facts: Facts, workloads: dict[Key, Object], named: set[Key | None]
 ) -> list[Note]:
     """What was missing before the entry too is no difference."""
-    users: dict[Key, dict[str, Key]] = {}  # of each needed object, by the key of its data, or ""
+    users: dict[Key, dict[str, Key]] = {}  # the users of each needed object, by the key of its data, or ""
     for workload, item in workloads.items():
         for need in pod_needs(at(item, *POD_SPEC_PATHS[_typed(workload, item)["kind"]])):
             if (resource := _NEEDED.get(need.kind)) and not need.is_for_pulls:

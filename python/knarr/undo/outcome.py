@@ -78,7 +78,7 @@ async def _object_differences(client: HttpClient, plan: UndoPlan) -> dict[Key, s
             if live is not None and not is_terminating(live) and not recreation.is_default_account(key):
                 differences[key] = "was deleted, but exists again"
         elif step.action == "create" and recreation.is_replaceable(key, step.before):
-            continue  # It is its operator's again.
+            continue  # The object belongs to its operator again.
         elif live is None or is_terminating(live):
             differences[key] = "has been deleted meanwhile"
         elif uid_of(live) != (uid_of(step.live) or plan.new_uids.get(uid_of(step.before))):

@@ -48,13 +48,13 @@ class Step:
     action: Action
     key: Key
     resource: Resource
-    # These may have the values of a Secret.
+    # These fields may have the values of a Secret.
     before: Object = field(default_factory=dict, repr=False)  # the object before the entry
     after: Object = field(default_factory=dict, repr=False)  # after the entry, unless that deleted it
     live: Object = field(default_factory=dict, repr=False)  # when the plan was made
-    body: Object = field(default_factory=dict, repr=False)  # what it is to become
+    body: Object = field(default_factory=dict, repr=False)  # what the object is to become
     owners: tuple[Object, ...] = ()  # references with the former uids, which are set once all owners exist
-    is_rescue: bool = False  # It takes a dependent from the garbage collector, which may be faster.
+    is_rescue: bool = False  # The step takes a dependent from the garbage collector, which may be faster.
     subresource: str = ""
     bin_entry: str = ""  # ID@NODE
 
@@ -94,7 +94,8 @@ class UndoPlan:
     missing: list[Note] = field(default_factory=list)  # what the steps do not take back
     refusals: list[Note] = field(default_factory=list)  # While there is one, nothing is written.
     waits: list[Wait] = field(default_factory=list)
-    new_uids: dict[str, str] = field(default_factory=dict, repr=False)  # of owners that exist, by their former uids
+    # The uids of owners that exist, by their former uids.
+    new_uids: dict[str, str] = field(default_factory=dict, repr=False)
     is_done: bool = False  # the steps were carried out
     undo_entry: str = ""  # the id of the entry that they have made
 

@@ -327,7 +327,8 @@ class _Planner:
         gone = {uid_of(each.deleted) for each in deleted}
         created = (step.key for step in self._plan.steps if step.action == "create")
         definitions = {key.name for key in created if key.is_a(kinds.CUSTOM_RESOURCE_DEFINITIONS)}
-        # It cannot look up an owner whose kind is gone, so it may leave that one's dependents until the kind is back.
+        # The garbage collector cannot look up an owner whose kind is gone, so it may leave that owner's dependents
+        # until the kind is back.
         unserved = {uid_of(each.deleted) for each in deleted if each.key.group_resource in definitions}
         for each in self._facts.listed:
             is_pending = uid_of(each.item) not in gone and is_orphaned(each.item, gone)
@@ -377,7 +378,8 @@ class _Planner:
         for step in (each for each in plan.steps if each.action == "delete"):
             key = step.key
             edits = [each for each in facts.others_changes(key) if each.category == "edit" and not is_by_undo(each)]
-            edits = [each for each in edits if not each.verb.startswith("delete")]  # Those were of an earlier object.
+            # These deletions were of an earlier object.
+            edits = [each for each in edits if not each.verb.startswith("delete")]
             if edits:
                 plan.warnings.append(Note(f"{key} is deleted, although it was changed {author_of(edits[-1])}", key=key))
         plan.dangers += losses.dangers(facts, plan.steps, {each.key for each in self._effects})

@@ -29,7 +29,7 @@ from knarr.undo.rights import Rights
 _METADATA: Final = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io,application/json"
 #: Dependents in other namespaces are looked for until this long after their owner was gone.
 _DEPENDENTS_PERIOD: Final = timedelta(hours=1)
-_TEARDOWN_CHANGES_MAX: Final = 2000  # that are searched for the state of an object before its deletion
+_TEARDOWN_CHANGES_MAX: Final = 2000  # the most changes that are searched for the state of an object before its deletion
 _NEVER_LISTED: Final = ("events", "leases", "controllerrevisions", "endpointslices")
 
 
@@ -240,11 +240,11 @@ class Reader:
     async def _read_first_states(self, effects: list[Effect], filters: Filters) -> None:
         with suppress(Forbidden):
             changes = await read_changes(self._client, **filters | {"include": "all"})
-            firsts = {uid_of(each.before or each.after): each for each in changes}  # They come newest first.
+            firsts = {uid_of(each.before or each.after): each for each in changes}  # The changes come newest first.
             for effect in effects:
                 uid = uid_of(effect.deleted)
                 if (state := firsts[uid].before if uid in firsts else None) is None:
-                    continue  # It was created during the deletion.
+                    continue  # The object was created during the deletion.
                 self.facts.early_states[uid] = state
                 if resource_version_of(state) > filters["after"]:  # The details of that time have expired.
                     self.facts.late_statuses.add(uid)

@@ -33,7 +33,7 @@ _FIRST: Final = (
     (kinds.CLUSTER_ROLE_BINDINGS, kinds.ROLE_BINDINGS),
 )
 _RANKS: Final = {(each.group, each.plural): index for index, group in enumerate(_FIRST) for each in group}
-#: These could refuse the other objects while their own server is missing.
+#: These kinds could refuse the other objects while their own server is missing.
 _LAST: Final = (kinds.MUTATING_WEBHOOK_CONFIGURATIONS, kinds.VALIDATING_WEBHOOK_CONFIGURATIONS, kinds.API_SERVICES)
 _MADE_BY_THE_CLUSTER: Final = (
     kinds.CSI_NODES,

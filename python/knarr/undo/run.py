@@ -178,5 +178,6 @@ async def _entry_made_by(client: HttpClient, plan: UndoPlan) -> str:
     history = await read_latest(
         client, limit=10, group=key.group, resource=key.plural, namespace=key.namespace, name=key.name
     )
-    entries = () if history.stale else history.entries  # It might have only an earlier undo of the same entry.
+    # A stale history might have only an earlier undo of the same entry.
+    entries = () if history.stale else history.entries
     return next((each.id for each in entries if each.command.startswith(command_of(plan.entry.id, None))), "")

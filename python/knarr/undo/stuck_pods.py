@@ -38,7 +38,7 @@ async def free_stateful_sets(client: HttpClient, plan: UndoPlan) -> list[Note]:
 
 
 async def _observed(client: HttpClient, name: str, namespace: str) -> Object:
-    """Any earlier, its controller could create the same pod again."""
+    """Wait until a StatefulSet's spec is observed. Before that, its controller could create the same pod again."""
     client = client._patient()
     end = time.monotonic() + _OBSERVED_SECONDS_MAX
     while is_outdated(live := await client.get(kinds.STATEFUL_SETS, name, namespace)) and time.monotonic() < end:
@@ -47,7 +47,7 @@ async def _observed(client: HttpClient, name: str, namespace: str) -> Object:
 
 
 async def delete_stuck_pods(client: HttpClient, stateful_set: Object) -> None:
-    """Only pods that are unready, and that the rollout would replace anyway. Raises ApiError."""
+    """Delete the pods that are unready, and that the rollout would replace anyway. Raises ApiError."""
     spec = stateful_set["spec"]
     revision = at(stateful_set, "status", "updateRevision")
     if not revision or is_outdated(stateful_set) or at(spec, "updateStrategy", "type") != "RollingUpdate":

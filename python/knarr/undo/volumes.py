@@ -25,12 +25,12 @@ _POLICY: Final = "persistentVolumeReclaimPolicy"
 
 
 def volume_key(claim: Object) -> Key:
-    """Its name is "" if the claim had no volume."""
+    """The key of a claim's volume. Its name is "" if the claim had no volume."""
     return Key.of(PERSISTENT_VOLUMES, "", at(claim, "spec", "volumeName") or "")
 
 
 def claim_key(volume: Object) -> Key:
-    """Its name is "" if the volume has no claim."""
+    """The key of a volume's claim. Its name is "" if the volume has no claim."""
     reference = at(volume, "spec", "claimRef") or {}
     return Key.of(PERSISTENT_VOLUME_CLAIMS, reference.get("namespace", ""), reference.get("name", ""))
 
@@ -274,7 +274,7 @@ def pod_owning(claim: Object | None) -> str:
 
 
 def ordinal_of(claim: Key) -> int:
-    """claim: one from `claims_of`."""
+    """The ordinal of a claim from `claims_of`."""
     return int(claim.name.rpartition("-")[2])
 
 

@@ -42,7 +42,10 @@ def with_webhook_first(error: ApiError, steps: list[Step], step: Step) -> list[S
 
 
 def _webhook_namespace(error: ApiError) -> str | None:
-    """That of the failed webhook's Service. It is "" for a webhook with a URL, and None for any other error."""
+    """The namespace of the failed webhook's Service.
+
+    It is "" for a webhook with a URL, and None for any other error.
+    """
     if error.code != 500 or not _FAILURE.search(error.message):
         return None
     service = _SERVICE_URL.search(error.message)

@@ -87,7 +87,7 @@ def _is_full_pipe(path: Path) -> bool:
             poll = select.poll()
             poll.register(pipe, select.POLLOUT)
             return not poll.poll(0)
-    except OSError:  # Nobody has it open for reading, so a write would fail and not block.
+    except OSError:  # Nobody has the pipe open for reading, so a write would fail and not block.
         return False
     finally:
         os.close(handle)

@@ -47,7 +47,7 @@ class Configuration:
     # Runs containerd with this config.toml, unless it already runs with the same id. Raises AgentError.
     run: Callable[[str, str], Awaitable[None]]
     try_pod: Callable[[], Awaitable[str]]  # Returns why no pod starts, or "".
-    plugin_directory: Callable[[], str]  # of CNI, the only part of `base` that changes
+    plugin_directory: Callable[[], str]  # returns the CNI plugins' directory, the only part of `base` that changes
     active: Table = field(default_factory=dict)
     problems: list[str] = field(default_factory=list)
     applied_inputs: object = None

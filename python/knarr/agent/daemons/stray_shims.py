@@ -31,7 +31,7 @@ _TASKS = "io.containerd.runtime.v2.task"
 
 
 class StrayShims:
-    """Only the shims of knarr's own containerd, in the namespace of its pods."""
+    """Handles stray shims, but only those of knarr's own containerd, in the namespace of its pods."""
 
     def __init__(self, containerd: Containerd, clock: Callable[[], float] = time.monotonic) -> None:
         self._containerd = containerd

@@ -47,7 +47,7 @@ class Allocation:
 
 
 PodAllocations = dict[str, dict[str, Allocation]]
-"""By resource, and then by container."""
+"""A pod's allocations, by resource and then by container."""
 
 
 def claimed_resources(pod: v1.Pod) -> list[v1.ContainerExtendedResourceRequest]:

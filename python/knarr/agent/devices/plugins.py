@@ -53,7 +53,7 @@ class DevicePlugins:
         await self._tasks.close()
 
     def find(self, resource: str) -> Plugin | None:
-        """Of several plugins, return the one that has listed devices last."""
+        """The plugin for a resource. If there are several, the plugin that listed devices last."""
         return connected[-1] if (connected := self._connected.get(resource)) else None
 
     def get(self, resource: str) -> Plugin:
@@ -107,7 +107,7 @@ class DevicePlugins:
             await notify_plugin(socket)
             await watch
         finally:
-            asyncio.get_running_loop().call_soon(watch.cancel)  # It must have started, in order to clean up.
+            asyncio.get_running_loop().call_soon(watch.cancel)  # The task must have started, in order to clean up.
 
     async def _watch(self, resource: str, plugin: Plugin, connection: AsyncExitStack) -> None:
         async with connection:

@@ -175,7 +175,10 @@ class Cgroups:
             hierarchy._write_huge_page_limits(folder, limits, required=False)
 
     def _hugetlb_hierarchy(self) -> Cgroups | None:
-        """In the hybrid layout, a controller that is not mounted as v1 belongs to the v2 hierarchy beside them."""
+        """The hierarchy with the hugetlb controller.
+
+        In the hybrid layout, a controller that is not mounted as v1 belongs to the v2 hierarchy beside them.
+        """
         return next((each for each in (self, Cgroups.detect(self.root / "unified")) if each.has("hugetlb")), None)
 
     def _write_huge_page_limits(self, folder: Path, limits: Mapping[int, int], required: bool) -> None:

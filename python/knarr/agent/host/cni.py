@@ -148,7 +148,7 @@ def remove_state(config: AgentConfig) -> None:
     for name in (OWN_FILE, TEARDOWN_FILE, FORCED_FILE):
         (config.cni_dir / "net.d" / name).unlink(missing_ok=True)
     for folder in (config.cni_dir / "net.d", config.cni_dir / "bin", config.cni_dir):
-        with suppress(OSError):  # It is missing or has such files.
+        with suppress(OSError):  # The folder is missing, or still has other files.
             folder.rmdir()
 
 

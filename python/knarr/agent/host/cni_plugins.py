@@ -46,7 +46,8 @@ def refresh(config: AgentConfig) -> None:
     own.mkdir(parents=True, exist_ok=True)
     with suppress(AgentError):  # The package is being upgraded or is gone, and the copies still work.
         sources += Path(cni_bin_dir(config.cni_bin_dirs)).iterdir()
-    if STANDARD_DIR.is_dir() and not STANDARD_DIR.samefile(own):  # It had files, so nothing is mounted there.
+    # The directory had files, so nothing is mounted there.
+    if STANDARD_DIR.is_dir() and not STANDARD_DIR.samefile(own):
         sources += STANDARD_DIR.iterdir()
     try:
         recorded: dict[str, str] = json.loads((own / COPIES_FILE).read_bytes())

@@ -77,7 +77,8 @@ class Freezer:
                 return "frozen 1" in file.with_name("cgroup.events").read_text()
             return file.read_text().strip() == self.frozen
         except OSError as error:
-            if error.errno in (errno.ENOENT, errno.ENODEV):  # It was removed before or after the file was opened.
+            # The cgroup was removed before or after the file was opened.
+            if error.errno in (errno.ENOENT, errno.ENODEV):
                 return True
             raise
 

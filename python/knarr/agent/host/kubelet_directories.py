@@ -37,7 +37,10 @@ CNI_PLUGINS = Path("/opt/cni/bin")
 MOUNT_POINTS = (PODS, KUBELET / "pods", CNI_CONFIGURATIONS, CNI_PLUGINS)
 SOCKETS = ("device-plugins", "plugins", "plugins_registry", "pod-resources")
 KUBELET_FILES = ("cpu_manager_state", "memory_manager_state", "kubeadm-flags.env", "pki/kubelet*", "pods/*/etc-hosts")
-"""Only a kubelet has these. Any other file may be a user's or a DaemonSet's, such as a seccomp profile or a socket."""
+"""Only a kubelet has these files.
+
+Any other file may be a user's or a DaemonSet's, such as a seccomp profile or a socket.
+"""
 OWNER_FILE = Path("/run/knarr-host-paths")
 """This file names the data directory that owns the host paths. A reboot removes it, like the mounts."""
 FOREIGN_PATHS_FILE = Path("/run/knarr-host-paths.foreign")
@@ -197,7 +200,7 @@ def remove(config: AgentConfig) -> None:
     for target in (target for target in MOUNT_POINTS if str(target) not in foreign):
         if str(target.resolve()) in mounts.mount_points(target):
             mounts.unmount_below(target)
-        with contextlib.suppress(OSError):  # It is missing, or another program has files in it.
+        with contextlib.suppress(OSError):  # The directory is missing, or another program has files in it.
             target.rmdir()
     for link in LINKS.glob("*.log") if LINKS.is_dir() else ():
         if link.is_symlink() and not link.exists():  # Our links dangle once the mount is gone.

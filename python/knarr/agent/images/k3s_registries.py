@@ -89,7 +89,7 @@ def parse(root: YamlNode, warn: Warn) -> dict[str, Registry]:
 
 def _read_section(section: _Node, read: Callable[[str, _Node], Registry], warn: Warn) -> dict[str, Registry]:
     entries: dict[str, Registry] = {}
-    for key in sorted(section.keys(), key=lambda key: key == _HUB_SERVER):  # That name of Docker Hub wins.
+    for key in sorted(section.keys(), key=lambda key: key == _HUB_SERVER):  # Of Docker Hub's names, `_HUB_SERVER` wins.
         node = section[key]
         name = _registry_name(key, node)
         entry = read(name, node)
@@ -177,7 +177,7 @@ def _read_paths(tls: _Node, fields: Sequence[str]) -> list[str]:
 
 
 def _read_login(node: _Node) -> Registry:
-    """Of several kinds of login, this takes the one that containerd prefers."""
+    """Read a registry's login. If there are several kinds, take the kind that containerd prefers."""
     node.allow("username", "password", "auth", "identity_token")
     if username := node["username"].text():
         return Registry(username=username, password=node["password"].text())

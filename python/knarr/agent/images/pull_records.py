@@ -87,7 +87,7 @@ class PullRecords:
         for login in (None, *logins):
             if not granted.isdisjoint(grants := _grants(reference, login)):
                 if not granted.issuperset(grants[1:]):  # another Secret with the same login
-                    with suppress(OSError):  # Its login still matches.
+                    with suppress(OSError):  # If the write fails, the pod's login still matches the record.
                         await self._add_grants(image.id, grants[1:])
                 return True
         if image.id in self._loaded():
@@ -132,7 +132,7 @@ class PullRecords:
                     await self._close_failed_pull(path, images)
             for image_id in self._records.keys() - {image.id for image in images}:
                 async with self._writing:
-                    if await self._runtime.image(image_id) is None:  # It may have been pulled since the list.
+                    if await self._runtime.image(image_id) is None:  # The image may have been pulled since the list.
                         (self._directory / f"pulled-{image_id}").unlink(missing_ok=True)
                         del self._records[image_id]
         except OSError as error:

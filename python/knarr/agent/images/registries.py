@@ -56,7 +56,7 @@ FIELDS: dict[str, Any] = {
     "mirrors": list,
 }
 OTHERS_MAX = 256
-"""For how many registries without an entry containerd keeps the settings of `*`."""
+"""The most registries without an entry for which containerd keeps the settings of `*`."""
 _TYPE_HINTS = {str: "put the text in quotes", bool: "write true or false, without quotes", list: "write a list"}
 
 
@@ -113,7 +113,10 @@ def _parse_registries(data: bytes, warn: Callable[[int, str], None]) -> dict[str
 
 
 def _has_k3s_format(document: LocatedFields) -> bool:
-    """In knarr's format, a host may be called `mirrors` too, but then it has knarr's fields."""
+    """Whether a file has k3s's format.
+
+    In knarr's format, a host may be called `mirrors` too, but then it has knarr's fields.
+    """
     sections = [value for name, value in document.items() if name in k3s_registries.SECTIONS]
     return any(not isinstance(each, dict) or each.keys() - FIELDS.keys() for each in sections)
 

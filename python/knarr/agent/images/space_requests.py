@@ -40,7 +40,7 @@ SHORTAGE_END_SECONDS = 30.0
 WAIT_FRACTION_MIN = 0.75
 """Waiting ends when the free space falls below this part of what it was, because something is filling the disk."""
 REQUEST_FRACTION_MIN = 0.01
-"""Of the disk. A shortage of inodes does not say how many bytes have to go."""
+"""The smallest request, as a fraction of the disk. A shortage of inodes does not say how many bytes have to go."""
 
 
 class SpaceRequests:

@@ -201,7 +201,7 @@ class LoadedImages:
         self._changed = Latch()
         self._listed_revision = 0
         self._has_unnamed = False
-        self.revision = 0  # of the list, as far as this node has carried out its removals
+        self.revision = 0  # the revision of the list up to which this node has carried out the removals
 
     def has_any(self) -> bool:
         return bool(read_local_images(self._state_file))

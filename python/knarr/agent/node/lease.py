@@ -53,7 +53,7 @@ class Heartbeat:
         self._config, self._node_uid = config, node_uid
         self._forwarder = config._forwarder
         self._lease: dict[str, Any] | None = None
-        self._steady_interval = 0  # that of the last renewal; 0 if it has failed
+        self._steady_interval = 0  # the interval of the last renewal; 0 if the renewal failed
         self._renewing = threading.Lock()
         self._progress_at = 0.0
         self._problem = ""

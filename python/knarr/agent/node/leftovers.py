@@ -52,7 +52,7 @@ def remove(config: AgentConfig) -> None:
         for family in ("iptables", "ip6tables"):
             remove_rules(family, config.bridge)
     for folder in FOLDERS:
-        with suppress(OSError):  # It is missing or in use.
+        with suppress(OSError):  # The folder is missing or in use.
             Path(folder).rmdir()
 
 

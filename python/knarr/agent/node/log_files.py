@@ -60,7 +60,7 @@ class LogFiles:
         if path.is_symlink():  # The runtime keeps the log elsewhere, and rotates it.
             return
         try:
-            if path.exists():  # It is missing if an agent died between renaming and reopening it.
+            if path.exists():  # The file is missing if an agent died between renaming and reopening it.
                 if not needs_rotation(path, self.config.log_max_bytes, time.time()):
                     return
                 await self.logs.flush(path)

@@ -101,7 +101,7 @@ class Usage:
     disk: Mapping[str, int] = field(default_factory=dict)  # bytes by container name
     volumes: int = 0  # bytes on disk
     processes: int = 0
-    limits_sidecars: bool = True  # whether its sidecars are held to their own ephemeral-storage limits
+    limits_sidecars: bool = True  # whether the pod's sidecars are held to their own ephemeral-storage limits
 
     @property
     def namespace(self) -> str:
@@ -154,7 +154,7 @@ class PodDiskUsage(NamedTuple):
 
     namespace: str
     is_critical: bool
-    used: int  # It includes the local volumes that the pod can write to.
+    used: int  # The figure includes the local volumes that the pod can write to.
     ephemeral_excess: int  # the usage outside local volumes, minus the pod's request
 
 

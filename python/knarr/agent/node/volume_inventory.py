@@ -61,7 +61,7 @@ class VolumeInventory:
             "has_bin": self._retention > 0,
         }
         for item in (*report["volumes"], *report["bin"]):
-            with suppress(OSError):  # Its disk is not mounted.
+            with suppress(OSError):  # The item's disk is not mounted.
                 item["disk"] = disk_of(Path(item["path"]).parent)
                 item["is_disk_low"] = is_low(disks[item["disk"]], Amount())
         with suppress(OSError):

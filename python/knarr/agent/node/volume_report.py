@@ -49,7 +49,7 @@ def plan_annotations(present: Mapping[str, str], records: Mapping[str, Record], 
         if not listed.issuperset(own) and unconfirmed_volumes("", mark):
             if name not in marked and len(marked) >= UNCONFIRMED_MAX:
                 items += [item for item in own if item in listed]
-                continue  # It is listed and marked once another mark is gone.
+                continue  # The volume is listed and marked once another mark is gone.
             marked.add(name)
             wanted |= mark
         items += own

@@ -149,13 +149,16 @@ class VolumeWatch:
         }
         self._written = {name: time for name, time in self._written.items() if name in unused}
         for name in unused.keys() - self._written.keys():
-            with suppress(FileNotFoundError):  # It was restored or discarded meanwhile.
+            with suppress(FileNotFoundError):  # The volume was restored or discarded meanwhile.
                 self._written[name] = await in_disk_thread(partial(self._last_change, unused[name].path), SCAN_THREADS)
 
     def _last_change(self, directory: Path) -> int:
-        """In Unix seconds, rounded up. Unlike a modification time, a change time cannot be set back."""
+        """The time of a directory's last change, in Unix seconds, rounded up.
+
+        Unlike a modification time, a change time cannot be set back.
+        """
         top = directory.stat()
-        newest = top.st_mtime  # Its change time would count a rename, as from the bin.
+        newest = top.st_mtime  # The top directory's change time would count a rename, as from the bin.
         for entry in tree.walk(directory.resolve(), lambda entry: entry.status.st_dev == top.st_dev):
             if self._is_closed:
                 break

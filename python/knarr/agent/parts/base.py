@@ -56,7 +56,10 @@ class BaseParts:
 
 
 async def build_base(config: AgentConfig, connection: Connection, stack: AsyncExitStack) -> BaseParts:
-    """Also starts the registration of the node, so that the pod network is ready when the runtime looks for it."""
+    """Build the base parts.
+
+    The node's registration starts too, so that the pod network is ready when the runtime looks for it.
+    """
     registries = Registries.of(config)
     missing_paths = await asyncio.to_thread(_prepare_host, config, registries)
     connections = Connections(connection, config.proxy_kubeconfig, config._forwarder)

@@ -55,7 +55,8 @@ class StartFailed(Exception):
     """The container could not be started."""
 
     def __init__(self, reason: str, message: str, retry_at: float = 0.0, container_id: str = "") -> None:
-        message = message[:MESSAGE_BYTES_MAX]  # Truncate: it may quote the pod's data, and goes into the status.
+        # Truncate: the message may quote the pod's data, and goes into the status.
+        message = message[:MESSAGE_BYTES_MAX]
         super().__init__(message)
         self.reason, self.message = reason, message
         self.retry_at = retry_at  # a Unix time, or 0 for the default

@@ -68,7 +68,7 @@ class ObservedState:
     volumes_failed: bool = False
     beyond_limit: bool = False  # No ephemeral container may start.
     cleaned: bool = False  # Only records and logs are left.
-    holds_claims: bool = False  # Its ResourceClaims may still be prepared for it.
+    holds_claims: bool = False  # The pod's ResourceClaims may still be prepared for it.
     gone: bool = False  # The object is no longer in the API.
     restarting: frozenset[str] = frozenset()  # names of containers that restart whatever their exit code is
     hooks: frozenset[str] = frozenset()  # ids of containers whose postStart hook is running
@@ -80,7 +80,7 @@ class ObservedState:
     totals: v1.PodStatus = field(default_factory=_no_totals)  # the status fields with the pod's resources
     backoff_max: float = CRASH_BACKOFF_MAX  # seconds
     hold: Hold | None = None  # why the gate of a release keeps the pod unready
-    has_answered: bool = False  # It has passed that gate.
+    has_answered: bool = False  # The pod has passed that gate.
     is_draining: bool = False  # A release has deleted it, and requests may still arrive.
 
     def newest(self, name: str) -> Container | None:

@@ -31,7 +31,10 @@ UNKNOWN_EXITS_MAX = 1024
 EXIT_POLL_DELAYS = (0.005, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0)
 """The delays between polls after an exit event. The runtime updates its record shortly after the event."""
 SLOW_EXIT_POLL_DELAYS = (1.0,) * 20
-"""On an overloaded host that takes seconds. Without these polls, only the next list would show the exit."""
+"""Further delays for an overloaded host, where the update takes seconds.
+
+Without these polls, only the next list would show the exit.
+"""
 
 
 class Worker(Protocol):

@@ -41,7 +41,7 @@ TERMINATION_PATH = "io.kubernetes.container.terminationMessagePath"
 TERMINATION_POLICY = "io.kubernetes.container.terminationMessagePolicy"
 CONTAINER_PORTS = "io.kubernetes.container.ports"
 POD_GRACE = "io.kubernetes.pod.terminationGracePeriod"
-TRIAL_UID = "knarr-trial"  # of the pod that `runtime/trial.py` starts and removes
+TRIAL_UID = "knarr-trial"  # the UID of the pod that `runtime/trial.py` starts and removes
 AGENT_LABEL = "knarr.dev/agent"
 HOST_IDS_LABEL = "knarr.dev/host-ids"  # the first id of a sandbox's user namespace; never copied from a pod
 

@@ -43,7 +43,7 @@ if TYPE_CHECKING:
 CONNECT_SECONDS: Final = 2.0
 RESPONSE_SECONDS: Final = 15.0  # Many applications load their code at the first request.
 RETRY_SECONDS_MIN, RETRY_SECONDS_MAX = 0.25, 10.0
-RETRY_SHARE: Final = 0.05  # of the time that the pod has been held
+RETRY_SHARE: Final = 0.05  # the pause before a retry, as a share of the time that the pod has been held
 DRAIN_SECONDS_MIN: Final = 7.0  # Clients may keep an answer of the cluster's DNS for 5 s.
 QUIET_SECONDS: Final = 2.0
 _POLL_SECONDS: Final = 0.5

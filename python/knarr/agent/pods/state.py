@@ -35,7 +35,7 @@ class ContainerHistory:
     failure: Failure | None = None
     backoff: CrashBackoff | None = None
     backoff_reported: bool = False
-    restarting: bool = False  # It was killed in order to restart it.
+    restarting: bool = False  # The container was killed in order to restart it.
 
 
 @dataclass
@@ -44,8 +44,8 @@ class ContainerRun:
 
     probes: ContainerProbes | None = None
     grace: int | None = None  # the grace period of the current kill, in seconds
-    post_start: bool = False  # Its postStart hook is still running.
-    message: str | None = None  # its termination message, once that has been read
+    post_start: bool = False  # The container's postStart hook is still running.
+    message: str | None = None  # the container's termination message, once it has been read
     may_stop: asyncio.Event | None = None  # A sidecar's kill waits for this event.
 
 

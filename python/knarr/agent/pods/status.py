@@ -484,11 +484,12 @@ def pod_status(pod: v1.Pod, observed: ObservedState, host: Host, now: float) -> 
     init = entries(spec.get("initContainers") or (), "initContainerStatuses", True)
     main = entries(spec["containers"], "containerStatuses", False)
     ephemeral = entries(spec.get("ephemeralContainers") or (), "ephemeralContainerStatuses", False)
-    for entry in ephemeral:  # they have no probes, and are never ready
+    for entry in ephemeral:  # ephemeral containers have no probes, and are never ready
         entry["ready"] = False
         del entry["started"]
         if "waiting" in entry["state"] and entry["lastState"] and observed.newest(entry["name"]) is None:
-            entry.update({"state": entry["lastState"], "lastState": {}, "restartCount": 0})  # It was lost while it ran.
+            # The container was lost while it ran.
+            entry.update({"state": entry["lastState"], "lastState": {}, "restartCount": 0})
     # Ignore a rejection if the pod has already succeeded.
     rejection = observed.rejection if old.get("phase") != "Succeeded" else None
     terminal = (is_terminating(pod) or rejection is not None) and not observed.any_running()

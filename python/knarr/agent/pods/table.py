@@ -34,7 +34,7 @@ class PodTable:
     def __init__(self) -> None:
         self.workers: dict[str, PodWorker] = {}
         self.parked: dict[str, ParkedPod] = {}
-        self.retrying: dict[str, v1.Pod] = {}  # Their admission or update has raised an exception.
+        self.retrying: dict[str, v1.Pod] = {}  # Pods whose admission or update has raised an exception.
 
     def __contains__(self, uid: str) -> bool:
         return uid in self.workers or uid in self.parked or uid in self.retrying

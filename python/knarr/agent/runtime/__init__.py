@@ -97,13 +97,13 @@ class RuntimeInfo:
     version: str
     ready: bool = True
     network_ready: bool = True
-    message: str = ""  # why it or its network is not ready
+    message: str = ""  # why the runtime or its network is not ready
     cgroup_driver: CgroupDriver = "cgroupfs"  # With "systemd", a cgroup_parent must be the path of a slice.
-    recursive_readonly: bool = False  # Its default handler supports recursive read-only mounts.
-    selinux: bool = False  # It applies SELinux labels to containers.
-    strict_groups: bool = False  # It obeys supplementalGroupsPolicy.
+    recursive_readonly: bool = False  # The runtime's default handler supports recursive read-only mounts.
+    selinux: bool = False  # The runtime applies SELinux labels to containers.
+    strict_groups: bool = False  # The runtime obeys supplementalGroupsPolicy.
     _: KW_ONLY
-    cdi: bool = False  # It obeys `cdi_devices`.
+    cdi: bool = False  # The runtime obeys `cdi_devices`.
     handler_features: Mapping[str, HandlerFeatures] = field(default_factory=dict, hash=False)  # "" is the default.
 
 
@@ -310,7 +310,7 @@ class Image:
     size: int = 0
     uid: int | None = None
     username: str = ""
-    pinned: bool = False  # It must not be removed.
+    pinned: bool = False  # The image must not be removed.
     _: KW_ONLY
 
 

@@ -51,7 +51,7 @@ class TrialPod:
     runtime: Runtime
     instance: str
     cgroup_driver: CgroupDriver
-    image: str  # of its container; "" for a pod without one
+    image: str  # the image of the pod's container; "" for a pod without one
     host_network: bool = True
     handler: str = ""
 

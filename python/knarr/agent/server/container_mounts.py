@@ -37,7 +37,7 @@ class VolumeMount(NamedTuple):
 
 
 class RunningContainer(NamedTuple):
-    """processes: their directories in /proc. started: a Unix time."""
+    """A running container. processes: the directories of its processes in /proc. started: a Unix time."""
 
     name: str
     processes: Sequence[Path]

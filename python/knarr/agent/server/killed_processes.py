@@ -20,21 +20,24 @@ from knarr.kits.system.kernel_log import KernelLog, Message, clock_offset
 REPLACEMENT_SECONDS: Final = 30.0  # A supervisor has this long to start the process again.
 REPEATED_KILLS: Final = 3
 REPEATED_SECONDS: Final = 600.0
-_VICTIMS_MAX: Final = 200  # that are remembered of a container
+_VICTIMS_MAX: Final = 200  # the most victims that are remembered for a container
 _EPISODE_SECONDS: Final = 5.0  # One shortage often costs several processes.
 _KILL: Final = re.compile(r"oom-kill:.*?,task_memcg=([^,]*),task=(.*),pid=\d+,uid=\d+")
-_START_FIELD: Final = 19  # of /proc/PID/stat, counted after the name
+_START_FIELD: Final = 19  # the index of the start time in /proc/PID/stat, counted after the name
 
 
 class Process(NamedTuple):
-    """time: of its start, or of a victim's end."""
+    """A process. time: when it started, or when it ended if it was killed."""
 
     name: str
     time: float
 
 
 def examine_kills(container_id: str, processes: Sequence[Path]) -> tuple[State, str]:
-    """For a container whose cgroup has counted a kill. Returns the state and the victim's name, if that is known."""
+    """Examine a container whose cgroup has counted a kill.
+
+    Returns the state and the victim's name, if that is known.
+    """
     victims = _seen_victims(container_id)
     seen = {*victims, *find_victims(KernelLog().read(), container_id)}
     victims[:] = sorted(seen, key=lambda each: each.time)[-_VICTIMS_MAX:]
@@ -51,7 +54,7 @@ def _seen_victims(_container_id: str) -> list[Process]:
 
 @lru_cache(maxsize=256)
 def _clock_offset_after(_victim: Process) -> float:
-    """It costs a line in the kernel's log, so it is measured once for each kill."""
+    """The clock offset after a kill. Measuring it costs a line in the kernel's log, so it is done once per kill."""
     return clock_offset("knarr: a process of a running container was killed for memory")
 
 

@@ -264,7 +264,7 @@ def _rotated_before(path: Path, file: BinaryIO) -> list[Path]:
     """The rotated files that are older than `file`, the oldest first, under their names without `.gz`."""
     found = set()
     for each in path.parent.glob(f"{path.name}.*"):
-        with suppress(FileNotFoundError):  # It has just been compressed.
+        with suppress(FileNotFoundError):  # The file has just been compressed.
             if each.stat().st_ino == os.fstat(file.fileno()).st_ino:
                 continue
         if each.suffix != ".tmp":

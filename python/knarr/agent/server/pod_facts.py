@@ -95,7 +95,10 @@ class PodFacts:
             return found
 
     async def _of_pods(self, views: Sequence[PodView], deadline: float) -> dict[str, Any]:
-        """On a busy host, each call of the runtime or of a thread waits for a processor. So the pods wait together."""
+        """Gather the facts of several pods at once.
+
+        On a busy host, each call of the runtime or of a thread waits for a processor. This way, the pods wait together.
+        """
         images = _Images(self._shared.runtime)
         slots = asyncio.Semaphore(_PODS_AT_ONCE)
 

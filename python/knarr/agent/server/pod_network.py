@@ -119,7 +119,7 @@ def dead_addresses(attempts: Iterable[Attempt], service_ranges: Sequence[IPv4Net
 
 
 def has_routes(container: RunningContainer) -> bool:
-    """Whether one of its processes has an IPv4 route. Some may have a network namespace of their own."""
+    """Whether one of a container's processes has an IPv4 route. Some may have a network namespace of their own."""
     return any(len((each / "net/route").read_bytes().splitlines()) > 1 for each in container.processes)
 
 

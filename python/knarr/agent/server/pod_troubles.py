@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 
 WAIT_SECONDS: Final = 2.0  # The API server waits 5 seconds for all facts.
 HANGING_SECONDS: Final = 30.0
-_MOUNTS_MAX: Final = 64  # of one container
+_MOUNTS_MAX: Final = 64  # the most mounts per container
 _PIDS_MARGIN: Final = 2  # A program that fails to fork often ends, and frees its own id.
 _SHARED_MEMORY: Final = VolumeMount("/dev/shm", VolumeSource(has_own_space=True))
 
@@ -47,7 +47,8 @@ class Subject(NamedTuple):
 class _Examination(NamedTuple):
     thread: threading.Thread
     began: float
-    troubles: list[Trouble]  # It grows, so that a mount that hangs hides only what comes after it.
+    # The list grows during the examination, so that a mount that hangs hides only what comes after it.
+    troubles: list[Trouble]
 
 
 class PodTroubles:

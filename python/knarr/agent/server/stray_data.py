@@ -21,7 +21,7 @@ from knarr.conventions.scratch_space import DISPOSABLE_NAME, SYSTEM_DIRECTORY, i
 
 from .container_mounts import RunningContainer, open_in_root
 
-ENTRIES_MAX: Final = 2000  # of one tree
+ENTRIES_MAX: Final = 2000  # the most entries per directory tree
 DEPTH_MAX: Final = 12
 START_UP_SECONDS: Final = 30.0  # What is written earlier can be written again at the next start.
 _START_LAG_SECONDS: Final = 5.0  # The runtime records a start after the process has begun.
@@ -143,7 +143,7 @@ def _list_files(parent: int | None, name: str, point: str) -> list[File]:
 def _walk(
     parent: int | None, name: str, path: PurePosixPath, is_skipped: Callable[[str], object]
 ) -> Generator[File, None, None]:
-    """It follows no links, and changes no access times."""
+    """Yield the files of a tree, without following links or changing access times."""
     directory = os.open(name, _OPEN | os.O_NOATIME, dir_fd=parent)
     try:
         with os.scandir(directory) as listing:

@@ -25,7 +25,7 @@ class User(NamedTuple):
 
     uid: int
     groups: frozenset[int]
-    overrides: bool = False  # whether it has CAP_DAC_OVERRIDE, which applies only to owners in its user namespace
+    overrides: bool = False  # whether the user has CAP_DAC_OVERRIDE, which applies only to owners in its user namespace
     mapped_uids: tuple[range, ...] = ()
     mapped_gids: tuple[range, ...] = ()
 

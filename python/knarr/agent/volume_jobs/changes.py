@@ -27,7 +27,7 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 class Survey(NamedTuple):
-    digest: int = 0  # of the change times of everything in the volume
+    digest: int = 0  # a hash of the change times of everything in the volume
     used: int = 0  # bytes on the disk
     files: int = 0
     length: int = 0  # bytes with the holes of sparse files
@@ -96,5 +96,5 @@ def _set_access_time(entry: tree.Entry) -> None:
     times = (ctypes.c_long * 4)(0, _UTIME_NOW, 0, _UTIME_OMIT)
     with suppress(FileNotFoundError), tree.open_nofollow(entry.name, entry.parent) as descriptor:
         if stat.S_ISREG(os.fstat(descriptor).st_mode):
-            # It fails only for a file that cannot be written either.
+            # The call fails only for a file that cannot be written either.
             _libc.utimensat(_AT_FDCWD, tree.descriptor_path(descriptor).encode(), times, 0)

@@ -50,7 +50,7 @@ class Disks(TypedDict):
     volumes: list[Directory]
     bin: list[Entry]
     disks: NotRequired[dict[str, Disk]]
-    new_disk: NotRequired[str]  # the one that gets new volumes and copies; missing while it is not mounted
+    new_disk: NotRequired[str]  # the disk that gets new volumes and copies; missing while it is not mounted
     has_bin: NotRequired[bool]  # False if entries expire at once
 
 
@@ -89,7 +89,7 @@ class BackupOutcome(TypedDict):
     snapshots: dict[str, str]  # by volume
     frozen_seconds: float
     as_of: NotRequired[float]  # The snapshots have every write before this Unix time. Release 0.5 leaves it out.
-    problem: str  # why it is only `live`, unless the pod has asked for that
+    problem: str  # why the backup is only `live`, unless the pod has asked for that
 
 
 class FetchRequest(TypedDict):

@@ -125,7 +125,7 @@ class Volume:
 
     path: Path
     read_only: bool  # If true, it overrides the mount's setting.
-    managed: bool  # Its files may get the pod's SELinux label.
+    managed: bool  # The volume's files may get the pod's SELinux label.
 
     async def fetch(self, budget: Budget) -> None:
         """Get what `setup` needs from the API. Raises VolumeError."""

@@ -117,7 +117,7 @@ class Claim(Volume):
         return VolumeSource(self._name, None if is_remote or is_watched else self.path, has_own_space=is_remote)
 
     async def statistics(self) -> dict[str, Any]:
-        """Its entry in the stats summary, without name and time; empty if there is nothing to measure."""
+        """The claim's entry in the stats summary, without name and time; empty if there is nothing to measure."""
         if isinstance(self._remote, CsiVolume):
             measured = await self._remote.statistics()
         else:

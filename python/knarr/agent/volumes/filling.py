@@ -60,7 +60,7 @@ def move_in(volume: Path, directory: Path) -> None:
     """Give an empty volume the files of a directory, which is gone afterwards if both share a file system. Without
     the directory, finish an earlier attempt. Raises OSError."""
     if directory.is_dir() and not os.path.lexists(volume / COPIED):
-        with suppress(OSError):  # It is copied instead.
+        with suppress(OSError):  # If the rename fails, the directory is copied instead.
             directory.rename(volume / COPIED)
     if directory.is_dir():
         fill(volume, directory, "/")
@@ -108,7 +108,7 @@ class _Copier:
 
     def __init__(self, volume: Path) -> None:
         self._volume = volume
-        self._first_names: dict[tuple[int, int], Sequence[str]] = {}  # of files with hard links
+        self._first_names: dict[tuple[int, int], Sequence[str]] = {}  # the first name of each file with hard links
 
     def copy_contents(self, source: int, target: int, parts: Sequence[str]) -> None:
         """parts: the path of `target` in the volume."""

@@ -33,7 +33,10 @@ _LOCKS: WeakValueDictionary[Path, asyncio.Lock] = WeakValueDictionary()  # Two p
 async def fill_volumes(
     context: Context, volumes: Mapping[str, Volume], container: v1.Container, image_id: str, disk: DiskQueue
 ) -> None:
-    """volumes: those that are ready. Raises ConfigError."""
+    """Copy the image's files into the volumes that the pod asks to fill.
+
+    volumes: the volumes that are ready. Raises ConfigError.
+    """
     wanted = (context.pod["metadata"].get("annotations") or {}).get(FILL_VOLUMES)
     if not wanted or not context.mounts:
         return
@@ -63,7 +66,7 @@ async def _fill(
             await disk.run(partial(handover.take_over, path, entry))
         if context.images is None or not await disk.run(partial(filling.needs_filling, path)):
             return
-        # It is kept like an image volume. No volume's name has a dot.
+        # The image is kept like an image volume. No volume's name has a dot.
         id_file = context.pod_dir / DIRECTORY / f"{container}.filling"
         image = context.directory("image", id_file.name)
 

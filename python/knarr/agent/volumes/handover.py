@@ -94,7 +94,7 @@ def set_aside(source: Path, entry: Path) -> None:
             filling.fill(partial_entry / FILES, source, "/")
         sync_directory(partial_entry)
     if (partial_entry / FILES).is_dir():
-        tree.remove(entry)  # It is from an earlier pod.
+        tree.remove(entry)  # The entry is from an earlier pod.
         partial_entry.rename(entry)
         sync_directory(entry.parent)
 
@@ -106,7 +106,7 @@ def take_over(volume: Path, entry: Path) -> None:
     if not entry.is_dir():
         return
     if (entry / FILES).is_dir() and not filling.needs_filling(volume):
-        return  # It was copied, or the volume has other data. The entry stays until it expires.
+        return  # The entry was copied, or the volume has other data. The entry stays until it expires.
     filling.move_in(volume, entry / FILES)
     tree.remove(entry)
 

@@ -65,7 +65,7 @@ class Credential(NamedTuple):
 class _Projection:
     source: Mapping[str, Any]
     credential: Credential | None = None
-    error: str = _NOT_ISSUED  # why it has no credential
+    error: str = _NOT_ISSUED  # why the projection has no credential
     refusal: str = ""  # "denied" or "failed"
     answered: asyncio.Event = field(default_factory=asyncio.Event)
 

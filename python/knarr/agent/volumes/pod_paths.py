@@ -64,7 +64,7 @@ def unbind(target: Path) -> None:
     """Unmount a directory and remove it, so that no backup takes it for an empty volume."""
     while mounts.is_mount_point(target):
         mounts.unmount(str(target))
-    with suppress(OSError):  # It is missing, or somebody wrote into it while nothing was mounted.
+    with suppress(OSError):  # The directory is missing, or somebody wrote into it while nothing was mounted.
         target.rmdir()
 
 

@@ -74,7 +74,8 @@ class TrustBundles:
         await self._tasks.close()
 
     async def _select(self, source: Mapping[str, Any], computing: Computing) -> list[_Bundle]:
-        if source.get("labelSelector") is None:  # It matches nothing, while an empty one matches everything.
+        # A missing selector matches nothing, while an empty one matches everything.
+        if source.get("labelSelector") is None:
             return []
         async with computing():
             selector = selector_text(source["labelSelector"])

@@ -23,7 +23,7 @@ from knarr.kits.text.timestamps import format_time
 log = logging.getLogger("knarr.apiserver")
 
 NAMESPACES = ("default", "kube-system", "kube-public", "kube-node-lease")
-CONCURRENT_CREATES = 8  # They share the store's fsyncs. A new cluster has hundreds of roles and bindings.
+CONCURRENT_CREATES = 8  # Concurrent creates share the store's fsyncs. A new cluster has hundreds of roles and bindings.
 MEMBERS_ANNOTATION = "knarr.dev/masters"
 # How the gateway names the user to aggregated API servers, and the common name in its certificate.
 REQUEST_HEADERS = {

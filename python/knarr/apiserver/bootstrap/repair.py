@@ -64,7 +64,7 @@ class Repairer:
             try:
                 self._create(address)
                 del self._missing[address]
-            except StatusError as error:  # It must not hold up the other objects.
+            except StatusError as error:  # One failure must not hold up the other objects.
                 if str(error) != self._missing[address]:
                     fields = {"object": str(address), "error": str(error)}
                     log.warning("could not create a deleted object again", extra=fields)

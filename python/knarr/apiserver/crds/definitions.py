@@ -112,7 +112,8 @@ class DefinitionController:
             deleting = "deletionTimestamp" in definition["metadata"]
             if term and status and not deleting:
                 wanted = definition | {"status": definition["status"] | status}
-                self._serve_definition(name, wanted, pending=True)  # It stays pending until the status is written.
+                # The kind stays pending until the status is written.
+                self._serve_definition(name, wanted, pending=True)
                 old = {key: None for key in definition["status"]["acceptedNames"]}
                 body = {"status": status | {"acceptedNames": old | status["acceptedNames"]}}
                 self._patch(local, wanted, body, "status")
@@ -121,7 +122,7 @@ class DefinitionController:
                 if term and deleting:
                     self._delete_instances(local, definition, now)
         except StatusError as error:
-            if error.code not in (404, 409):  # It has changed meanwhile, so it will be read again.
+            if error.code not in (404, 409):  # The definition has changed meanwhile, so it will be read again.
                 raise
 
     @staticmethod

@@ -41,7 +41,7 @@ class MasterProgress:
     purged: str = ""  # The keyring for which it has purged old values.
     problem: str = ""
     clean_since: float = 0.0  # The time of its first purge of unencrypted Secrets.
-    plain_copies: list[str] = field(default_factory=list)  # Its copies of the store from before that time.
+    plain_copies: list[str] = field(default_factory=list)  # The master's copies of the store from before that time.
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,11 +25,11 @@ class Right(NamedTuple):
 
 
 class Start(NamedTuple):
-    """From when on a namespace's roles open its history to a user."""
+    """The point from which a namespace's roles give a user access to its history."""
 
     revision: int
     time: float
-    is_handover: bool = False  # Otherwise it is the creation of the live Namespace.
+    is_handover: bool = False  # Otherwise the start is the creation of the live Namespace.
 
 
 READ_HISTORY: Final = Right("get", "knarr.dev", "history")

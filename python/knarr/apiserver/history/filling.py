@@ -140,7 +140,7 @@ class Filler:
 
     def _copy_from(self, peer: str) -> None:
         if earlier := earlier_range(self._history.state()):
-            self._copy_piece(peer, earlier)  # It is the oldest one, so the rest becomes a gap.
+            self._copy_piece(peer, earlier)  # The peer sends its oldest piece, so the rest becomes a gap.
         asked: set[Range] = set()
         while gap := next((each for each in gaps_of(self._history.state()) if each not in asked), None):
             asked.add(gap)
@@ -149,5 +149,5 @@ class Filler:
     def _copy_piece(self, peer: str, missing: Range) -> None:
         piece = b"" if self._stopped.is_set() else self._fetch(peer, missing)
         with self._filling:
-            while piece and not self._stopped.is_set() and self._history.fill(piece):  # It may cover several gaps.
+            while piece and not self._stopped.is_set() and self._history.fill(piece):  # A piece may cover several gaps.
                 self.is_copying = True

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("knarr.apiserver")
 
-PART: Final = "history"  # Its name in the setting `disable`.
+PART: Final = "history"  # The history's name in the setting `disable`.
 
 
 class HistoryKeeper:
@@ -144,7 +144,7 @@ class HistoryKeeper:
 
 def delete_history(directory: Path) -> None:
     """Delete a history's files, and their directory unless it is a mount or a link. Raises OSError."""
-    from knarr.kits import tree  # It needs Linux, unlike the rest of the server.
+    from knarr.kits import tree  # This module needs Linux, unlike the rest of the server.
 
     if not directory.is_dir():
         return

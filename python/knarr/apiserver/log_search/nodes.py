@@ -1,4 +1,4 @@
-"""Which nodes store logs, and the request to one of them."""
+"""Lists the nodes that store logs, and sends a request to one of them."""
 
 from __future__ import annotations
 

@@ -159,7 +159,7 @@ def _volume_rules(local: Local, namespace: str, spec: Object) -> list[Placement]
 
 
 def _ask(context: RouteContext, node: Object, namespace: str, body: bytes, count: int) -> list[Object]:
-    if is_hollow(node):  # It starts any image, and has no files.
+    if is_hollow(node):  # A hollow node starts any image, and has no files.
         return [ImageReport(name_of(node), "present", config={})._asdict()] * count
     try:
         path = f"/imagePulls/{namespace}"

@@ -91,7 +91,7 @@ def run(given: tuple[Selection, str], /, service: str, words: tuple[str, ...], *
 
 
 def _start_dependencies(given: tuple[Selection, str], stored: Stored, project: Project, title: str) -> None:
-    """Those that run stay as they are, even if the file has changed."""
+    """Start a service's dependencies. Running ones stay as they are, even if the file has changed."""
     from knarr.cli.compose.up import bring_up
     from knarr.compose.deployed import Deployed
     from knarr.compose.lifecycle import Lifecycle

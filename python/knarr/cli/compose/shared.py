@@ -81,7 +81,7 @@ def parse_variables(given: Sequence[str]) -> dict[str, str]:
 
 @contextmanager
 def deployed_project(given: tuple[Selection, str], *, must_exist: bool = False) -> Iterator[Deployed]:
-    """As with Docker Compose, -p without -f reads no file."""
+    """The project as it is deployed. As with Docker Compose, -p without -f reads no file."""
     from knarr.compose.deployed import Deployed
     from knarr.compose.identity import check_directory
     from knarr.compose.reader import read_project

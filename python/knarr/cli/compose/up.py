@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from knarr.compose.reader import Selection
     from knarr.releasing.change import Rollback
 
-#: The same as for any release. Importing that would slow down `--help`.
+#: The same default as for any release. Importing the constant would slow down `--help`.
 _WATCH: Final = "10s"
 
 
@@ -111,7 +111,7 @@ def bring_up(
     accept: Collection[str] = (),
     remove_orphans: bool = False,
 ) -> _Result:
-    """It prints only to standard error. Raises Refusal."""
+    """Bring a project up, and print only to standard error. Raises Refusal."""
     from knarr.compose.addresses import Addresses
     from knarr.compose.preparation import prepare
     from knarr.compose.reader import read_project

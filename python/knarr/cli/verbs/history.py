@@ -166,7 +166,7 @@ def _show(session: Session, request: _Request, filters: Filters) -> None:
     from knarr.kits.text.color import paint
 
     history = session.finish(read_commands(session.http, limit=request.limit or None, **filters))
-    if request.entry and not history.entries and filters["include"] != "all":  # It may be a controller's.
+    if request.entry and not history.entries and filters["include"] != "all":  # The entry may be a controller's.
         filters["include"] = "all"
         history = session.finish(read_commands(session.http, limit=request.limit or None, **filters))
     causes = _deletion_causes(session, history) if filters["name"] or filters["entry"] else {}

@@ -61,7 +61,7 @@ def remove(
         membership.remove_host(load(data_dir), name, force, lifecycle.say_on_stderr)
         click.echo(f"host {name} removed")
         return
-    if to == "":  # It usually comes from an unset shell variable.
+    if to == "":  # An empty name usually comes from an unset shell variable.
         raise click.UsageError("--to needs the name of a node")
     from knarr.cluster.hosts.host_restore import Removal, remove_and_restore
 

@@ -6,7 +6,10 @@ import click
 
 
 class _Command(click.Command):
-    """Its words belong to the planned command. click must not judge them: its exit code 2 would mean harm."""
+    """A command whose words belong to the planned command.
+
+    click must not judge them: its exit code 2 would mean harm.
+    """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         if args in (["-h"], ["--help"]) or ctx.resilient_parsing:

@@ -115,7 +115,10 @@ def _seconds(timeout: str) -> float:
 
 
 class _Screen:
-    """With JSON on standard output, the text goes to standard error, and only if somebody is asked."""
+    """Where the text goes.
+
+    With JSON on standard output, the text goes to standard error, and only if somebody is asked.
+    """
 
     def __init__(self, wants_json: bool, is_confirmed: bool) -> None:
         self._wants_json = wants_json

@@ -219,7 +219,7 @@ def restore(
     from knarr.cluster.volumes import commands
     from knarr.cluster.volumes.tasks import Request
 
-    if "" in (source, new_name, node):  # It usually comes from an unset shell variable.
+    if "" in (source, new_name, node):  # An empty value usually comes from an unset shell variable.
         raise click.UsageError("--from, --as and --node cannot be empty")
     cluster = _Cluster(data_dir, namespace)
     original = cluster.claim(claim)

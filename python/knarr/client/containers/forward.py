@@ -61,7 +61,7 @@ class Forwarder:
 
     def __init__(
         self,
-        http: HttpClient,  # it must have a blocking wire
+        http: HttpClient,  # the client must have a blocking wire
         path: str,  # the pod's subresource `portforward`
         port: int,
         listener: socket.socket,

@@ -269,7 +269,7 @@ class LogFollower:
             self._update(None)
 
     async def _wait_until(self, is_reached: Callable[[], bool], seconds: float) -> None:
-        """Also returns when the pod is deleted or the time is up."""
+        """Wait until `is_reached()` is true, the pod is deleted, or the time is up."""
         end = time.monotonic() + seconds
         try:
             async with aclosing(watch_object(self._http, PODS, self._namespace, self._name, seconds)) as states:

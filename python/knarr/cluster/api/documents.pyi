@@ -7,7 +7,7 @@ from knarr.apiserver.upgrade import Upgrade
 class Member(TypedDict):
     id: int
     name: str
-    address: str  # of its Raft port
+    address: str  # the address of the member's Raft port
     voter: bool
     leads: bool
     heard: bool
@@ -56,7 +56,7 @@ class Members(TypedDict, total=False):
     slow_sync_seconds: float  # only while the disk of this master is slow
     group: dict[str, Any] | None
     quota: Quota
-    upgrade: Upgrade  # only while one is not finished
+    upgrade: Upgrade  # present only while an upgrade is unfinished
 
 class MasterAddress(TypedDict):
     """An item of GET /knarr/v1/masters."""

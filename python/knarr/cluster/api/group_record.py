@@ -32,7 +32,7 @@ class Group:
 
     id: str
     recoveries: int = 0  # How many recoveries and restores led to it.
-    founded: int = 0  # Its creation in Unix time, always after its predecessors'; 0 for the first group.
+    founded: int = 0  # The group's creation in Unix time, always after its predecessors'; 0 for the first group.
 
     def succeeds(self, other: Group) -> bool:
         return self.id != other.id and self.founded > other.founded

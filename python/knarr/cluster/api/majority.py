@@ -29,7 +29,7 @@ def stop_warning(config: Config) -> str:
 
 
 def _other_voters(config: Config) -> dict[str, str]:
-    """Their API addresses by name; empty if this master does not vote."""
+    """The API addresses of the other voting masters, by name; empty if this master does not vote."""
     try:
         listed = admin_client.call(config, "GET", admin_client.MEMBERS, seconds=PROBE_SECONDS)["members"]
     except (ApiError, Refusal):  # The server may only be slow, and still vote.
@@ -43,7 +43,7 @@ def _probe(config: Config, address: str) -> State:
         admin_client.send_to_master(
             config, lambda http: http.request("GET", "/readyz"), seconds=PROBE_SECONDS, at=address
         )
-    except ApiError:  # It is starting, catching up or stopping.
+    except ApiError:  # The master is starting, catching up or stopping.
         return "not ready"
     except Refusal:
         return "down"
@@ -51,7 +51,10 @@ def _probe(config: Config, address: str) -> State:
 
 
 def describe_loss(others: Mapping[str, State]) -> str:
-    """others: the other masters that vote. "" if they are a majority, or if there is none even with this one."""
+    """Describe the loss of this master's vote.
+
+    others: the other masters that vote. "" if they are a majority, or if there is none even with this one.
+    """
     needed = (len(others) + 1) // 2 + 1
     states = list(others.values())
     if not others or states.count("ready") >= needed or len(others) - states.count("down") + 1 < needed:

@@ -149,7 +149,7 @@ def _apply_retention(
 def _resolve_pending_backup(state: BackupState) -> BackupState:
     if state.pending is None or backup_s3_settings.is_url(state.pending.path):
         return replace(state, pending=None)
-    with suppress(OSError):  # its directory may be gone or broken
+    with suppress(OSError):  # the backup's directory may be gone or broken
         snapshots.temp_path_of(Path(state.pending.path)).unlink()
     published = (state.pending,) if state.pending.size and is_intact(state.pending) else ()
     return replace(state, backups=(*state.backups, *published), pending=None)

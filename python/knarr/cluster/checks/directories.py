@@ -17,7 +17,10 @@ from knarr.kits.system.directory_probe import Directory, DirectoryProbe
 
 
 def written_directories(config: Config) -> Iterator[Directory]:
-    """Any directory below the data directory may be a mount point, or a link to another disk."""
+    """The directories that this host writes to.
+
+    Any directory below the data directory may be a mount point, or a link to another disk.
+    """
     paths = config.paths
     yield Directory(str(paths.data_dir), "the data directory", has_eviction=config.real)
     if config.master:

@@ -33,7 +33,7 @@ def check_firewall(config: Config, _host: Host) -> Iterator[Result]:
         problems += (
             check_firewalld(config, rules) if table == FIREWALLD_TABLE else check_dropping_chains(config, table, rules)
         )
-    yield from problems  # They count even if iptables fails.
+    yield from problems  # These problems count even if iptables fails.
     of_ufw = list(check_ufw(config, iptables_rules()))
     yield from of_ufw
     if not problems and not of_ufw:

@@ -25,7 +25,7 @@ _GUIDE: Final = "see docs/guides/ipv6.md"
 
 
 def check_settings(config: Config, _host: Host) -> Iterator[Result]:
-    """For a start, when no API can be asked."""
+    """Check the configured ranges before a start, when the API cannot be asked."""
     yield from check_ranges(config, configured_ranges(config))
 
 

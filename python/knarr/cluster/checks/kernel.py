@@ -51,7 +51,7 @@ def check_modules(config: Config, host: Host) -> Iterator[Result]:
     present = built_in | {name for name in MODULES if host.path(f"/sys/module/{name}").exists()}
     if host.path(sysctl_path(BRIDGE_FILTER)).exists():
         present.add("br_netfilter")
-    if host.is_unprivileged_container:  # Its own modules, if it has any, are of no use.
+    if host.is_unprivileged_container:  # The container's own modules, if it has any, are of no use.
         fix = "on this container's host, run `modprobe br_netfilter`, and add that name to /etc/modules"
         unloaded = error("br_netfilter is not loaded, and an unprivileged container cannot load it", fix)
         yield ok("br_netfilter is loaded") if "br_netfilter" in present else unloaded

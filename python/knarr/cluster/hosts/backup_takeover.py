@@ -44,7 +44,10 @@ def settings_for(config: Config, lost: str, entries: Mapping[str, str], given: M
 
 
 def _overriding_file(before: Config, wanted: Config) -> Config:
-    """As with a flag of `knarr up`, a value of the configuration file counts again once it is edited."""
+    """Let the wanted settings override the file.
+
+    As with a flag of `knarr up`, a value of the configuration file counts again once it is edited.
+    """
     changed = [name for name in before.file_fields if getattr(before, name) != getattr(wanted, name)]
     entries = (f"{name}={json.dumps(getattr(before, name))}" for name in changed)
     kept = tuple(name for name in before.file_fields if name not in changed)

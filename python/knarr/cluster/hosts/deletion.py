@@ -254,7 +254,7 @@ def delete_after_leaving(config: Config, doomed: Collection[str], say: Say) -> N
         tree.remove(path)
         if path.name != BIN_DIRECTORY and all(each.path.name != path.name for each in kept):
             local.forget(path.name)
-    local.records.mkdir(0o700, exist_ok=True)  # it marks the directory as knarr's
+    local.records.mkdir(0o700, exist_ok=True)  # the records' folder marks the directory as knarr's
     _delete_kubeconfig(config)
     _delete_entries(data_dir, backups, [local.default, local.records])
     _report_list(say, f"{data_dir} deleted, except for these volumes:", (str(each.path) for each in kept))

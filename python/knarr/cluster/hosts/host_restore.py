@@ -131,7 +131,10 @@ class HostRestore:
         await self._await_pods(host, expected)
 
     async def _await_earlier_restores(self) -> None:
-        """Those of an interrupted command. A volume does not exist for a moment during its restore."""
+        """Wait for the restores that an interrupted command has started.
+
+        A volume does not exist for a moment during its restore.
+        """
         for task in await tasks.list_tasks(self._client):
             if task.request.options.get("lost_host") and not task.has_ended:
                 self._say(f"the {task.request} is under way already; following it")
@@ -154,7 +157,7 @@ class HostRestore:
         for name, volume in sorted(own.items()):
             claim = await objects.find_claim(self._client, name)
             if claim is not None and objects.is_ephemeral(claim):
-                continue  # Its pod's successor gets a new one.
+                continue  # The successor of the claim's pod gets a new claim.
             if claim is None or is_terminating(claim):
                 self._say(f"warning: {name} is not restored, because it is being deleted")
             elif not is_local_path(volume):
@@ -221,7 +224,7 @@ class HostRestore:
         claims = {each.claim for each in restores}
         for task in await tasks.list_tasks(self._client):
             if task.request.operation == "backup" and not task.has_ended and claims & set(task.request.claims):
-                with suppress(NotFound):  # It would wait ten minutes for the lost host.
+                with suppress(NotFound):  # The backup would wait ten minutes for the lost host.
                     await tasks.cancel_task(self._client, task)
         turns = asyncio.Semaphore(PARALLEL_CLAIMS)
         failures: dict[str, Refusal] = {}

@@ -28,7 +28,7 @@ def find(data_dir: Path, config: Config | None) -> list[Path]:
 
 
 def listing(data_dir: Path, config: Config | None) -> list[Path]:
-    """What is in those directories, and those files."""
+    """The contents of the backup directories that `find` returns, and the backup files that it returns."""
     return [each for place in find(data_dir, config) for each in sorted(_contents(place)) or [place]]
 
 

@@ -50,7 +50,7 @@ def join(
         raise Refusal(f"--ca-hash {ca_hash!r} is invalid; a hash looks like sha256:HEX", NEW_COMMAND_HINT)
     directory = resolve_data_dir(data_dir)
     if saved_settings(directory):
-        from knarr.cluster.hosts.rejoin import rejoin  # It loads much that a first join does not need.
+        from knarr.cluster.hosts.rejoin import rejoin  # This module loads much that a first join does not need.
 
         known = load(directory)
         rejoin(known, JoinTarget(url, token, ca_hash), master, {**given, **_move_to_vpn(known, url, given)}, say)

@@ -37,9 +37,9 @@ Answer = Literal["accepted", "refused", "none"]
 
 class LostHost(NamedTuple):
     name: str
-    label: str  # its host name, by which volumes name it
+    label: str  # the host name by which volumes refer to this host
     address: str = ""
-    port: int = 0  # of its agent
+    port: int = 0  # the port of the host's agent
     heartbeat: float = 0.0  # the Unix time of its last one, by its own clock; 0 if that is unknown
     interval: int = node_leases.USUAL_INTERVAL_SECONDS  # between its heartbeats
 
@@ -65,7 +65,7 @@ class LostHost(NamedTuple):
 
     @property
     def dead_by(self) -> float:
-        """When its next heartbeat would have come at the latest; 0 if that is unknown."""
+        """When the host's next heartbeat would have come at the latest; 0 if that is unknown."""
         return self.heartbeat and self.heartbeat + node_leases.renewal_seconds_max(self.interval)
 
 
@@ -74,7 +74,7 @@ async def find(client: Client, name: str, volumes: Iterable[Object]) -> LostHost
     node = await objects.find(client, NODES, name)
     lease = await objects.find(client, LEASES, name, node_leases.NAMESPACE)
     host = LostHost.of(node, lease) if node else LostHost.recorded(name, volumes)
-    if lease is not None:  # It outlives a deleted Node for a moment.
+    if lease is not None:  # The Lease outlives a deleted Node for a moment.
         host = host._replace(heartbeat=_renewal_of(lease), interval=node_leases.interval_of(lease))
     for other in (await client.list(NODES, label_selector=f"{objects.HOSTNAME}={host.label}"))["items"]:
         if name_of(other) != name:

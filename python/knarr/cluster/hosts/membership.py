@@ -108,7 +108,7 @@ def expel(config: Config, name: str, say: Say) -> str:
         if node:
             _note_on_volumes(config, name, node)
         call(config, "POST", LEAVE, {"name": name})
-        with suppress(NotFound):  # its agent may have registered again before it lost its access
+        with suppress(NotFound):  # the host's agent may have registered again before it lost its access
             call(config, "DELETE", NODES + name)
     labels = labels_of(node or None)
     if is_member or CONTROL_PLANE in labels or secret_value(record, "role") == "master":

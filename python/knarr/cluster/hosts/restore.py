@@ -108,7 +108,8 @@ def restore_snapshot(
         known = contents.about.get("masters", [])
         new_id = unpack_store(config, file, identities, contents, scratch)
         unlisted_volumes = inspect_objects(config, scratch / "store", is_copy, say)
-        if is_copy:  # Its group succeeds none, so no host of the original follows it or stops for it.
+        # A copy's group is no other group's successor, so no host of the original follows it or stops for it.
+        if is_copy:
             config = restored_copy.separate_settings(config, contents.about["settings"], given, say)
             group, former = Group(new_id), []
         else:

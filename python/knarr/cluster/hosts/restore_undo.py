@@ -49,7 +49,7 @@ def bring_back_settings(config: Config, kept: Path, say: Say) -> Config:
     values: dict[str, Any] = {name: saved[name] for name in RESTORED_FIELDS}
     values |= {name: tuple(value) for name, value in values.items() if isinstance(value, list)}
     values["cluster_id"] = saved["cluster_id"] or identity.id_of_authority((config.paths.pki / "ca.crt").read_bytes())
-    # They count as a new change, because nodes may have followed the snapshot's values.
+    # The restored values count as a new change, because nodes may have followed the snapshot's values.
     earlier = synced.mark_changed(dataclasses.replace(config, **values), FOLLOWED)
     if earlier.cluster_id != config.cluster_id:
         backup_state.move(kept, config.paths.data_dir)

@@ -25,7 +25,7 @@ ORIGINALS_FIELDS: Final = ("api_address", "load_balancer_pool", "control_plane_e
 # A snapshot lacks these, but the original's configuration file has them. A copy would write to its bucket, report to
 # its receivers, and keep its heartbeat alive.
 FILE_FIELDS: Final = ("snapshot_dir", "notify_url", "notify_command", "heartbeat_url")
-# These name the original's masters. The copy's own master writes them anew.
+# These objects name the original's masters. The copy's own master writes them anew.
 MASTER_LISTS: Final = (
     ("", "endpoints", "default", "kubernetes"),
     ("discovery.k8s.io", "endpointslices", "default", "kubernetes"),

@@ -34,7 +34,7 @@ LETTERS = string.ascii_lowercase + string.digits
 class Token:
     text: str
     master: bool
-    expires: datetime.datetime | None  # None if it does not expire.
+    expires: datetime.datetime | None  # None if the token does not expire.
 
     @property
     def id(self) -> str:

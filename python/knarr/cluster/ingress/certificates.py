@@ -16,8 +16,8 @@ from knarr.kits.objects import Object
 
 LISTENER_SETS: Final = Resource(GATEWAYS.group, "v1", "listenersets", "ListenerSet")
 SERVER_ANNOTATION: Final = "knarr.dev/acme-server"
-HOSTS_MAX: Final = 100  # in one certificate, as at Let's Encrypt
-SECRETS_MAX: Final = 100  # for one namespace
+HOSTS_MAX: Final = 100  # the most hosts in one certificate, as at Let's Encrypt
+SECRETS_MAX: Final = 100  # the most Secrets per namespace
 FAILURES_LISTED_MAX: Final = 20
 LIFETIME_USED: Final = 2 / 3  # A certificate is renewed after this share of its lifetime.
 

@@ -17,12 +17,12 @@ from knarr.kits.objects import Object, at, name_of, namespace_of
 
 _ENTRY_POINTS: Final = {"web": 80, "websecure": 443}
 _WORD: Final = re.compile(r"[^\W_]+")
-_HOSTS_MAX: Final = 16  # of an HTTPRoute, as in its CRD
+_HOSTS_MAX: Final = 16  # the most hosts of an HTTPRoute, as in its CRD
 _GATEWAY_MATCHERS: Final = {"Exact": "Path", "PathPrefix": "PathPrefix", "RegularExpression": "PathRegexp"}
 
 
 class Claim(NamedTuple):
-    key: tuple[Hashable, ...]  # It starts with the reason of the conflict.
+    key: tuple[Hashable, ...]  # The key starts with the reason of the conflict.
     meaning: Hashable
     subject: str
 
@@ -77,7 +77,10 @@ def ingress_claims(ingress: Object) -> Iterator[Claim]:
 
 
 def http_route_claims(route: Object, listeners: Mapping[Parent, list[Object]]) -> Iterator[Claim]:
-    """listeners: those of the Gateways that Traefik serves. Rules with conditions besides the path claim nothing."""
+    """The claims of an HTTPRoute.
+
+    listeners: the listeners of the Gateways that Traefik serves. Rules with conditions besides the path claim nothing.
+    """
     statuses = entries_at(route, "status", "parents")
     if not any(_is_accepted_by_traefik(each) for each in statuses):
         return

@@ -29,7 +29,10 @@ from knarr.network.family import IPV4, IPV6
 SETTLE_SECONDS: Final = 5.0  # so that all nodes get their ranges before the one update
 RECHECK_SECONDS: Final = 30.0  # while a pod has no IPv6, because its node may get a range later
 REPLACED: Final = "knarr.dev/replaced-for-ipv6"
-"""On the pods: a hash of the nodes for which they were last replaced. The same nodes cause no second update."""
+"""An annotation on the pods: a hash of the nodes for which they were last replaced.
+
+The same nodes cause no second update.
+"""
 _DUAL_STACK: Final = {"spec": {"ipFamilyPolicy": "PreferDualStack", "ipFamilies": [IPV4.name, IPV6.name]}}
 log = logging.getLogger(__name__)
 
@@ -75,7 +78,8 @@ async def _replace_pods(client: HttpClient, daemon_set: Object | None, pods: lis
     if not daemon_set or not is_own(daemon_set):
         return False
     present = _mark_of(daemon_set["spec"]["template"])
-    lacking = health.nodes_without_ipv6(pod for pod in pods if _mark_of(pod) == present)  # The others go anyway.
+    # The other pods are replaced anyway.
+    lacking = health.nodes_without_ipv6(pod for pod in pods if _mark_of(pod) == present)
     able = []
     for name in lacking:
         node = await health.find(client, NODES, name)

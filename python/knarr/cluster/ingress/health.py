@@ -206,7 +206,10 @@ def _label_selector(labels: dict[str, str]) -> str:
 
 
 async def _missing_gateway_kinds(client: Client, settings: IngressSettings) -> list[str]:
-    """Only `knarr ingress enable` installs CRDs, because it may have to download them."""
+    """The Gateway kinds that are not served.
+
+    Only `knarr ingress enable` installs CRDs, because it may have to download them.
+    """
     served = set()
     for version in set(settings.gateway_kinds.values()):
         with suppress(NotFound):

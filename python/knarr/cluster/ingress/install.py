@@ -30,7 +30,7 @@ from knarr.network.virtual.pool import parse_pool
 
 T = TypeVar("T")
 _NAMES_SHOWN_MAX: Final = 10
-_KEPT_KINDS: Final = ("Namespace",)  # It has the settings and the ACME account.
+_KEPT_KINDS: Final = ("Namespace",)  # The namespace holds the settings and the ACME account.
 
 
 def enable(config: Config, changes: Mapping[str, Any], crds: Path | None, say: Say) -> IngressSettings:

@@ -42,7 +42,7 @@ if TYPE_CHECKING:
 
 HOUR: Final = 3600.0
 ORDERS_AT_ONCE: Final = 4
-ORDERS_PER_HOUR: Final = 20  # for one namespace
+ORDERS_PER_HOUR: Final = 20  # the most orders per namespace
 ORDER_SECONDS_MAX: Final = 180
 RETRY_SECONDS_FIRST: Final = 120.0  # Doubling this gives five attempts in the first hour.
 LOCAL_RETRY_SECONDS: Final = 30.0  # after a failure that has cost the ACME server nothing
@@ -57,7 +57,7 @@ class _Certificate:
     check_at: float = 0.0  # monotonic, like order_at
     order_at: float = 0.0
     backoff: Backoff = field(default_factory=lambda: Backoff(RETRY_SECONDS_FIRST, HOUR))
-    unsaved: dict[str, str] | None = None  # It was issued, but its Secret has not been written yet.
+    unsaved: dict[str, str] | None = None  # a certificate that was issued, but whose Secret has not been written yet
     error: str = ""
     is_retried_early: bool = False  # whether the last order came before its time
 
@@ -99,7 +99,7 @@ class Issuer:
         self._settings = settings
         self._traefik = traefik
         self._allowed = Orders.NONE
-        self._gateways: set[tuple[str, str]] = set()  # those of Traefik's class
+        self._gateways: set[tuple[str, str]] = set()  # the Gateways of Traefik's class
         self._server = settings.acme_server or names.LETS_ENCRYPT
         self._namespaces: dict[str, _Namespace] = {}
         self._tasks = TaskSet("acme")
@@ -132,7 +132,7 @@ class Issuer:
                     yield request.route, Fault("CertificateFailed", f"Secret {name}: {error}" if name else error)
 
     def _requests(self, space: _Namespace) -> Iterator[_Request]:
-        """Those of the routes that Traefik serves."""
+        """The certificate requests of the routes that Traefik serves."""
         for each in space.routes.values():
             if each.route["kind"] == certificates.LISTENER_SETS.kind:
                 if each.gateway in self._gateways:
@@ -187,7 +187,7 @@ class Issuer:
             await asyncio.sleep(PAUSE_SECONDS)
             space.changed.clear()
             owners = self._update_wanted(space)
-            # Those that fail go last, so that they do not use up the budget of renewals.
+            # Certificates whose orders fail go last, so that they do not use up the budget of renewals.
             for name, certificate in sorted(space.certificates.items(), key=lambda item: item[1].order_at):
                 if certificate.check_at <= time.monotonic():
                     await self._check(space, name, certificate, owners[name])
@@ -228,7 +228,7 @@ class Issuer:
             self._failures_changed.set()
 
     async def _renew_if_due(self, space: _Namespace, name: str, certificate: _Certificate) -> bool:
-        """Returns whether it has stored a new certificate. Raises ApiError, Refusal."""
+        """Renew a certificate if that is due. Returns whether a new one was stored. Raises ApiError, Refusal."""
         if why := certificates.why_impossible(name, certificate.hosts):
             raise Refusal(why)
         secret = own_object("Secret", name, space.name, type="kubernetes.io/tls")

@@ -31,7 +31,8 @@ class Listeners:
                     key = each["port"], str(each.get("hostname") or "")
                     owner = f"the listener {each.get('name')} of {ref_of(gateway)}" if each.get("name") in used else ""
                     self._owners[key] = self._owners.get(key) or owner
-        self._exceptions: Counter[_Listener] = Counter()  # their length in each rule
+        # For each listener, the length of the excepted hosts in its rule.
+        self._exceptions: Counter[_Listener] = Counter()
         for port, host in self._owners:
             for wider in _wider_names(host):
                 self._exceptions[port, wider] += _length(host) + len(" || ")

@@ -39,7 +39,7 @@ class Scope:
 
     is_default_class: bool = True
     uses_node_addresses: bool = True
-    serves_all_gateway_classes: bool = True  # that name Traefik as their controller
+    serves_all_gateway_classes: bool = True  # all classes that name Traefik as their controller
 
 
 def base_objects() -> list[Object]:

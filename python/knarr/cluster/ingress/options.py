@@ -91,7 +91,7 @@ def _parse_addresses(text: str) -> str:
 
 
 def _read_certificates(file: Path) -> str:
-    """Only the certificates: a key in the same file must not get into a ConfigMap."""
+    """Read only the certificates of a file, because a key in the same file must not get into a ConfigMap."""
     try:
         return "".join(map(pem_of, x509.load_pem_x509_certificates(to_utf8(file.read_bytes()))))
     except OSError as cause:

@@ -107,7 +107,7 @@ class Traefik:
             self._informers.append(informer)
 
     def find(self, resource: Resource) -> Object | None:
-        """Its ConfigMap, DaemonSet, IngressClass or Service."""
+        """Traefik's ConfigMap, DaemonSet, IngressClass or Service."""
         return next(iter(self._sinks[resource].objects.values()), None)
 
     def ready_pods(self) -> list[Object]:

@@ -131,7 +131,7 @@ def _copy_of(found: Object, before: Object | None) -> Object:
 
 
 def _preferred_addresses(service: Object, earlier: str) -> str:
-    """Its present address of each family, or else the earlier one."""
+    """A Service's present address of each family, or else the earlier one."""
     return ",".join(filter(None, (parse_assignment(service, each)[0] or each.ranges(earlier) for each in FAMILIES)))
 
 
@@ -162,7 +162,7 @@ async def _create(client: HttpClient, resource: Resource, copy: Object) -> None:
     where = "/".join(filter(None, (resource.plural, copy["metadata"].get("namespace"), name)))
     try:
         await client.apply(resource, name, copy, NAMESPACE, field_manager=MANAGER)
-    except NotFound as error:  # Its CRD is gone too, which `knarr status` reports.
+    except NotFound as error:  # The object's CRD is gone too, which `knarr status` reports.
         log.warning("could not create a deleted object again", extra={"object": where, "error": error.message})
     else:
         log.warning("created a deleted object again", extra={"object": where})

@@ -40,7 +40,7 @@ class Facts:
     has_acme: bool = False
     services: Mapping[Key, Object] = field(default_factory=dict)
     secrets: Mapping[Key, str] = field(default_factory=dict)  # why each is no key pair, or ""
-    ingress_classes: Mapping[str, str] = field(default_factory=dict)  # their controllers
+    ingress_classes: Mapping[str, str] = field(default_factory=dict)  # the controller of each class
     gateway_classes: Mapping[str, str] = field(default_factory=dict)
 
 
@@ -57,7 +57,10 @@ def find_faults(facts: Facts) -> list[tuple[Object, list[Fault]]]:
 
 
 def _guarded(route: Object, items: Iterable[T]) -> Iterator[T]:
-    """With other CRDs, a route can have any shape. That must cost only this route."""
+    """Yield the items until a malformed route raises an error.
+
+    With other CRDs, a route can have any shape. That must cost only this route.
+    """
     try:
         yield from items
     except (AttributeError, KeyError, TypeError, ValueError) as error:

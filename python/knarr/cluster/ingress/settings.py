@@ -12,7 +12,7 @@ from knarr.client.protocol import Object, Resource
 from knarr.cluster.refusal import Refusal
 
 NAMESPACE: Final = "knarr-ingress"
-NAME: Final = "traefik"  # of the DaemonSet, the Service, and both classes
+NAME: Final = "traefik"  # the name of the DaemonSet, the Service, and both classes
 SETTINGS: Final = "settings"
 ACCOUNT_SECRET: Final = "acme-account"
 FAILURES: Final = "acme-failures"  # A ConfigMap for `knarr status`.

@@ -71,7 +71,7 @@ def _command_of(daemon_set: Object) -> list[str]:
 
 
 def _pod_of(daemon_set: Object) -> Object:
-    """It lacks the template's labels, so neither the Service nor the DaemonSet selects it."""
+    """The trial pod. It lacks the template's labels, so neither the Service nor the DaemonSet selects it."""
     spec = copy.deepcopy(daemon_set["spec"]["template"]["spec"])
     spec["restartPolicy"] = "Never"
     spec["activeDeadlineSeconds"] = 2 * SECONDS_MAX  # in case the command is killed

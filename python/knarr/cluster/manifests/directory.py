@@ -39,7 +39,7 @@ def scan(root: Path) -> dict[str, str]:
             continue
         if _is_protected(root, str(relative)):
             visited.add(real)
-        else:  # Others' links must neither hide a directory, nor lead through the whole disk.
+        else:  # Other users' links must neither hide a directory, nor lead through the whole disk.
             directories[:] = [each for each in directories if not os.path.islink(os.path.join(parent, each))]
         directories[:] = sorted(each for each in directories if not each.startswith(_IGNORED_PREFIXES))
         for name in names:
@@ -65,7 +65,7 @@ def stamp_of(path: Path) -> str:
 
 
 def open_for_writing(paths: Iterable[Path]) -> set[Path]:
-    """Those of the files that a process has open for writing, such as a stalled download."""
+    """The files among `paths` that a process has open for writing, such as a stalled download."""
     written = set()
     for pid in filter(str.isdigit, os.listdir("/proc")):
         with suppress(OSError), os.scandir(f"/proc/{pid}/fd") as links:

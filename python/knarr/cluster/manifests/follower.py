@@ -33,21 +33,22 @@ if TYPE_CHECKING:
 POLL_SECONDS: Final = 2.0
 RETRY_SECONDS_MAX: Final = 60.0
 GONE_FILES_MAX: Final = 1000
-"""So many are remembered, so that a file that comes back does not count as edited."""
-FIELD_MANAGER: Final = "knarr-manifests"  # One for all files and masters, so that an object can move between them.
+"""The most deleted files that are remembered, so that a file that comes back does not count as edited."""
+# One manager for all files and masters, so that an object can move between them.
+FIELD_MANAGER: Final = "knarr-manifests"
 log = logging.getLogger(__name__)
 
 
 @dataclass(slots=True)
 class _File:
     stamp: str
-    is_edited: bool  # It has changed while this master ran, and has not been offered since.
-    digest: str = ""  # Empty until it has been read.
+    is_edited: bool  # The file has changed while this master ran, and has not been offered since.
+    digest: str = ""  # Empty until the file has been read.
     object_count: int = 0
     pending: list[Manifest] = field(default_factory=list)
     applied: dict[str, tuple[int, str]] = field(default_factory=dict)  # The line and the title, by path in the API.
     errors: list[FileError] = field(default_factory=list)  # Line 0 stands for the whole file.
-    malformed: list[FileError] = field(default_factory=list)  # These stay until the file changes.
+    malformed: list[FileError] = field(default_factory=list)  # These errors stay until the file changes.
 
 
 def _is_short_lived(manifest: Manifest) -> bool:

@@ -126,7 +126,10 @@ def _item_nodes(root: YamlNode | None, count: int) -> list[YamlNode | None]:
 
 
 def _joined_documents_error(root: YamlNode) -> FileError | None:
-    """Without `---`, the second object would silently replace the first."""
+    """The error for two objects in one YAML document.
+
+    Without `---`, the second object would silently replace the first.
+    """
     seen = set()
     for key, _ in root.entries if root.kind == "mapping" else ():
         if key.text in seen and key.text != "<<":

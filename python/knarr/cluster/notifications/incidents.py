@@ -16,11 +16,14 @@ REMINDER_SECONDS: Final = 24 * 3600.0
 ONSET_SECONDS: Final = 300.0  # The consequences of one cause show within this time.
 END_DELAY_SECONDS_MAX: Final = 35.0  # An end waits this long for others, to share their message.
 ENTRIES_MAX: Final = 30  # No service has room for more.
-WORKLOADS_MAX: Final = 100  # of one fault
+WORKLOADS_MAX: Final = 100  # the most workloads per fault
 
 
 class Sender(NamedTuple):
-    """host: its name. author: unique to this run of its supervisor. time: the present, as text for the reader."""
+    """The sender of a notification.
+
+    host: the host's name. author: unique to this run of its supervisor. time: the present, as text for the reader.
+    """
 
     host: str
     author: str

@@ -48,9 +48,9 @@ class Masters:
             responses = dict(zip(addresses, pool.map(lambda each: self._call(each, "GET"), addresses), strict=True))
         peers, ledgers = [], []
         for address, response in responses.items():
-            with suppress(*DAMAGED):  # It does not respond, or has received nothing.
+            with suppress(*DAMAGED):  # The master does not respond, or has received nothing.
                 ledgers.append(Ledger.from_dict(response["received"]))
-            with suppress(*DAMAGED):  # It does not respond, or has no notifier.
+            with suppress(*DAMAGED):  # The master does not respond, or has no notifier.
                 if (state := response["state"])["host"] != self._config.node_name:
                     ledgers.append(Ledger.from_dict(state["ledger"]))
                     peers.append(_peer_of(address, state))

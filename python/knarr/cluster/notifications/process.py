@@ -74,7 +74,7 @@ def run_check(config: Config, memory: Path) -> float:
 def _read_state(config: Config, memory: Path) -> State:
     try:
         return State.decode(notifier_memory.read(memory))
-    except DAMAGED:  # It is empty at the first check, and may have another form after an upgrade.
+    except DAMAGED:  # The memory is empty at the first check, and may have another form after an upgrade.
         author = f"{config.node_name}.{secrets.token_hex(4)}"
         return first_state(config.node_name, author, config.paths.notifications)
 

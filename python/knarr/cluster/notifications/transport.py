@@ -29,12 +29,12 @@ _RESPONSE_BYTES_MAX: Final = 1024
 
 
 class DeliveryError(Exception):
-    """Its text may be shown and logged."""
+    """A failed delivery. The error's text may be shown and logged."""
 
 
 class Response(NamedTuple):
     code: int
-    start: bytes  # of the body
+    start: bytes  # the first bytes of the body
 
 
 def within(seconds: float, work: Callable[[], T]) -> T:
@@ -73,7 +73,7 @@ def _request(method: str, url: SplitResult, body: Body | None) -> Response:
         headers["Authorization"] = f"Basic {base64.b64encode(pair).decode()}"
     target = url._replace(netloc=address).geturl()
     proxy = proxy_of_environment(target)
-    opener = urllib.request.OpenerDirector()  # It has no handlers for redirects and error codes.
+    opener = urllib.request.OpenerDirector()  # This opener has no handlers for redirects and error codes.
     opener.add_handler(urllib.request.ProxyHandler({url.scheme: proxy} if proxy else {}))
     opener.add_handler(urllib.request.UnknownHandler())
     opener.add_handler(urllib.request.HTTPHandler())

@@ -37,7 +37,7 @@ def adopt_supervisor_environment(config: Config) -> None:
     """Use the proxies, CAs and PATH that real messages get. Under systemd they differ from those of a shell."""
     if (supervisor := supervisor_of(config)) is None:
         return
-    with suppress(OSError):  # It has just ended.
+    with suppress(OSError):  # The supervisor has just ended.
         entries = [each.partition(b"=") for each in Path(f"/proc/{supervisor.pid}/environ").read_bytes().split(b"\0")]
         os.environb.clear()
         os.environb.update({name: value for name, _, value in entries if name})

@@ -81,7 +81,7 @@ def observe(watch: Watch, sighting: Sighting, reported: Iterable[Fault], elapsed
             tracks[key] = _with_more_absence(track, proven)._replace(is_counting=is_absent)
         elif key in unsettled and not before.gone and track.age < CANDIDATE_SECONDS_MAX:
             tracks[key] = track
-        elif before.gone:  # Its end has been reported.
+        elif before.gone:  # The fault's end has been reported.
             ended[key] = Track(gone=0.0, ends=before.ends + 1)
     recent = {key: each for key, each in ended.items() if key not in tracks and (each.gone or 0) < RELAPSE_SECONDS}
     return Watch(watch.seconds + elapsed, tracks, recent)

@@ -49,7 +49,7 @@ from knarr.kits.crypto.certificates import (
 )
 from knarr.kits.system.paths import make_directory
 
-JOINED_FILE = "joined"  # It holds the NAME:TIME that identifies a master in its certificates.
+JOINED_FILE = "joined"  # This file holds the NAME:TIME that identifies a master in its certificates.
 REPLACED_ADMIN_FILE = "admin.replaced"
 # Other programs verify these certificates, and may know only an earlier CA.
 CHAINED_CERTIFICATES = ("apiserver", "kubelet", "kubelet-client")
@@ -240,7 +240,7 @@ def is_certificate_current(
     now = datetime.datetime.now(datetime.UTC)
     if certificate.public_key() != key.public_key():
         return False
-    if certificate.not_valid_before_utc > now:  # it was created while the clock was wrong
+    if certificate.not_valid_before_utc > now:  # the certificate was created while the clock was wrong
         return False
     if certificate.not_valid_after_utc - now < datetime.timedelta(days=LEAF_DAYS) / 3:
         return False

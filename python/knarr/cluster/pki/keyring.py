@@ -206,7 +206,8 @@ def _public_keys(state: Rotation) -> dict[str, list[object]]:
     """The trusted public keys, by the file name of their private key."""
     return {
         "sa.key": [load_pem_public_key(each.encode()) for each in state.token_keys],
-        "ca.key": [parse_certificate(each).public_key() for each in state.authorities],  # Last: it unseals the others.
+        # The CA's key is last, because it unseals the other keys.
+        "ca.key": [parse_certificate(each).public_key() for each in state.authorities],
     }
 
 

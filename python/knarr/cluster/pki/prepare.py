@@ -36,7 +36,7 @@ STAMP = "checked.json"
 STAMP_VERSION = 3  # Raise this when a release needs different certificates, to invalidate older stamps.
 CHECKED_SUFFIXES = (".crt", ".key", ".pub", ".required", ".state", ".address")
 KEPT_VOLUMES = ("volumes", "volume-records")  # `knarr leave` keeps these; see agent/local_volumes.py.
-LOST_AND_FOUND = "lost+found"  # It exists if a disk is mounted as the data directory.
+LOST_AND_FOUND = "lost+found"  # This folder exists if a disk is mounted as the data directory.
 # An interrupted first start, join or restore leaves these, including the temporary files of atomic writes.
 PARTIAL_START_FILES = re.compile(
     r"pki|run|store|history|replaced"

@@ -53,7 +53,7 @@ class RecordKeeper:
         body = {"apiVersion": "v1", "kind": self._resource.kind, "metadata": {"name": self._name}, "data": lost}
         try:
             await self._client.create(self._resource, body, NAMESPACE)
-        except AlreadyExists:  # Its new writer may know only a part of it.
+        except AlreadyExists:  # The record's new writer may know only a part of it.
             current = await self._client.get(self._resource, self._name, NAMESPACE)
             data = lost | (current.get("data") or {})
             if data == current.get("data"):

@@ -15,7 +15,8 @@ from knarr.errors import StatusError
 from knarr.kits.objects import Object
 
 SECONDS_MAX: Final = 120
-REQUESTS_MAX: Final = 3  # of each scope. Each holds one of the threads that the child's own requests need.
+# The most requests per scope. Each request holds one of the threads that the child's own requests need.
+REQUESTS_MAX: Final = 3
 
 
 class VerdictRunner:

@@ -17,7 +17,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import S3, Config
 
 FIELDS: Final = tuple(each.field for each in S3)
-REQUIREMENT: Final = "obstore>=0.12,<0.13"  # The same as for the extra `s3` in pyproject.toml.
+REQUIREMENT: Final = "obstore>=0.12,<0.13"  # The same requirement as for the extra `s3` in pyproject.toml.
 DEFAULT_REGION: Final = "us-east-1"
 KEY_NAMES: Final = ("aws_access_key_id", "aws_secret_access_key", "aws_session_token")
 FILE_BYTES_MAX: Final = 1 << 20

@@ -18,7 +18,7 @@ _SHELL_OPERATOR: Final = r"\|\|?|&&?|;|[0-9]?[<>].*"
 
 
 def service_of(url: SplitResult) -> Service:
-    """Which format a URL needs. ntfy takes plain text."""
+    """The message format that a URL needs. ntfy takes plain text."""
     host = (url.hostname or "").removesuffix(".")
     if host in ("hooks.slack.com", "hooks.slack-gov.com"):
         return "slack"

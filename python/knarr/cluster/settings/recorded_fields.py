@@ -10,7 +10,7 @@ from knarr.cluster.settings.setting import FileField
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecordedFields:
-    ipv6_cluster_cidr: str = ""  # These three are the flags' second halves (dual_stack.py).
+    ipv6_cluster_cidr: str = ""  # These three fields are the flags' second halves (dual_stack.py).
     ipv6_service_cidr: str = ""
     ipv6_node_ip: str = ""
     role: str = "master"  # Either "master" or "node".

@@ -26,7 +26,7 @@ def faults(survey: VolumeSurvey) -> list[Finding]:
 
 
 def status(survey: VolumeSurvey) -> list[DeletedClaim]:
-    """Those whose data is at stake come first."""
+    """The deleted claims that pods still use. Claims whose data is at stake come first."""
     held: list[DeletedClaim] = [
         {
             "claim": f"{each.object.namespace}/{each.object.name}",

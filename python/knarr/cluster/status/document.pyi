@@ -11,7 +11,7 @@ from knarr.cluster.ingress.documents import IngressStatus
 from knarr.cluster.manifests.state import ManifestError
 
 class Problem(TypedDict, total=False):
-    """It has both keys, or none."""
+    """A problem has both keys, or neither."""
 
     message: str
     hint: str
@@ -179,7 +179,7 @@ class HistoryGap(TypedDict):
     until: str
 
 class HistoryStatus(TypedDict, total=False):
-    """Empty if it is unknown. While the history is off, it has only the first two keys."""
+    """The state of the history; empty if it is unknown. While the history is off, it has only the first two keys."""
 
     enabled: bool
     problem: str
@@ -211,7 +211,7 @@ class Status(TypedDict):
     cluster: Members  # without `members` and `etcd`
     store: Store
     audit: list[AuditBackend]
-    encryption: EncryptionStatus  # empty if it is unknown
+    encryption: EncryptionStatus  # empty if the state is unknown
     history: HistoryStatus
     security: SecurityStatus
     login: list[LoginProvider]

@@ -141,7 +141,7 @@ def _rotation_hint(state: rotation_state.Rotation | None) -> str:
 
 
 def _host_certificates(config: Config) -> Iterator[Expiry]:
-    """Only the first to expire, because one renewal replaces them all."""
+    """The host certificate that expires first, and no others, because one renewal replaces them all."""
     names = credentials.MASTER_FILES if config.master else credentials.NODE_FILES
     paths = (config.paths.pki / f"{name}.crt" for name in names)
     ends = [(each.not_valid_after_utc, path) for path in paths for each in read_certificates(path)[:1]]

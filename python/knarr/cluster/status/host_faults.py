@@ -106,7 +106,7 @@ def _saved_refusals(config: Config, is_running: bool) -> Iterator[Refusal]:
         message, hint = saved[name].message, saved[name].hint
         if is_running:
             yield Refusal(f"{name} cannot start: {message}", hint)
-        elif str(config.paths.pki) not in message:  # Those files have a check of their own, which sees a repair.
+        elif str(config.paths.pki) not in message:  # The files in `pki` have a check of their own, which sees a repair.
             cure = f"{hint}; then, if it does not run yet, {START_HINT}" if hint else START_HINT
             yield Refusal(f"the last start failed: {message}", cure)
             return  # The roles' refusals only repeat that of `up`.

@@ -22,7 +22,7 @@ from knarr.network.family import FAMILIES
 if TYPE_CHECKING:
     from knarr.cluster.ingress.documents import IngressStatus
 
-ADDRESSES_SHOWN_MAX: Final = 4  # of each family
+ADDRESSES_SHOWN_MAX: Final = 4  # the most addresses shown per family
 INGRESS_DOWN: Final = FaultType("IngressDown")
 # `why` tells whether Traefik's pods and their nodes are failing, or only starting.
 INGRESS_NOT_READY: Final = FaultType("IngressNotReady", "progressing")

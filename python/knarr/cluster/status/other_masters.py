@@ -15,7 +15,7 @@ from knarr.cluster.status.survey import Survey
 from knarr.conventions.faults import VERDICT_PATH, Finding, finding_from_dict, host_ref
 from knarr.kits.text.wording import printable
 
-_SECONDS_MAX: Final = 40.0  # That master starts a process, which may wait for a hanging disk.
+_SECONDS_MAX: Final = 40.0  # The master that is asked starts a process, which may wait for a hanging disk.
 
 
 def faults(survey: Survey) -> Iterator[Finding]:
@@ -35,7 +35,7 @@ def faults(survey: Survey) -> Iterator[Finding]:
         except (ApiError, Refusal, ValueError) as error:
             probed = master_status.probe(survey.config, others[name])
             if absences := list(master_status.faults([probed], survey.volumes.has_volumes)):
-                yield from absences  # It has stopped since the survey's probe.
+                yield from absences  # The master has stopped since the survey's probe.
             else:
                 survey.record_unchecked(f"master {name}", error)
         else:

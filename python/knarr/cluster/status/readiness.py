@@ -54,7 +54,7 @@ def await_ready(
         if not announced():
             return "the supervisor is starting"
         ready = ready_condition(config)
-        needs_add_on = ready.get("reason") == NO_POD_NETWORK  # It can only be installed once the cluster runs.
+        needs_add_on = ready.get("reason") == NO_POD_NETWORK  # An add-on can only be installed once the cluster runs.
         return "" if needs_add_on else why_not_ready(ready)
 
     starting = partial(_why_starting, config)

@@ -51,7 +51,7 @@ _ALLOCATIONS_BETWEEN_COLLECTIONS: Final = 200_000
 
 
 class Scope(Flag):
-    """Who asks."""
+    """The command or program that asks for faults."""
 
     STATUS = auto()  # `knarr status`
     ALL = auto()  # `knarr status --all`
@@ -123,7 +123,7 @@ _HOST: Final = Scope.STATUS | Scope.ALL | Scope.PEER
 _CLUSTER: Final = Scope.STATUS | Scope.ALL
 #: Causes come before their effects. Where two sources report the same fault, the first counts.
 SOURCES: Final = (
-    Source(  # These read settings, to predict. A start that fails and the node's own probes show the outcome.
+    Source(  # These checks read settings, to predict. A start that fails and the node's own probes show the outcome.
         "what this host needs to start",
         Scope.CHECK,
         checks=lambda config: select_checks(config, starting=False),

@@ -58,13 +58,13 @@ class Survey:
         self.config = config
         self.host = host_ref(config.node_name)
         self.unchecked: list[str] = []
-        self.notes: tuple[str, ...] = ()  # those of `why`, such as that it asked only some nodes
+        self.notes: tuple[str, ...] = ()  # the notes of `why`, such as that it asked only some nodes
         self.checked: Mapping[str, int] = {}  # the number of objects that `why` has examined, by kind
         self.volumes = VolumeSurvey(config)
         self.roles = describe_roles(config)
         self.is_running = self.roles["supervisor"]["running"]
         self.why_not_ready = self._probe_api()
-        self.node: Object | None = None  # empty if it does not exist, and None if that is unknown
+        self.node: Object | None = None  # empty if the Node does not exist, and None if that is unknown
         if not self.why_not_ready:
             self.node = self.attempt("this host's Node", lambda: find(config, NODES.path("", config.node_name)), None)
             if self.node is None or condition(self.node, "Ready", "Unknown"):  # The majority may just have been lost.
@@ -96,7 +96,7 @@ class Survey:
         return self._from_api(what, work, otherwise) if self.config.master else cast("T", otherwise)
 
     def _from_own_server(self, what: str, work: Callable[[], T], otherwise: Any) -> T:
-        """For the routes that respond without a majority."""
+        """Read from this host's server, through a route that responds without a majority."""
         if self.is_ready:
             return self.attempt(what, work, otherwise)
         try:
@@ -154,7 +154,8 @@ class Survey:
         what = "the security settings"
         compared = self._from_own_server(what, lambda: security_status.status(self.config, self.members), unknown)
         if compared["notCompared"] and self.is_ready:
-            serving = {each["name"] for each in self.masters if not each["problem"]}  # The others are faults.
+            # The other masters are reported as faults.
+            serving = {each["name"] for each in self.masters if not each["problem"]}
             self.unchecked += (f"{what} of master {name}" for name in compared["notCompared"] if name in serving)
         return compared
 

@@ -76,7 +76,7 @@ def _without_consequences(findings: Sequence[Finding]) -> list[Finding]:
 
 
 def _stopped_hosts(survey: Survey, findings: Sequence[Finding]) -> set[ObjectRef]:
-    """Those of the absent hosts that were stopped on purpose a moment ago, or are masters that are just joining."""
+    """The absent hosts that were stopped on purpose a moment ago, or are masters that are just joining."""
 
     def is_planned(host: ObjectRef) -> bool:
         node = find(survey.config, NODES.path("", host.name))

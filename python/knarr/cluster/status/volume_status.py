@@ -102,7 +102,7 @@ def _masters_that_back_up(config: Config) -> list[str]:
     names: set[str] = set()
     with suppress(NotFound):
         names.update(admin_client.call(config, "GET", _TARGETS, seconds=SECONDS_MAX).get("data") or ())
-    if config.volume_backup_dir:  # it may not have registered yet
+    if config.volume_backup_dir:  # this host may not have registered yet
         names.add(config.node_name)
     return sorted(names)
 

@@ -36,7 +36,7 @@ class VolumeSurvey:
 
     @cached_property
     def nodes(self) -> list[Object]:
-        """Without any volumes, only their metadata."""
+        """The Nodes. Without any volumes, only their metadata."""
         return self._list(NODES.path(), accept="application/json" if self.volumes else _METADATA)
 
     @cached_property

@@ -182,7 +182,8 @@ class Supervisor:
         """
         state = read_state(self.config)
         same = state.get("config") == repr(self.config)
-        was_stopping = state.get("stopping", False)  # Its server may have begun a hand-over, which cannot be undone.
+        # The last supervisor's server may have begun a hand-over, which cannot be undone.
+        was_stopping = state.get("stopping", False)
         for name, role in reversed(self.roles.items()):
             entry = state.get("roles", {}).get(name, {})
             process = Process.from_json(entry)

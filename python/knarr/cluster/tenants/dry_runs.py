@@ -15,7 +15,7 @@ from knarr.kits.objects import Object
 from knarr.kits.text.quantity import milli_value, quantity
 
 _OVER_QUOTA: Final = "exceeded quota: "
-_UNGRANTED_HOST: Final = f"{NAME}-probe"  # It has no dot, so no grant includes it.
+_UNGRANTED_HOST: Final = f"{NAME}-probe"  # This host name has no dot, so no grant includes it.
 _ALLOCATED_FIELDS: Final = ("clusterIP", "clusterIPs", "healthCheckNodePort")
 
 

@@ -157,7 +157,10 @@ def _without_new_people(client: HttpClient, tenant: Tenant, stored: Tenant) -> T
 
 
 def _without_new_subjects(client: HttpClient, bindings: list[Object]) -> Iterator[Object]:
-    """Those who are no longer named lose their access even if the namespace is unsafe."""
+    """The bindings without their new subjects.
+
+    Users who are no longer named lose their access even if the namespace is unsafe.
+    """
     for binding in bindings:
         name, namespace = binding["metadata"]["name"], binding["metadata"]["namespace"]
         present = _find(client, ROLE_BINDINGS, name, namespace)

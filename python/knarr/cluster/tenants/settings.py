@@ -16,7 +16,7 @@ from knarr.conventions.tenants import TENANT_OPTIONS
 from knarr.kits.objects import Object
 from knarr.kits.text.quantity import quantity
 
-NAME: Final = "knarr-tenant"  # of the objects in the namespace, and of their field manager
+NAME: Final = "knarr-tenant"  # the name of the objects in the namespace, and of their field manager
 HOSTS: Final = "knarr.dev/hosts"  # The server enforces this annotation.
 OPTIONS: Final = TENANT_OPTIONS  # has the other options
 POD_SECURITY: Final = "pod-security.kubernetes.io/"

@@ -37,7 +37,10 @@ def _address_owners(survey: Survey, component: Component) -> list[str]:
 
 
 def check_bind_mounts(survey: Survey, component: Component, this_host: str) -> None:
-    """On another node, the same path would be an empty directory. Raises Refusal."""
+    """Refuse to move a service with bind mounts.
+
+    On another node, the same path would be an empty directory. Raises Refusal.
+    """
     spec = at(survey.running_template(component), "spec") or {}
     earlier = at(spec, "nodeSelector", HOSTNAME)
     if component.needs_this_machine and earlier not in (None, this_host) and (paths := bound_paths(spec)):

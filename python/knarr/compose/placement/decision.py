@@ -20,7 +20,8 @@ class Place(NamedTuple):
     """Where a service may run. Nodes are given by their names."""
 
     nodes: list[str] | None  # where a new pod can start now; None if the user may not list the nodes
-    fixed_node: str  # the one that it cannot leave, for its group's data or its local port; empty if there is none
+    # The node that the service cannot leave, for its group's data or its local port; empty if there is none.
+    fixed_node: str
     obstacle: str  # why no new pod can start; empty if one can
 
 
@@ -129,7 +130,7 @@ class _Decision:
         self._warn_of_distant_ports(member, host, local)
 
     def _label(self, whole: Group) -> str:
-        """The one that members have already, so that a new member changes none of them."""
+        """The group label that members have already, so that a new member changes none of them."""
         labels = {templates.group_label(self._survey.running_template(each)) for each in whole.members}
         return min(labels & whole.claims or whole.claims)
 

@@ -38,7 +38,7 @@ def replicas_of(component: Component) -> int:
 
 
 def local_ports(component: Component) -> list[Object]:
-    """Those that are published on one address, such as 127.0.0.1. Several replicas have them on several nodes."""
+    """The ports that are published on one address, such as 127.0.0.1. Several replicas have them on several nodes."""
     ports = component.container.get("ports") or ()
     return [each for each in ports if each.get("hostIP")] if replicas_of(component) <= 1 else []
 

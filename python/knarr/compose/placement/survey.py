@@ -61,12 +61,12 @@ class Survey:
 
     @cached_property
     def pods(self) -> list[Object]:
-        """Those of all namespaces that take room on a node."""
+        """The pods of all namespaces that take room on a node."""
         return [each for each in self._list(resources.PODS) or () if is_active(each) and each["spec"].get("nodeName")]
 
     @cached_property
     def _volumes(self) -> dict[str, Object]:
-        """By the claim that each is bound to, or reserved for."""
+        """The volumes, by the claim that each is bound to, or reserved for."""
         volumes = {}
         for volume in self._list(resources.PERSISTENT_VOLUMES) or ():
             reference = volume["spec"].get("claimRef") or {}
@@ -85,7 +85,7 @@ class Survey:
         return bool({"ReadWriteMany", "ReadOnlyMany"} & set(modes)) and not self.host_of(claim)
 
     def is_local(self, claim: str) -> bool:
-        """Whether its volume is known to be one of knarr's directories on a node, now or once it is provisioned."""
+        """Whether a claim's volume is known to be one of knarr's local directories, now or once it is provisioned."""
         if not self.nodes or claim not in self._all_claims:
             return False
         if volume := self._volumes.get(claim):

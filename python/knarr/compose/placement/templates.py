@@ -18,7 +18,10 @@ VOLUME_GROUP: Final = "knarr.dev/volume-group"
 
 
 def keep_together(components: Sequence[Component]) -> None:
-    """For manifests, whose pods all start at once and attract each other. `place` replaces this."""
+    """Keep each group's pods together in manifests, where they all start at once and attract each other.
+
+    `place` replaces this.
+    """
     for group in find_groups(components):
         if group.claims and (len(group.members) > 1 or replicas_of(group.members[0]) > 1):
             for member in group.members:

@@ -117,7 +117,7 @@ def _delete_if_owners_gone(views: Views, plan: Plan, node: GraphNode, gone: str 
             plan.writes += [*checks, _remove_owners(node, dropped, group)]
         return
     if waiting and _has_blocking_dependents(views, row):
-        # Its own dependents block it, so it is deleted in the foreground, after them.
+        # The object's own dependents block it, so it is deleted in the foreground, after them.
         plan.writes += [*checks, _delete(node, "Foreground", group)]
         return
     if waiting or dangling:

@@ -107,7 +107,10 @@ def tolerated_until(result: Object, taint: Object) -> float | None:
 
 
 def _tolerates(toleration: Object, taint: Object) -> bool:
-    """As in Kubernetes, a toleration without an effect allows the allocation, but does not prevent the eviction."""
+    """Whether a toleration prevents the eviction for a taint.
+
+    As in Kubernetes, a toleration without an effect allows the allocation, but does not prevent the eviction.
+    """
     if toleration.get("effect") != NO_EXECUTE or toleration.get("key", "") not in ("", taint["key"]):
         return False
     return bool(toleration.get("operator") == "Exists" or toleration.get("value", "") == taint.get("value", ""))

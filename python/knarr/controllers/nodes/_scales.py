@@ -62,7 +62,7 @@ class _ScaleLookup(NamedTuple):
     """A controller that is in no view, so its scale must be fetched."""
 
     owner: Object
-    pod: str  # one of its pods
+    pod: str  # one of the controller's pods
     replica_set: Workload | None = None  # the ReplicaSet to count instead if the owner is gone
 
 

@@ -96,23 +96,24 @@ class Controller:
     A key is `NAMESPACE/NAME`, or `/NAME` for a cluster-scoped object. `now` is the current time in UTC.
     """
 
-    name: str  # Its name in logs and metrics, and the field manager of its applies.
+    name: str  # The controller's name in logs and metrics, and the field manager of its applies.
     account: str  # The name of its ServiceAccount.
     watches: tuple[Watch, ...]
     writes: tuple[Writes, ...]
     # A pure function, or a coroutine function if it has effects outside the cluster.
     reconcile: Callable[[Views, str, datetime], Plan | Awaitable[Plan]]
     workers: int = 5  # How many keys are processed at once.
-    catalog: bool = False  # Whether it reads the metadata of every resource, and may write any of them.
+    catalog: bool = False  # Whether the controller reads the metadata of every resource, and may write any of them.
     source: str = ""  # The source of its Events; by default its account.
-    ownership: bool = False  # Whether its keys are the uids of owners and dependents that need garbage collection.
+    # Whether the controller's keys are the uids of owners and dependents that need garbage collection.
+    ownership: bool = False
     initial: tuple[str, ...] = ()  # The keys that are queued at the start, for work that no change causes.
     # RBAC rules beyond the declared reads and writes.
     extra_rules: tuple[dict[str, list[str]], ...] = ()
 
 
 def is_knarrs_own(controller: Controller) -> bool:
-    function = getattr(controller.reconcile, "func", controller.reconcile)  # It may be a partial.
+    function = getattr(controller.reconcile, "func", controller.reconcile)  # The function may be a `functools.partial`.
     return (getattr(function, "__module__", None) or "").startswith("knarr.controllers.")
 
 

@@ -18,7 +18,7 @@ class Hooks:
     is_strict = False  # In a test: the server must reject unknown fields, and a reconcile cannot end the process.
 
     def __init__(self, connection: Connection | None = None, namespace: str = "") -> None:
-        self.connection = connection  # It replaces the kubeconfig.
+        self.connection = connection  # The connection replaces the kubeconfig.
         self.namespace = namespace  # The only namespace to watch, which also has the Lease.
         self.metrics = Metrics()
         self.election: Election | None = None

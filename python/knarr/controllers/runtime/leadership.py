@@ -22,7 +22,7 @@ _log = logging.getLogger(__name__)
 
 HEADER: Final = "Knarr-Term"
 _PATH: Final = "/knarr/v1/leadership"
-_RETRY_SECONDS: Final = 0.2  # This is short because the server is local.
+_RETRY_SECONDS: Final = 0.2  # The pause is short because the server is local.
 # Poll again if the views have not caught up by then: a watch that started late has missed the revision.
 _CATCH_UP_SECONDS: Final = 1.0
 

@@ -49,7 +49,7 @@ class RunConfig:
     """The configuration of the controllers' process."""
 
     kubeconfig: str | os.PathLike[str] | None = None  # By default, the file that kubectl would use.
-    servers: tuple[str, ...] = ()  # These replace the kubeconfig's server.
+    servers: tuple[str, ...] = ()  # These servers replace the kubeconfig's server.
     root_ca: str | os.PathLike[str] | None = None  # The CA file for kube-root-ca.crt, which is not written without it.
     controllers: tuple[str | Controller, ...] | None = None  # By default, all built-in controllers.
     leader_elect: bool = False  # Whether to acquire a Lease before acting.

@@ -460,7 +460,7 @@ class Runner:
             elif outcome is not None:
                 source = self._sources.get(write.resource)
                 if source is not None and source.namespace not in ("", write.namespace):
-                    source = None  # Its view will never see this write.
+                    source = None  # The source's view will never see this write.
                 if source is not None and write.verb == "delete":
                     self._expect_write(key, source, 0, write.uid)
                 elif source is not None and write.verb != "deletecollection":

@@ -27,7 +27,7 @@ _log = library_logger(__name__)
 
 METADATA_ONLY: Final = "application/json;as=PartialObjectMetadata{};g=meta.k8s.io;v=v1,application/json"
 _DISCOVERY_PERIOD: Final = 30.0  # seconds, as in kube-controller-manager's garbage collector
-_UNWATCHED: Final = {"events", "events.events.k8s.io"}  # they own nothing, are numerous, and expire
+_UNWATCHED: Final = {"events", "events.events.k8s.io"}  # Events own nothing, are numerous, and expire
 _REQUIRED_VERBS: Final = frozenset({"list", "watch", "delete"})
 _PAGE: Final = 1000
 _LARGE_OBJECTS_PAGE: Final = 50  # The page size for objects of up to 1 MiB, to fit a small master's memory.

@@ -89,8 +89,10 @@ class Every(Wakes):
 
 @dataclass(frozen=True, slots=True)
 class Related(Wakes):
-    """Only for knarr's own controllers: wakes the keys that a function finds for each key of another mapping. The
-    objects that exist at the start wake nothing, so the related ones must also wake themselves."""
+    """Wakes the keys that a function finds for each key of another mapping (only for knarr's own controllers).
+
+    The objects that exist at the start wake nothing, so the related ones must also wake themselves.
+    """
 
     changes: Itself | NamedByField
     keys: Callable[[Any, str], list[str]]  # Gets the views and a key of `changes`.

@@ -38,7 +38,7 @@ from knarr.network.virtual.pool import (
 
 CANDIDATES_MAX: Final = 3
 FORMER_ADDRESSES_MAX: Final = 8
-_ITEMS_MAX: Final = 3  # of an annotation: one more than is valid
+_ITEMS_MAX: Final = 3  # the most items that are read from an annotation: one more than is valid
 _ITEM_CHARACTERS_MAX: Final = 64
 _CONTROL_PLANE: Final = "node-role.kubernetes.io/control-plane"
 _POOL_ONLY, _PREDATES_POOL = "PoolAddress", "PoolAndNodeAddresses"
@@ -74,7 +74,7 @@ class PoolService(ObjectRow):
 
     @property
     def request_problem(self) -> str:
-        """Why its requests can never be met; "" if they may."""
+        """Why the Service's requests can never be met; "" if they may."""
         for family in FAMILIES:
             wanted = family.select(self.requests)
             if wanted and family not in self.families:
@@ -89,7 +89,7 @@ class PoolService(ObjectRow):
         return [*former_addresses(self.conditions), *_split_addresses(self.preferred)]
 
     def virtual(self, family: Family) -> str:
-        """Its address from the pool, or ""."""
+        """The Service's address from the pool, or ""."""
         return assigned_address(self.ingress, self.conditions, family)
 
     @property
@@ -108,7 +108,10 @@ class PoolService(ObjectRow):
         return bool(pool) and not {family_of(pool[0]), family_of(pool[-1])}.isdisjoint(self.families)
 
     def uses_nodes(self, pool: tuple[str, ...]) -> bool:
-        """Whether it gets the nodes' addresses. An older Service keeps them, because its clients know no other."""
+        """Whether the Service gets the nodes' addresses.
+
+        An older Service keeps them, because its clients know no other.
+        """
         if not self.uses_pool(pool):
             return True
         return {"true": True, "false": False}.get(self.node_addresses or "", self.predates_pool)
@@ -193,7 +196,7 @@ def allocate(
 
 
 def _choose(service: PoolService, free: list[str], homeless: list[PoolService], others: list[PoolService]) -> str:
-    """One of the free addresses, or "". homeless: the other Services that need one too."""
+    """Choose one of the free addresses, or "". homeless: the other Services that need one too."""
     if own := _first_free(service.wishes, free):
         return own
     promised = {_first_free(each.wishes, free) for each in homeless}

@@ -40,7 +40,7 @@ from knarr.network.family import IPV4, IPV6, Family
 
 _BALANCERS: Final = ("spec.type", "LoadBalancer")
 _SYSTEM_NAMESPACES: Final = ("kube-system", "knarr-ingress")
-"""Their Services count as the oldest."""
+"""The Services of these namespaces count as the oldest."""
 _PENDING_SECONDS: Final = 10.0
 """Time until a pending Service is checked again."""
 
@@ -92,7 +92,7 @@ class NodeGrant(NamedTuple):
     """What a Service gets on the nodes."""
 
     ports: set[Port]
-    addresses: Mapping[str, tuple[str, ...]]  # of the nodes that can balance it, by name
+    addresses: Mapping[str, tuple[str, ...]]  # the addresses of the nodes that can balance the Service, by node name
     obstacle: str = ""  # why the others cannot
 
 
@@ -243,7 +243,8 @@ def _port_conflicts(views: Views, service: Service) -> Iterator[tuple[Port, str]
             continue
         lost = wanted & other.node_ports
         if other.is_managed:
-            # Its spec can change at any time, so a port is free only when its status has dropped it too.
+            # The other Service's spec can change at any time, so a port is free only when its status has dropped it
+            # too.
             claimed = other.held | other.wanted if other.uses_nodes(pool) else other.held
             if shared := wanted & claimed:
                 ranks = _port_ranks(other)
@@ -266,7 +267,7 @@ def _conflict_message(port: Port, where: str) -> str:
 
 
 def _local_nodes(views: Views, service: Service, family: Family) -> set[str] | None:
-    """With the policy Local, the names of the nodes with a ready endpoint. The others drop external packets."""
+    """With the policy Local, the names of the nodes with a ready endpoint. Other nodes drop external packets."""
     if service.policy != "Local":
         return None
     slices = views[Slice].selected({"matchLabels": {SERVICE_NAME_LABEL: service.name}}, service.namespace)

@@ -265,7 +265,7 @@ def _remove_released_volume(views: Views, plan: Plan, volume: Volume) -> None:
         return  # an administrator has freed it for another claim, and the phase will follow
     has_finalizer = FINALIZER in (volume.finalizers or ())
     if volume.deleted is not None and not has_finalizer:
-        return  # its folder is removed already, or it was deleted in a way that keeps the folder
+        return  # The volume's folder is removed already, or the volume was deleted in a way that keeps the folder.
     regarding = reference(PERSISTENT_VOLUMES, "", volume.name, volume.uid)
     if not _volume_host_name(volume):
         text = f"the volume's path or node affinity is not one that {NAME} creates"

@@ -41,7 +41,10 @@ def has_other_gate(ready: str | None, own: str | None, wanted: str | None) -> bo
 
 
 def update_gates(pods: Iterable[GatedPod], gate: str | None) -> list[Write]:
-    """pods: those of the gate's template. A held pod of another template must stay held until it is deleted."""
+    """The writes that update the gates of held pods.
+
+    pods: the pods of the gate's template. A held pod of another template must stay held until it is deleted.
+    """
     held = (pod for pod in pods if has_other_gate(pod.ready, pod.gate, gate))
     return [_annotate(pod, {GATE: gate}, _LAST_GROUP) for pod in held]
 

@@ -237,7 +237,7 @@ def _delete_surplus(state: _ReconcileState, node: str, pods: list[Pod], step: Ro
 
 
 def _backoffs(state: _ReconcileState) -> dict[tuple[str, str, int], tuple[datetime, float]]:
-    """By the set's uid, the node and the generation: when a failed pod was last deleted, and the delay since then."""
+    """When a failed pod was last deleted, and the delay since then, by the set's uid, the node and the generation."""
     backoffs: dict[tuple[str, str, int], tuple[datetime, float]] = state.views.memory.setdefault("pauses", {})
     return backoffs
 

@@ -251,7 +251,7 @@ class ReplicaProposal(NamedTuple):
     replicas: int | None  # None if the metrics are insufficient
     name: str
     statuses: list[Object]
-    error: str = ""  # why they are insufficient
+    error: str = ""  # why the metrics are insufficient
 
 
 def _propose_replicas(views: Views, key: str, check: Evaluation, scale: Object) -> ReplicaProposal:

@@ -15,7 +15,7 @@ from knarr.diagnosis.trimming import count_ready_endpoints
 from knarr.kits.objects import Object, labels_of, name_of, namespace_of
 
 SERVICE_NAME: Final = "kubernetes.io/service-name"
-#: These have no endpoints if the API server has a loopback address, or if each node serves DNS itself.
+#: These Services have no endpoints if the API server has a loopback address, or if each node serves DNS itself.
 SYSTEM_SERVICES: Final = (("default", "kubernetes"), DNS_SERVICE)
 
 PortsByKey = dict[int | str | None, Object]
@@ -51,7 +51,7 @@ class TargetPorts:
 
 
 class Backends:
-    """Its methods raise TooMuchWork."""
+    """Finds the way to a Service's backends. The methods raise TooMuchWork."""
 
     def __init__(self, objects: Objects, policies: Policies) -> None:
         self._objects = objects
@@ -91,13 +91,16 @@ class Backends:
         return self.way_of(service, port, source)
 
     def _follow_alias(self, host: str, backend: Backend, source: Source, protocol: str) -> Way:
-        """Only an ingress controller's options tell whether it serves an alias."""
+        """The way through an ExternalName Service.
+
+        Only an ingress controller's options tell whether it serves an alias.
+        """
         if (alias := aliased_service(host)) and source == "cluster" and self._objects.namespaces is None:
             return self.way_to(Backend(*alias, backend.port), source, protocol)
         return Way(doubt=obstacle("service", "ExternalName", name=host))
 
     def way_of(self, service: Object, port: Object | None, source: Source) -> Way:
-        """port: one of the Service's, or None for its name alone."""
+        """The way through a Service. port: one of its ports, or None for its name alone."""
         spec, key = service["spec"], (namespace_of(service), name_of(service))
         if not spec.get("selector"):
             return self._way_to_slices(key, port)

@@ -27,7 +27,7 @@ Listeners = Callable[[Pod], Collection[Listener] | None]
 
 
 def is_foreign_policy(group: str, kind: str) -> bool:
-    """Whether it is a kind of a network add-on, which can allow or deny more than NetworkPolicies do."""
+    """Whether a kind belongs to a network add-on, which can allow or deny more than NetworkPolicies do."""
     return kind.endswith("NetworkPolicy") and group != GROUPS["NetworkPolicy"]
 
 

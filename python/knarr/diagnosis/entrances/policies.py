@@ -32,7 +32,7 @@ _NAMESPACE_LABEL: Final = "kubernetes.io/metadata.name"
 
 
 class Rule(NamedTuple):
-    """Without peers it allows everybody, and without ports all ports."""
+    """A rule of a NetworkPolicy. Without peers it allows everybody, and without ports all ports."""
 
     policy: Object
     peers: Sequence[Object]
@@ -48,7 +48,7 @@ class Ruling(NamedTuple):
 
 
 class Policies:
-    """Its methods raise TooMuchWork."""
+    """Judges connections by the NetworkPolicies. The methods raise TooMuchWork."""
 
     def __init__(self, objects: Objects) -> None:
         self._objects = objects
@@ -130,7 +130,10 @@ class Policies:
         return selects(selector, labels_of(item) | {_NAMESPACE_LABEL: namespace})
 
     def _resolves_names(self, client: Replicas) -> bool:
-        """Without pods of the DNS Service, each node answers its own pods. So may a cache at an address."""
+        """Whether a client can reach DNS.
+
+        Without pods of the DNS Service, each node answers its own pods. So may a cache at an address.
+        """
         if not self._dns_targets or any(self._lets_out(client, each) for each in self._dns_targets):
             return True
         rules = (each for each in self._rules(client, "egress") if each.covers(self._dns_targets[0]))
@@ -187,7 +190,7 @@ class Policies:
         found = Ruling(self._obstacle("ClientNotAllowed", target))
         for client in clients:
             if not self._lets_in(client, target):
-                if client.sample.uses_host_network:  # It reaches the pods of its own node.
+                if client.sample.uses_host_network:  # Such a client reaches the pods of its own node.
                     found = Ruling(doubt=self._obstacle("UnknownClient", target))
                 continue
             code: Code = "EgressNotAllowed"

@@ -71,7 +71,7 @@ def _ingress_backend(ingress: Object, backend: Object | None) -> Backend | None:
 
 
 def rule_backends(route: Object, rule: Object) -> list[Backend | None]:
-    """Those that get a part of the rule's requests. None stands for one that is no port of a Service."""
+    """The backends that get a part of the rule's requests. None stands for a backend that is no port of a Service."""
     return [
         Backend(str(ref.get("namespace") or namespace_of(route)), str(ref.get("name")), ref["port"])
         if (ref.get("group") or "", ref.get("kind", "Service")) == ("", "Service") and isinstance(ref.get("port"), int)
@@ -92,7 +92,7 @@ def listener_secrets(parent: Object, listener: Object) -> list[tuple[str, str]]:
 
 
 class Routes:
-    """Its methods raise TooMuchWork."""
+    """Finds the entrances of Ingresses and routes. The methods raise TooMuchWork."""
 
     def __init__(self, objects: Objects, backends: Backends) -> None:
         self._objects = objects
@@ -139,7 +139,10 @@ class Routes:
         return next((name_of(each) for each in classes if annotations_of(each).get(_DEFAULT_CLASS) == "true"), "")
 
     def _controller(self, its_class: Object, port: int) -> _Controller:
-        """Only the pods of the built-in ingress are known. Another controller is taken to run."""
+        """The controller of a class.
+
+        Only the pods of the built-in ingress are known. Another controller is taken to run.
+        """
         if _BUILT_IN_LABEL not in labels_of(its_class).items():
             return _Controller(Way())
         if self._objects.namespaces is not None and BUILT_IN[0] not in self._objects.namespaces:

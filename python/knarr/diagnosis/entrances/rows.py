@@ -21,7 +21,7 @@ Code = Literal[
     "NoLoadBalancer",
     "MissingService",  # namespace, name
     "MissingPort",  # port
-    "NoEndpoints",  # It selects no pod, or has no ready address in its EndpointSlices.
+    "NoEndpoints",  # The Service selects no pod, or has no ready address in its EndpointSlices.
     "NoReadyPod",
     "NoIPv6Address",
     "PortMismatch",  # port: a name that the pods lack. As a doubt: a number that they do not declare.
@@ -29,11 +29,11 @@ Code = Literal[
     "LoopbackOnly",  # port
     # The codes of policies have the fields `namespace`, `policies` and `port`.
     "Isolated",  # The policies have no rule at all.
-    "PortNotAllowed",  # They allow only other ports. servicePort: if that is the Service's port or nodePort.
+    "PortNotAllowed",  # The policies allow only other ports. servicePort: if that is the Service's port or nodePort.
     "ClientNotAllowed",  # The rules for the port match no client of this entrance.
     "EgressNotAllowed",  # client. Its own policies stop each client that the pod would let in.
     "DnsNotAllowed",  # client. Such a client could connect, but cannot look up the name.
-    # These are only doubts.
+    # The following codes are only doubts.
     "NotRead",  # kind
     "NotJudged",  # kind: of a backend, a filter or a policy
     "ExternalName",  # name

@@ -31,13 +31,16 @@ class Entrances:
         self._routes = Routes(objects, self._backends)
 
     def rows(self) -> dict[Key, Entrance]:
-        """Of several objects that offer one entrance, the oldest has it. An object that cannot be judged has one row
-        with a doubt, which is named after it."""
+        """The rows of all entrances.
+
+        Of several objects that offer one entrance, the oldest has it. An object that cannot be judged has one row with
+        a doubt, which is named after it.
+        """
         items = (item for kind in ("Ingress", *ROUTE_KINDS, "Service") for item in self._objects.of_kind(kind))
         return self.rows_among(items, has_host_ports=True)
 
     def rows_among(self, items: Iterable[Object], *, has_host_ports: bool) -> dict[Key, Entrance]:
-        """As `rows`, if only these Services, Ingresses and routes offered any."""
+        """Like `rows`, but only for these Services, Ingresses and routes."""
         found: dict[Key, Entrance] = {}
         for item in sorted(items, key=_seniority):
             for row in self._guarded(ref_of(item), self.rows_of(item)):

@@ -9,7 +9,7 @@ _RECIPIENT: Final = "age"
 _IDENTITY: Final = "age-secret-key-"
 _ALPHABET: Final = "qpzry9x8gf2tvdw0s3jn54khce6mua7l"
 _GENERATOR: Final = (0x3B6A57B2, 0x26508E6D, 0x1EA119FA, 0x3D4233DD, 0x2A1462B3)
-_DIGITS: Final = 52  # of five bits each; the last four bits are zero
+_DIGITS: Final = 52  # A key has this many digits of five bits each; the last four bits are zero.
 
 
 def format_recipient(key: bytes) -> str:

@@ -42,7 +42,7 @@ class CertificateSpec:
     common_name: str
     organization: str | None = None
     names: tuple[str, ...] = ()  # DNS names and addresses of a server; empty for a client
-    both: bool = False  # Whether it is valid for both server and client authentication.
+    both: bool = False  # Whether the certificate is valid for both server and client authentication.
     host: str = ""  # `NAME:TIME`: the host's name and join time, by which the certificate can be revoked.
 
     @property

@@ -42,7 +42,7 @@ _STATES_BY_ERROR: Final[dict[int | None, State]] = {
     errno.EROFS: "read-only",
 }
 _NO_UNNAMED_FILES: Final = (errno.EOPNOTSUPP, errno.EISDIR)  # See open(2).
-_IMPOSSIBLE_NAME: Final = "knarr-probe".ljust(256, "-")  # It is longer than NAME_MAX.
+_IMPOSSIBLE_NAME: Final = "knarr-probe".ljust(256, "-")  # This name is longer than NAME_MAX.
 
 
 class Directory(NamedTuple):

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 PATH: Final = "/dev/kmsg"
 _RECORD_BYTES_MAX: Final = 8192
-_RECORDS_MAX: Final = 100_000  # of one call, because the kernel may write faster than we read
+_RECORDS_MAX: Final = 100_000  # the most records per call, because the kernel may write faster than we read
 _KERNEL_DEBUG: Final = 7  # A higher priority has the facility of a program, which may write anything.
 _USER_DEBUG: Final = 15
 
@@ -22,7 +22,7 @@ class Message(NamedTuple):
 
 
 class KernelLog:
-    """It is empty for a process that may not read it, as in a container."""
+    """The kernel's log. It is empty for a process that may not read it, as in a container."""
 
     def __init__(self) -> None:
         self._descriptor: int | None = None

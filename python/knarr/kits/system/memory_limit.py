@@ -11,7 +11,10 @@ from pathlib import Path, PurePosixPath
 
 
 def memory_limit(process: Path = Path("/proc/self")) -> int:
-    """In bytes: the least of the host's RAM, the limits of the process's cgroups, and its resource limits."""
+    """The memory limit in bytes.
+
+    It is the least of the host's RAM, the limits of the process's cgroups, and its resource limits.
+    """
     ram = os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
     soft = (resource.getrlimit(kind)[0] for kind in (resource.RLIMIT_DATA, resource.RLIMIT_AS))
     return min([ram, *cgroup_limits(process), *(limit for limit in soft if limit != resource.RLIM_INFINITY)])

@@ -31,7 +31,7 @@ def find(inode: int) -> int | None:
         try:
             descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
         except OSError:
-            continue  # it has disappeared meanwhile
+            continue  # the namespace has disappeared meanwhile
         if os.fstat(descriptor).st_ino == inode:
             return descriptor
         os.close(descriptor)

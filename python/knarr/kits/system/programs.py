@@ -67,7 +67,7 @@ async def run_program(
 
 
 def _prefer_for_oom_kill(pid: int) -> None:
-    with suppress(OSError):  # It may have ended already.
+    with suppress(OSError):  # The process may have ended already.
         Path(f"/proc/{pid}/oom_score_adj").write_text(str(OOM_SCORE))
 
 

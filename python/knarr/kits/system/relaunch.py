@@ -22,7 +22,7 @@ from knarr.kits.system.process import stat_fields
 _PR_SET_NAME, _PR_SET_MM, _PR_SET_MM_MAP = 15, 35, 14
 # start_code, end_code, start_data, end_data, start_brk and start_stack, numbered as in proc_pid_stat(5)
 _LAYOUT_FIELDS = (26, 27, 45, 46, 47, 28)
-_FIRST_FIELD = 3  # of `stat_fields`
+_FIRST_FIELD = 3  # the number of the first field that `stat_fields` returns
 
 
 @dataclass(slots=True)
@@ -40,7 +40,10 @@ class ForkedChild:
 
 
 def is_single_threaded() -> bool:
-    """Only then may a child go on without exec. It would inherit the locks of other threads, but not the threads."""
+    """Whether the process has one thread.
+
+    Only then may a child go on without exec. It would inherit the locks of other threads, but not the threads.
+    """
     return len(os.listdir("/proc/self/task")) == 1
 
 

@@ -11,7 +11,10 @@ Handler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]
 
 
 async def start_unix_server(handler: Handler, listener: socket.socket) -> asyncio.Server:
-    """From Python 3.13 on, asyncio would remove the socket by the name that it was bound to, which is gone by then."""
+    """Serve on a bound socket.
+
+    From Python 3.13 on, asyncio would remove the socket by the name that it was bound to, which is gone by then.
+    """
     if sys.version_info >= (3, 13):
         return await asyncio.start_unix_server(handler, sock=listener, cleanup_socket=False)
     else:

@@ -16,7 +16,7 @@ _ESCAPES: Final = {"\a": r"\a", "\b": r"\b", "\f": r"\f", "\n": r"\n", "\r": r"\
 
 
 def sort_keys(value: Any) -> Any:
-    """The same value with sorted fields, as Go writes a map in JSON."""
+    """A copy of a value with sorted fields, as Go writes a map in JSON."""
     if isinstance(value, dict):
         return {key: sort_keys(value[key]) for key in sorted(value)}
     return [sort_keys(each) for each in value] if isinstance(value, list) else value

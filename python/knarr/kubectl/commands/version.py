@@ -15,7 +15,7 @@ from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.resource.kustomize import installed_version
 from knarr.kubectl.session import VERSION, Object, Session
 
-_KUSTOMIZE: Final = "v5.8.1"  # the one that kubectl has built in
+_KUSTOMIZE: Final = "v5.8.1"  # the version that kubectl has built in
 _SKEW_MAX: Final = 1  # minor versions between client and server
 
 

@@ -51,7 +51,8 @@ def add_hints(session: Session, source: str, document: Any, error: Exception) ->
     elif isinstance(error, YamlError):
         hints += _syntax_hints(name, data)
     elif slips := list(_slips(session, document, error)):
-        is_built = "kustomize" in session.flags and session.flags.kustomize  # Its lines are in no file.
+        # The lines of kustomize's output are in no file.
+        is_built = "kustomize" in session.flags and session.flags.kustomize
         location = None if is_built else locate(data, document)
         hints += _format_slips(name, document, location, slips)
     session.hints[:] = list(dict.fromkeys([*session.hints, *hints]))[:_HINTS_MAX]

@@ -121,7 +121,10 @@ def _cure_from_neighbours(document: Object, field: str, message: str) -> str:
 
 
 def _entry_named_in(message: str, mapping: Object) -> str:
-    """For a bad label, the server names only the mapping and the bad text."""
+    """The key of the entry that a message quotes.
+
+    For a bad label, the server names only the mapping and the bad text.
+    """
     entries = ((key, text) for key, value in mapping.items() for text in (key, value))
     return next((key for key, text in entries if message.startswith(f'Invalid value: "{text}"')), "")
 

@@ -61,7 +61,7 @@ def _schema_of(document: Object) -> Schema | None:
 
 
 def slips_of(document: Object, *, with_unknown_fields: bool) -> Iterator[Slip]:
-    """Of a custom kind, only the metadata is checked."""
+    """The mistakes in a document's fields. Of a custom kind, only the metadata is checked."""
     schema = _schema_of(document)
     if schema is None:
         schema = find_schema("v1", "ConfigMap")

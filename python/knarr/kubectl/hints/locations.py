@@ -18,7 +18,7 @@ class Location:
     """An object as it is written."""
 
     value: Any
-    root: YamlNode  # of its document
+    root: YamlNode  # the root node of the document
     path: FieldPath  # from there to the object, which may be an item of a List
     lines_before: int  # before its document
 

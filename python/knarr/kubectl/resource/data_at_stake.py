@@ -28,7 +28,7 @@ def confirm_loss_of_data(session: Session, places: Iterable[Place], orphans: boo
 
 
 def confirm_scaling(session: Session, workload: Object, replicas: int) -> None:
-    """Likewise for a StatefulSet that deletes the claims of the pods that it no longer has."""
+    """Ask before scaling down a StatefulSet that deletes the claims of the pods that it no longer has."""
     if session.is_rehearsal or at(workload, "spec", "persistentVolumeClaimRetentionPolicy", "whenScaled") != "Delete":
         return
     templates = workload["spec"].get("volumeClaimTemplates") or ()

@@ -16,7 +16,7 @@ from knarr.planning.unknowns.change import Change
 
 
 def find_unknowns(change: Change) -> list[Unknown]:
-    """At most one for each object: the first, which is the most specific."""
+    """The unknowns of a change, at most one for each object: the first, which is the most specific."""
     found: dict[str, Unknown] = {}
     for module in (operators, releases, unjudged, unread):
         for each in module.find(change):

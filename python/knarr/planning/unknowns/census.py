@@ -64,7 +64,7 @@ class Census:
         self._pods: defaultdict[str, dict[str, Pods]] = defaultdict(dict)  # By namespace, and the owner's uid.
         self._owned: defaultdict[str, Counter[str]] = defaultdict(Counter)  # Nouns, by the owner's uid.
         self._dependents: defaultdict[str, list[str]] = defaultdict(list)  # Without pods.
-        self._controllers: dict[str, Ref] = {}  # Of ReplicaSets and Jobs, by their uid.
+        self._controllers: dict[str, Ref] = {}  # The controllers of ReplicaSets and Jobs, by their uid.
 
     def note(self, resource: Resource, items: Iterable[Object]) -> None:
         noun = _NOUNS.get(resource.kind) if resource.group in BUILT_IN_GROUPS else None
@@ -106,7 +106,7 @@ class Census:
         group.ready += is_ready(pod)
 
     def pods(self, namespace: str = "") -> Iterator[Pods]:
-        """Those of one namespace, or of all."""
+        """The pods of one namespace, or of all."""
         for each in [namespace] if namespace else self._pods:
             yield from self._pods.get(each, {}).values()
 

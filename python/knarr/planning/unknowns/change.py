@@ -69,7 +69,7 @@ class Change:
         return [each for each in found.values() if each]
 
     def keys_before(self, namespace: str, kind: str, name: str) -> frozenset[str]:
-        """Those of a ConfigMap or Secret. Its values are not kept."""
+        """The keys of a ConfigMap or Secret. Its values are not kept."""
         ref = Ref(kind, namespace, name)
         if write := self.written.get(ref):
             return frozenset(entries_of(write.before))
@@ -81,7 +81,7 @@ class Change:
                 raise
             except NotFound:
                 item = None
-            except ApiError:  # It is taken to have some file, which no other object has.
+            except ApiError:  # The object is taken to have some file, which no other object has.
                 item = {"data": {f"of the {kind} {name}": ""}}
             self._keys[ref] = frozenset(entries_of(item))
         return self._keys[ref]

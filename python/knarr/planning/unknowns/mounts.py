@@ -36,7 +36,7 @@ def _volumes(spec: Object) -> dict[str, Object]:
 
 
 def _files(spec: Object, container: Object, keys_of: KeysOf) -> dict[str, int | None]:
-    """Their modes, by path. An inner mount covers what an outer one has there."""
+    """The modes of a container's mounted files, by path. An inner mount covers what an outer one has there."""
     volumes = _volumes(spec)
     found: dict[str, int | None] = {}
     for point, mount in sorted(mounts_of(container).items()):
@@ -96,6 +96,6 @@ def _is_lasting(volume: Object | None) -> bool:
 
 def _source(volume: Object | None, container: Object, mount: Object) -> tuple[Object, str]:
     fields = {key: value for key, value in (volume or {}).items() if key != "name"}
-    if "emptyDir" in fields:  # Its limit is compared with the other limits.
+    if "emptyDir" in fields:  # An emptyDir's limit is compared with the other limits.
         fields["emptyDir"] = at(fields, "emptyDir", "medium") or ""
     return fields, sub_path(container, mount)

@@ -80,7 +80,7 @@ def _aggregating_labels(role: Object) -> set[tuple[str, str]]:
 
 
 def _bindings(change: Change, write: Write) -> Iterator[Object]:
-    """Those of a role, and of the roles that it is a part of."""
+    """The bindings of a role, and of the roles that it is a part of."""
     names = {write.name}
     bindings = change.before(resources.ROLE_BINDINGS, write.namespace, _QUESTION)
     if write.resource == resources.CLUSTER_ROLES:

@@ -14,7 +14,7 @@ from knarr.kits.text.quantity import quantity
 _SAFE_POD_FIELDS: Final = frozenset(
     {
         "affinity",
-        "containers",  # These and the volumes are compared one by one.
+        "containers",  # The containers and the volumes are compared one by one.
         "imagePullSecrets",
         "initContainers",
         "nodeName",

@@ -124,7 +124,7 @@ def _touched(change: Change, write: Write) -> set[str]:
 def _admission(change: Change, write: Write) -> str:
     if write.after is None and write.resource.kind.startswith("Validating"):
         return ""
-    if write.before is None and write.resource.kind.endswith("Policy"):  # It does nothing without a binding.
+    if write.before is None and write.resource.kind.endswith("Policy"):  # A new policy does nothing without a binding.
         return ""
     return "a plan does not know how it changes or refuses later writes, such as those of new pods"
 

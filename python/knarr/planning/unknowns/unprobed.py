@@ -15,7 +15,7 @@ from knarr.kits.objects import annotations_of, at, labels_of
 from knarr.kits.text.quantity import quantity
 from knarr.planning.unknowns import mounts, pod_specs
 
-#: Of the fields that can keep a program from serving. Mounts and resources are compared in detail.
+#: The ordinary fields among those that can keep a program from serving. Mounts and resources are compared in detail.
 _ORDINARY_FIELDS: Final = frozenset(
     {"args", "command", "env", "envFrom", "image", "resources", "stdin", "stdinOnce", "tty", "volumeMounts"}
 )
@@ -60,13 +60,13 @@ def unprobed_changes(
 
 
 def _is_lower(old: str | None, new: str | None) -> bool:
-    """Of two limits. None and 0 mean that there is none."""
+    """Whether the new limit is lower than the old one. None and 0 mean that there is none."""
     before, after = (quantity(each or "0") for each in (old, new))
     return bool(after) and (not before or after < before)
 
 
 def _other_resources(container: Object) -> set[tuple[str, str]]:
-    """Its devices and huge pages."""
+    """A container's devices and huge pages."""
     limits = at(container, "resources", "limits") or {}
     claims = {("resources.claims", each["name"]) for each in at(container, "resources", "claims") or ()}
     return {each for each in limits.items() if each[0] not in _ORDINARY_RESOURCES} | claims

@@ -57,7 +57,7 @@ esac
 
 
 def _exec_line(module: str, *options: str) -> str:
-    """With -P, Python imports nothing from the suite's directory."""
+    """The shell line that runs a module. With -P, Python imports nothing from the suite's directory."""
     find_knarr = f"path = {_IMPORT_PATH!a}; path in sys.path or sys.path.insert(0, path)"
     code = f"import sys; del sys.argv[0]; {find_knarr}; from {module} import main; main()"
     return f'exec {shlex.join([sys.executable, "-P", *options, "-c", code])} "$0" "$@"\n'

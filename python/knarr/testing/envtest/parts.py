@@ -9,7 +9,7 @@ from knarr.cluster.refusal import Refusal
 
 VARIABLE: Final = "KNARR_ENVTEST"
 _NODES_MAX: Final = 10_000
-# These need knarr's agent on a real node, and Kubernetes has nothing like them.
+# These controllers need knarr's agent on a real node, and Kubernetes has nothing like them.
 _EXCLUDED: Final = {"dns_endpoints", "local_path", "service_lb"}
 
 

@@ -44,8 +44,11 @@ def remove_abandoned(directory: str) -> None:
 
 
 def _report(text: str, parent: int) -> None:
-    """By default, envtest discards our output and reports a timeout. Then the text goes to the suite's own standard
-    error where the system offers that, or else to the terminal."""
+    """Show a text to the user.
+
+    By default, envtest discards our output and reports a timeout. Then the text goes to the suite's own standard error
+    where the system offers that, or else to the terminal.
+    """
     sys.stderr.write(text)
     if os.path.samestat(os.fstat(2), os.stat(os.devnull)):
         _write(os.path.join(os.path.dirname(sys.argv[0]), "last-error.txt"), text, os.O_CREAT | os.O_TRUNC)

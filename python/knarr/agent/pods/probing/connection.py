@@ -17,7 +17,7 @@ class ResponseError(Exception):
 class Response(NamedTuple):
     status: int
     location: bytes
-    length: int | None  # of the body, if the headers tell it
+    length: int | None  # the length of the body, if the headers give it
     read_body: Callable[[int], Awaitable[bytes]]  # Reads up to this many bytes. Raises ResponseError, OSError.
 
 

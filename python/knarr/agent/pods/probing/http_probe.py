@@ -92,7 +92,7 @@ class _Request:
 
     def __init__(self, url: str, charge: Callable[[int], None]) -> None:
         self.url = url
-        self.has_head = False  # of the last response
+        self.has_head = False  # whether the head of the last response has arrived
         self._charge = charge
 
     async def run(self, given: Headers) -> ProbeResult:

@@ -185,7 +185,10 @@ class Engine:
 
 
 def image_directory(info: Mapping[str, Any]) -> str:
-    """With the containerd image store, images are in containerd's root, whatever Docker's `data-root` is."""
+    """The directory of Docker's images.
+
+    With the containerd image store, images are in containerd's root, whatever Docker's `data-root` is.
+    """
     root: str = info["DockerRootDir"]
     if ["driver-type", "io.containerd.snapshotter.v1"] not in (info.get("DriverStatus") or ()):
         return root

@@ -107,7 +107,7 @@ class Plugins:
                 config["prevResult"] = result
             program = str(Path(self.bin_dir) / plugin["type"])
             if command == "DEL" and not os.access(program, os.X_OK):
-                continue  # Its add-on was uninstalled after the pod started.
+                continue  # The plugin's add-on was uninstalled after the pod started.
             output = await _execute_plugin(program, json.dumps(config).encode(), environment)
             if command == "ADD":
                 try:

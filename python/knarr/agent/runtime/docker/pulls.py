@@ -22,7 +22,7 @@ DOWNLOADING = ("Pulling fs layer", "Waiting", "Downloading", "Retrying")
 class Pulls:
     def __init__(self, engine: Engine) -> None:
         self._engine = engine
-        self._change_count = 0  # of all pulls
+        self._change_count = 0  # counts the changes of all pulls
 
     async def run(self, reference: str, auth: Mapping[str, str] | None) -> None:
         login = base64.urlsafe_b64encode(json.dumps(dict(auth or {})).encode()).decode()

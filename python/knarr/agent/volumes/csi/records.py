@@ -43,7 +43,7 @@ class Record:
     handle: str
     target: Path
     staging: Path | None = None
-    attached: bool = False  # It is used through a VolumeAttachment.
+    attached: bool = False  # The volume is used through a VolumeAttachment.
     published: bool = False  # The driver may have published it.
 
     @property

@@ -122,7 +122,7 @@ _MEASURES: Final[dict[str, Callable[[Views, Object, Workload], tuple[int, str, O
 
 
 def _replicas_for_value(value: int, target: Object, workload: Workload, name: str) -> tuple[int, str, Object]:
-    """For a Value target: the number of ready pods times the ratio of the value to the target."""
+    """The replicas for a Value target: the number of ready pods times the ratio of the value to the target."""
     ratio = value / Quantity(target["value"]).milli
     if not workload.desired:
         replicas = math.ceil(ratio)
@@ -138,7 +138,7 @@ def _replicas_for_value(value: int, target: Object, workload: Workload, name: st
 
 
 def _replicas_for_average(value: int, source: Object, workload: Workload) -> tuple[int, str, Object]:
-    """For an AverageValue target: the value divided by the target, rounded up."""
+    """The replicas for an AverageValue target: the value divided by the target, rounded up."""
     target, actual = Quantity(source["target"]["averageValue"]).milli, workload.actual
     replicas = actual if actual and workload.tolerance.covers(value / (target * actual)) else -(-value // target)
     average = Quantity.from_milli(-(-value // max(actual, 1)))

@@ -122,7 +122,7 @@ class Census:
         is_available = pod.seconds_until_available(found, now) == 0.0
         if pod.deleted is not None or pod.ended or not (is_available or (is_current and pod.ready != "True")):
             return False
-        if pod.gate is not None and not is_available:  # Its gate may need a correction.
+        if pod.gate is not None and not is_available:  # The pod's gate may need a correction.
             return False
         settled = self._settled[node] = _shared_settled_pod((pod.labels or {}).get(REVISION), is_current, is_available)
         self._counts[settled] += 1
@@ -135,7 +135,7 @@ def take_census(views: Views, key: str, found: DaemonSet, digest: str, now: date
     """The up-to-date census of a DaemonSet. digest: the hash of its template."""
     censuses: dict[str, Census] = views.memory.setdefault("censuses", {})
     version = found.uid, found.generation, (found.annotations or {}).get(GENERATION), digest
-    census = censuses.pop(key, None)  # It stays out if the update fails halfway.
+    census = censuses.pop(key, None)  # The census stays out if the update fails halfway.
     if census is None or census.version != version:
         census = Census(version)
     census.update(views, found, digest, now)

@@ -109,8 +109,8 @@ class ReplicaSet(ObjectRow):
 
     @property
     def completed_revision(self) -> int:
-        """Its revision when it last had all of the Deployment's replicas available; 0 if it is not known to have had
-        them. A Deployment without replicas proves nothing about its template."""
+        """The set's revision when it last had all of the Deployment's replicas available; 0 if it is not known to have
+        had them. A Deployment without replicas proves nothing about its template."""
         is_complete = 0 < (self.annotated_size(DESIRED) or 0) <= self.available
         return parse_number(self.annotation(REVISION) if is_complete else self.completed_label)
 

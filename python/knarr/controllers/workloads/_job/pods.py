@@ -52,7 +52,7 @@ class Pod(ObjectRow):
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
     restarts: Annotated[int | None, "status.containerStatuses[max].restartCount"]
     init_restarts: Annotated[int | None, "status.initContainerStatuses[max].restartCount"]
-    # These two trigger a reconcile when a container other than the most restarted one fails.
+    # These two fields trigger a reconcile when a container other than the most restarted one fails.
     crashed_at: Annotated[str | None, "status.containerStatuses[max].lastState.terminated.finishedAt"]
     init_crashed_at: Annotated[str | None, "status.initContainerStatuses[max].lastState.terminated.finishedAt"]
 
@@ -74,7 +74,7 @@ class Pod(ObjectRow):
 
     @property
     def number(self) -> int:
-        """Its completion index; -1 if it has none."""
+        """The pod's completion index; -1 if it has none."""
         return _annotations.parse_number(self.completion, -1)
 
 

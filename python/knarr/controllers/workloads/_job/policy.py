@@ -18,7 +18,7 @@ class FailurePolicyResult(NamedTuple):
     """The result of matching a failed pod against the Job's podFailurePolicy."""
 
     action: str = ""
-    counted: bool = True  # it counts towards the back-off limits
+    counted: bool = True  # the failure counts towards the back-off limits
     message: str = ""  # why the whole Job fails
 
 

@@ -33,7 +33,7 @@ class Reading(NamedTuple):
 class Tracked:
     """What the controller remembers of one template. Without it, the sources are read again."""
 
-    template: str  # its digest
+    template: str  # the digest of the pod template
     uses: dict[Source, Use]
     readings: dict[Source, Reading] = field(default_factory=dict)
     # While a restart is due: the digests that were seen last, and the times of the first and the last change.
@@ -41,7 +41,7 @@ class Tracked:
 
 
 def outdated_sources(views: Views, namespace: str, tracked: Tracked) -> list[Source]:
-    """Those that have been written since they were read."""
+    """The sources that have been written since they were read."""
     outdated = []
     for source in tracked.uses:
         row = views[_KINDS[source.kind][1]].get(namespace, source.name)

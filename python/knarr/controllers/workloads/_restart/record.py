@@ -31,12 +31,13 @@ class StoredRecord(ObjectRow):
 
 
 class Record(NamedTuple):
-    uid: str  # of the workload
+    uid: str  # the uid of the workload
     key: str
     template: str  # the digest of the template
     mark: str  # the template's annotation of the last restart
     generation: int  # The template has no pods before the workload's controller has observed this generation.
-    digests: list[str]  # of the template's sources in their order; "" for one that pods are waiting for
+    # The digests of the template's sources in their order; "" for a source that pods are waiting for.
+    digests: list[str]
 
 
 def keyed_digest(key: str, digest: str) -> str:
@@ -58,7 +59,7 @@ def decode(stored: StoredRecord | None) -> Record | None:
 
 
 def write_record(kind: str, workload_key: str, stored: StoredRecord | None, record: Record) -> Write:
-    """It follows the plan's other writes."""
+    """The write that stores a record. It follows the plan's other writes."""
     data = {"restart-record": base64.b64encode(json.dumps(record._asdict()).encode()).decode()}
     metadata = {"name": record_name(kind, workload_key), "annotations": {"knarr.dev/restart-record-of": workload_key}}
     if stored is not None:

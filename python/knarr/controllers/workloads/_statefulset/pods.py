@@ -83,7 +83,7 @@ class Pod(ObjectRow):
 
     @property
     def is_held(self) -> bool:
-        """Whether it belongs to a release, and has not passed its gate."""
+        """Whether the pod belongs to a release, and has not passed its gate."""
         return self.gate is not None and "True" not in (self.answering, self.ready)
 
     @property

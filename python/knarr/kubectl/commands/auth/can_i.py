@@ -19,7 +19,7 @@ from knarr.kubectl.session import Object, Session
 _VERSION: Final = "authorization.k8s.io/v1"
 _HEAD: Final = ["Resources", "Non-Resource URLs", "Resource Names", "Verbs"]
 _VERBS: Final = {*VERBS, "approve", "sign", "attest"} - {"proxy"}
-_NOT_SERVED: Final = ("users", "groups")  # they exist for the verb `impersonate` only
+_NOT_SERVED: Final = ("users", "groups")  # these resources exist for the verb `impersonate` only
 
 
 def _can_i(session: Session, line: Line) -> None:
