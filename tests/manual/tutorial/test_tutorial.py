@@ -1,5 +1,6 @@
 """Goal: docs/start/tutorial.md works as it is written. Method: its commands run on three hosts and a laptop, and must
-print what the page shows. Only the subnet, the join token and the ACME server are replaced. -s prints the session."""
+print what the page shows. Only the installation, the subnet, the join token and the ACME server are replaced.
+-s prints the session."""
 
 from __future__ import annotations
 
@@ -18,6 +19,7 @@ from tests.support import tutorial
 from tests.support.hosts import hosts
 from tests.support.ingress import Pebble, module_proxy, pebble, traefik_image
 from tests.support.polling import eventually
+from tests.support.programs import ROOT
 
 SHOWN_SUBNET = "192.168.1."
 CURL_CANNOT_CONNECT = 7
@@ -69,9 +71,9 @@ class Reader:
 def reader(tmp_path: Path) -> Iterator[Reader]:
     with hosts(len(MACHINES)) as networks, ExitStack() as stack:
         subnet = networks[0][1].removesuffix("10")
-        acme = stack.enter_context(pebble(tmp_path, f"{subnet}1", resolve_to=f"{subnet}201"))
+        acme = stack.enter_context(pebble(tmp_path, f"{subnet}1", resolve_to=f"{subnet}10"))
         etc = {
-            "hosts": f"127.0.0.1 localhost\n{subnet}201 shop.example.com\n",
+            "hosts": f"127.0.0.1 localhost\n{subnet}10 shop.example.com\n",
             "resolv.conf": f"nameserver {subnet}1\n",
         }
         host, laptop = {"GOPROXY": module_proxy()}, {"CURL_CA_BUNDLE": str(acme.root)}
@@ -82,25 +84,32 @@ def reader(tmp_path: Path) -> Iterator[Reader]:
         yield Reader(machines, subnet, acme)
 
 
+def start_the_readmes_cluster(host: Machine) -> None:
+    """What deploy/up.sh does after its build."""
+    host.ok(f"python {ROOT}/deploy/images/build.py images.tar")
+    host.ok("knarr up --detach")
+    host.ok(f"python {ROOT}/deploy/show.py --images images.tar")
+
+
 def visit(output: str) -> int:
     return int(re.findall(r"visit (\d+)", output)[0])
 
 
 def test_the_commands_print_what_the_page_shows(reader: Reader, tmp_path: Path) -> None:
     host1, _, host3, laptop = reader.machines.values()
-    start, build, deploy, https, new_database_pod, [loop], update, fault, cure, *later = tutorial.sessions()
+    build, deploy, https, new_database_pod, [loop], update, fault, cure, *later = tutorial.sessions()
     deletion, undo, *three_hosts = later
-    join, spread, without_host3, with_host3, without_host1, with_host1, back_up, restore = three_hosts
+    restart, join, spread, without_host3, with_host3, without_host1, with_host1, back_up, restore = three_hosts
     for name, text in tutorial.files().items():
         (host1.home / name).write_text(text)
     host1.ok(f"buildah pull oci-archive:{python_image(tmp_path / 'python.tar')}")
 
-    reader.credentials = re.findall(r"--token \S+ --ca-hash \S+", reader.follow(start))[-1]
+    start_the_readmes_cluster(host1)
     for image in (redis_image(tmp_path / "redis.tar"), traefik_image()):
         host1.ok(f"knarr image load {image}")
     reader.follow(build + deploy + https + new_database_pod)
     assert host1.run("curl -s localhost").code == CURL_CANNOT_CONNECT, "docs/start/access.md says that it is refused"
-    # The page's advice for a reader who has neither a public name nor a spare address.
+    # The page's advice for a reader who has no public name.
     host1.ok("knarr create ingress private -n shop --rule='private.test/*=web:80,tls=absent'")
     request = f"curl -s -k --resolve private.test:443:{reader.subnet}10 https://private.test/ready"
     eventually(lambda: laptop.ok(request) == "shop 1: ready\n", step=1)
@@ -114,6 +123,8 @@ def test_the_commands_print_what_the_page_shows(reader: Reader, tmp_path: Path) 
 
     assert visit(reader.follow(deletion + undo)) == visit(answers[-1]) + 1
 
+    reader.credentials = re.findall(r"--token \S+ --ca-hash \S+", reader.follow(restart))[-1]
+    laptop.ok(f"sed -i 's/{reader.subnet}10 shop/{reader.subnet}201 shop/' /etc/hosts")
     reader.follow(join + spread)
     with host3.unplugged():
         before = visit(reader.follow(without_host3))
