@@ -4,16 +4,13 @@ theme:
   name: readthedocs
   highlightjs: false # it would be loaded from another host
   navigation_depth: 2
-plugins: [search]
-hooks: [tools/site_hooks.py] # the navigation comes from docs/README.md
+plugins: [search, redirects]
+hooks: [tools/site_hooks.py] # the navigation comes from docs/README.md, the redirects from docs/moved.md
 markdown_extensions:
   - toc: {permalink: true}
 
-# The pages directly in docs/ only point to a page's new place.
-exclude_docs: |
-  /*.md
-  !/README.md
 not_in_nav: |
+  /moved.md
   /maintainers/decisions/
   /reference/python/
 

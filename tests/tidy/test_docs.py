@@ -12,6 +12,7 @@ import click
 import pytest
 
 from tests.support.doc_examples import SECTIONS
+from tools.site_hooks import redirects
 
 ROOT = Path(__file__).parents[2]
 DOCUMENTS = sorted(path.relative_to(ROOT).as_posix() for path in [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
@@ -20,14 +21,12 @@ LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 TREE_PATH = re.compile(r"`((?:bench|deploy|docs|proto|python|rust|tests|tools)/[\w./-]*[\w/])`")
 DECISIONS = ROOT / "docs" / "maintainers" / "decisions"
 REFERENCE = ROOT / "docs" / "reference"
-# Messages of releases up to 0.4 name these pages directly in docs/. Each now points to its new place.
-MOVED = {
-    ROOT / "docs" / f"{name}.md"
-    for name in (
-        *("admission", "cluster", "compose", "csi", "encryption", "envtest", "etcd", "images", "ingress"),
-        *("install", "keys", "limits", "load", "networking", "operations", "recovery", "runtimes", "scheduling"),
-    )
-}
+MOVED = redirects()
+# Messages of releases name these pages.
+NAMED_BY_RELEASES = (
+    *("admission", "cluster", "compose", "csi", "encryption", "envtest", "etcd", "images", "ingress"),
+    *("install", "keys", "limits", "load", "networking", "operations", "recovery", "runtimes", "scheduling"),
+)
 
 
 def anchors(text: str) -> set[str]:
@@ -44,12 +43,12 @@ def test_links_lead_somewhere(document: str) -> None:
             continue
         path, _, anchor = target.partition("#")
         there = (here.parent / path).resolve() if path else here
-        assert there.exists() and there not in MOVED, f"{document} links to {target}"
+        assert there.exists(), f"{document} links to {target}"
         if anchor:
             assert anchor in anchors(there.read_text()), f"{document} links to {target}"
 
 
-@pytest.mark.parametrize("document", DOCUMENTS)
+@pytest.mark.parametrize("document", [each for each in DOCUMENTS if each != "docs/moved.md"])
 def test_paths_that_are_named_exist(document: str) -> None:
     named = TREE_PATH.findall((ROOT / document).read_text())
     missing = [path for path in named if not (ROOT / path).exists()]
@@ -79,24 +78,24 @@ def test_the_readme_begins_with_the_two_commands() -> None:
 def test_every_page_is_in_its_index(directory: str, others: list[str]) -> None:
     here = ROOT / directory
     paths = {path for pattern in ("*.md", *others) for path in here.glob(pattern)}
-    pages = {path.relative_to(here).as_posix() for path in paths - MOVED}
+    pages = {path.relative_to(here).as_posix() for path in paths}
     assert pages - set(LINK.findall((here / "README.md").read_text())) == {"README.md"}
 
 
 def test_pages_that_the_code_names_exist() -> None:
     """Hints and comments send their readers to the manual."""
-    search = ["git", "grep", "-IoE", r"(^|[ (`\"])docs/[a-z0-9/-]+\.md", "--", ":!proto", ":!*.json"]
+    excluded = (":!proto", ":!*.json", ":!docs/moved.md")
+    search = ["git", "grep", "-IoE", r"(^|[ (`\"])docs/[a-z0-9/-]+\.md", "--", *excluded]
     matches = subprocess.run(search, cwd=ROOT, check=True, capture_output=True, text=True).stdout.splitlines()
     pages = {match[match.rindex("docs/") :] for match in matches}
     assert pages - {"docs/hosts.md"} <= set(DOCUMENTS)  # that page is containerd's
-    assert not {ROOT / page for page in pages} & MOVED
 
 
 def test_pages_that_released_messages_name_lead_to_their_new_place() -> None:
-    assert set((ROOT / "docs").glob("*.md")) == {ROOT / "docs" / "README.md", *MOVED}
-    for page in MOVED:
-        text = page.read_text().splitlines()[1]
-        assert LINK.search(text), page.name
+    """A redirect would overwrite a page that has its old path."""
+    assert {page.name for page in (ROOT / "docs").glob("*.md")} == {"README.md", "moved.md"}
+    assert [name for name in NAMED_BY_RELEASES if f"{name}.md" not in MOVED] == []
+    assert [old for old in MOVED if (ROOT / "docs" / old).exists()] == []
 
 
 def test_the_reference_names_every_command_and_flag() -> None:
