@@ -1,6 +1,6 @@
 """The differences from Kubernetes that knarr keeps on purpose, each with its reason. Any other one is a failure.
 
-Each is a row of docs/reference/differences.md.
+docs/reference/differences.md has those that matter to users.
 """
 
 from __future__ import annotations
