@@ -32,7 +32,7 @@ from tests.manual.plan.observer import Outcome, differences, placement
 from tests.manual.plan.stage import Stage, stage
 
 EQUAL, CHANCE, KEPT, DIFFERENT, FAILED = "equal", "decided by chance", "kept", "different", "failed"
-# The differences that docs/reference/plan.md explains, by seed.
+# The differences that docs/guides/plan.md explains, by seed.
 KEPT_DIFFERENCES = {
     # The plan gives freed room to the pod that was already Pending, and kube-scheduler to the new one.
     46: ["did not happen: pending of deployment-1", "pending of deployment-1: planned 1, happened 0"],
