@@ -102,7 +102,7 @@ def declaration(module: str, node: ast.stmt) -> str:
             start -= 1
         following = re.match(r'(?s) *""".*?"""', "\n".join(lines[end:]))
         text = textwrap.dedent("\n".join(lines[start:end] + ([following[0]] if following else [])))
-    text = re.sub(r" = _blocking\w*\((.*)\)", r"  # like \1", text)
+    text = re.sub(r" = _blocking\w*\(Async(.*)\)", r"  # like \1", text)
     return re.sub(r" +# (noqa|type:).*", "", text).rstrip().removesuffix(":")
 
 

@@ -162,8 +162,6 @@ def test_modules_do_not_import_each_other_in_a_circle(crate: str) -> None:
 def test_python_modules_do_not_import_each_other_in_a_circle() -> None:
     """Imports inside functions count, and so do those for the type checker."""
     graph = grimp.build_graph("knarr", cache_dir=None)
-    # The released `Client.sync()` returns the class that wraps `Client`.
-    graph.remove_import(importer="knarr.sdk.client", imported="knarr.sdk.sync")
     # grimp counts an import of the compiled core as one of `knarr`.
     imports = {name: graph.find_modules_directly_imported_by(name) - {name, "knarr"} for name in graph.modules}
     TopologicalSorter(imports).prepare()

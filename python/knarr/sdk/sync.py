@@ -16,7 +16,7 @@ from knarr.client.moments import Moment
 from knarr.client.protocol import Params, PatchBody, PatchType
 from knarr.client.wire import Blocking, Wire, finish, iterate_blocking
 from knarr.sdk.arguments import check_arguments
-from knarr.sdk.client import PAGE, Client, Event
+from knarr.sdk.async_client import PAGE, AsyncClient, Event
 from knarr.sdk.informer import SyncInformer
 from knarr.sdk.selectors import Selector
 from knarr.sdk.signatures import (
@@ -115,7 +115,7 @@ class SyncHttp:
 
 
 def _blocking(
-    method: Callable[Concatenate[Client, P], Coroutine[Any, Any, T]],
+    method: Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[SyncClient, P], T]:
     """Wrap an async method of `Client` as a blocking method of `SyncClient`."""
 
@@ -127,7 +127,7 @@ def _blocking(
 
 
 def _blocking_iterator(
-    method: Callable[Concatenate[Client, P], AsyncGenerator[T, None]],
+    method: Callable[Concatenate[AsyncClient, P], AsyncGenerator[T, None]],
 ) -> Callable[Concatenate[SyncClient, P], Iterator[T]]:
     """Wrap an async generator method of `Client` as a blocking method of `SyncClient`."""
 
@@ -150,8 +150,8 @@ class SyncClient:
         field_manager: str = "knarr-client",
     ) -> None:
 
-        def make(wire: Wire | None = None) -> Client:
-            return Client(kubeconfig, context=context, namespace=namespace, field_manager=field_manager, wire=wire)
+        def make(wire: Wire | None = None) -> AsyncClient:
+            return AsyncClient(kubeconfig, context=context, namespace=namespace, field_manager=field_manager, wire=wire)
 
         self._make = make
         self._client = make(Blocking())
@@ -215,7 +215,7 @@ class SyncClient:
         """Like `Client.informer`. on_change is called in the informer's own thread."""
         check_arguments(kind=kind, namespace=namespace, labels=labels, fields=fields, index=index, on_change=on_change)
 
-        def make() -> tuple[Client, Any]:
+        def make() -> tuple[AsyncClient, Any]:
             client = self._make()
             client.namespace = self.namespace
             informer = client.informer(kind, namespace, labels=labels, fields=fields, index=index, on_change=on_change)
@@ -335,23 +335,23 @@ class SyncClient:
             self._client.patch(target, patch, namespace=namespace, type=type, subresource=subresource, dry_run=dry_run)
         )
 
-    why = _blocking(Client.why)
-    history = _blocking(Client.history)
-    undo = _blocking(Client.undo)
-    plan_apply = _blocking(Client.plan_apply)
-    plan_delete = _blocking(Client.plan_delete)
-    plan_drain = _blocking(Client.plan_drain)
-    plan_lose = _blocking(Client.plan_lose)
-    cordon = _blocking(Client.cordon)
-    uncordon = _blocking(Client.uncordon)
-    taint = _blocking(Client.taint)
-    untaint = _blocking(Client.untaint)
-    delete_collection = _blocking(Client.delete_collection)
-    delete = _blocking(Client.delete)
-    scale = _blocking(Client.scale)
-    evict = _blocking(Client.evict)
-    cp = _blocking(Client.cp)
-    search_logs = _blocking_iterator(Client.search_logs)
+    why = _blocking(AsyncClient.why)
+    history = _blocking(AsyncClient.history)
+    undo = _blocking(AsyncClient.undo)
+    plan_apply = _blocking(AsyncClient.plan_apply)
+    plan_delete = _blocking(AsyncClient.plan_delete)
+    plan_drain = _blocking(AsyncClient.plan_drain)
+    plan_lose = _blocking(AsyncClient.plan_lose)
+    cordon = _blocking(AsyncClient.cordon)
+    uncordon = _blocking(AsyncClient.uncordon)
+    taint = _blocking(AsyncClient.taint)
+    untaint = _blocking(AsyncClient.untaint)
+    delete_collection = _blocking(AsyncClient.delete_collection)
+    delete = _blocking(AsyncClient.delete)
+    scale = _blocking(AsyncClient.scale)
+    evict = _blocking(AsyncClient.evict)
+    cp = _blocking(AsyncClient.cp)
+    search_logs = _blocking_iterator(AsyncClient.search_logs)
 
     @overload
     def exec(
@@ -439,6 +439,6 @@ class SyncClient:
 
 for _name, _member in vars(SyncClient).items():  # for help()
     if not _name.startswith("_") and not _member.__doc__:
-        _member.__doc__ = getattr(Client, _name).__doc__
+        _member.__doc__ = getattr(AsyncClient, _name).__doc__
 
 Within = SyncContext  # The name in releases 0.2 and 0.3.
