@@ -19,6 +19,7 @@ from knarr.cluster.volumes import objects, retention
 from knarr.cluster.volumes.agents import Agent, Channel, NodeUnreachable
 from knarr.cluster.volumes.context import Context
 from knarr.cluster.volumes.masters import unreachable_backups
+from knarr.cluster.volumes.plans import BackupPlan
 from knarr.cluster.volumes.repository import Repository, Snapshot
 from knarr.cluster.volumes.results import RepositoryDamaged, record_result
 from knarr.cluster.volumes.storage import TargetFull
@@ -55,8 +56,8 @@ async def back_up(context: Context) -> None:
     if not context.config.volume_backup_dir:
         raise Refusal("backups of volumes are off", TURN_ON)
     _require_own_location(context.config)
-    plan = context.plan
-    failures = plan.failures = plan.failures or {}
+    plan = context.plan_as(BackupPlan)
+    failures = plan.failures
     for group in objects.group_by_pods(claims, set(), await objects.pods_near(context.client, claims)):
         if remaining := [claim for claim in group if claim not in plan.done]:
             for claim, refusal in (await _GroupBackup(context, remaining).run()).items():

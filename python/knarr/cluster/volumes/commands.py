@@ -14,6 +14,7 @@ from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes import follow, listing, masters, objects, tasks
 from knarr.cluster.volumes.inventory import Inventory, read_inventory
+from knarr.cluster.volumes.plans import RestorePlan
 from knarr.cluster.volumes.sources import Source
 from knarr.cluster.volumes.tasks import Request
 from knarr.conventions import volume_tasks
@@ -36,8 +37,9 @@ async def run(client: Client, request: Request, agrees: Callable[[str], bool] | 
         if request.operation == "restore" and task.state.error:
             with suppress(ApiError):  # The restore's own error matters more. Without the mark, `status` repeats it.
                 await tasks.mark_seen(client, task)
-        plan = tasks.Plan(task.state)
-        if (plan.source or plan.must_finish) and plan.reservation is None:
+        plan = task.read_plan()
+        has_source = isinstance(plan, RestorePlan) and plan.source is not None
+        if (has_source or plan.must_finish) and plan.reservation is None:
             print(f"warning: {OLD_MASTER}", file=sys.stderr)
         answer = plan.answer
         if answer is None or ("options" in answer and not (agrees and agrees(f"{task.state.error}.\nGo on?"))):

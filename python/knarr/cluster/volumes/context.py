@@ -7,7 +7,7 @@ import json
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
-from typing import Final, Literal
+from typing import Final, Literal, TypeVar
 
 from knarr.client.errors import ApiError, Conflict, Invalid, NotFound
 from knarr.client.events import Event, Recorder
@@ -17,10 +17,12 @@ from knarr.client.resources import CONFIG_MAPS, NODES
 from knarr.cluster.config import Config
 from knarr.cluster.volumes import objects, tasks
 from knarr.cluster.volumes.agents import Agent, NodeUnreachable
-from knarr.cluster.volumes.tasks import Plan, Task
+from knarr.cluster.volumes.plans import Plan
+from knarr.cluster.volumes.tasks import Task
 from knarr.kits.system.paths import short_id
 
 EVENT_SECONDS_MAX: Final = 5.0
+_P = TypeVar("_P", bound=Plan)
 
 
 class TaskLost(Exception):
@@ -34,7 +36,7 @@ class Context:
         self.task = task
         self.state = task.state
         self.options = task.request.options
-        self.plan = Plan(task.state)
+        self.plan = task.read_plan()
         self.is_last_attempt = False  # The task fails if a node does not respond now.
         self.is_switching = False  # A node may be renaming directories, so a cancellation could not know what to undo.
         self._runner = runner
@@ -43,7 +45,17 @@ class Context:
 
     @property
     def is_cancellable(self) -> bool:
-        return not (self.is_switching or self.plan.must_finish or self.plan.is_committed)
+        return self.plan.is_cancellable and not self.is_switching
+
+    def plan_as(self, record: type[_P]) -> _P:
+        """The plan, with the type that the task's operation gives it."""
+        assert isinstance(self.plan, record)
+        return self.plan
+
+    def snapshot(self) -> dict[str, object]:
+        """A copy of the state with the present plan, as `save` writes it."""
+        self.state.plan = self.plan.saved()
+        return asdict(self.state)
 
     @contextmanager
     def switching(self) -> Iterator[None]:
@@ -71,7 +83,7 @@ class Context:
         async with self._saving:
             patch = [
                 {"op": "test", "path": "/data/runner", "value": self._runner},
-                {"op": "add", "path": "/data/state", "value": json.dumps(asdict(self.state))},
+                {"op": "add", "path": "/data/state", "value": json.dumps(self.snapshot())},
             ]
             try:
                 return await self.client.patch(CONFIG_MAPS, self.task.name, patch, tasks.NAMESPACE, type="json")

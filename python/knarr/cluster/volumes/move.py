@@ -20,6 +20,7 @@ from knarr.cluster.volumes import binding, copies, objects, pods, room
 from knarr.cluster.volumes.agents import Agent, NodeUnreachable
 from knarr.cluster.volumes.context import Context
 from knarr.cluster.volumes.inventory import read_node, require_no_twin
+from knarr.cluster.volumes.plans import MovePlan
 from knarr.conventions.bin_space import Amount
 from knarr.kits.objects import is_ready, name_of
 
@@ -32,7 +33,7 @@ class Move:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._client = context.client
-        self._plan = context.plan
+        self._plan = context.plan_as(MovePlan)
         self._claims = context.task.request.claims
         self._node = context.options["node"]
 
@@ -213,7 +214,7 @@ class Move:
             await old.release({"volume": name, "claim": claim})
         if plan.tokens is not None:
             await self._uninstall(await context.agent(self._node))
-            del plan.tokens
+            plan.tokens = None
         plan.is_taking_back = False
         await context.save()
 

@@ -25,6 +25,7 @@ from knarr.cluster.volumes import backup_lookup, binding, copies, objects, pods,
 from knarr.cluster.volumes.agents import Agent, NodeUnreachable
 from knarr.cluster.volumes.context import Context
 from knarr.cluster.volumes.inventory import read_node
+from knarr.cluster.volumes.plans import RestorePlan
 from knarr.cluster.volumes.restore_plan import Part
 from knarr.cluster.volumes.results import LOOKUP_ANNOTATION, annotate
 from knarr.cluster.volumes.source_choice import LAST_RESTORE, LastRestore
@@ -41,7 +42,7 @@ class Restore:
     def __init__(self, context: Context) -> None:
         self._context = context
         self._client = context.client
-        self._plan = context.plan
+        self._plan = context.plan_as(RestorePlan)
 
     async def run(self) -> None:
         context = self._context
@@ -228,7 +229,7 @@ class Restore:
             await old.release({"volume": part.name, "claim": part.claim, "forget": True})
         if source.kind == "directory" and source.node != node:
             try:  # It would stay on that node as an outdated twin.
-                await short_tasks.discard_directory(self._context, source.id, source.node)
+                await short_tasks.discard_directory(self._context, self._plan, source.id, source.node)
             except Refusal as refusal:
                 self._context.say(f"warning: {source.id} stays on node {source.node}: {refusal.message}")
         elif source.kind == "directory" and source.id != part.name:

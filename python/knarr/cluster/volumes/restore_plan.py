@@ -13,10 +13,10 @@ from knarr.cluster.volumes import binding, copies, objects, partners, pods, room
 from knarr.cluster.volumes.agents import Agent
 from knarr.cluster.volumes.context import Context
 from knarr.cluster.volumes.inventory import Inventory, read_inventory, require_no_twin
+from knarr.cluster.volumes.plans import ClaimPlan, RestorePlan
 from knarr.cluster.volumes.questions import Question
 from knarr.cluster.volumes.source_choice import SourceChoice
 from knarr.cluster.volumes.sources import Source
-from knarr.cluster.volumes.tasks import Plan
 from knarr.conventions.bin_space import Amount
 from knarr.kits.objects import is_ready, name_of
 
@@ -27,7 +27,7 @@ class Part:
 
     claim: str
     source: Source
-    plan: Plan
+    plan: ClaimPlan
     copy_id: str
     replaced_id: str
 
@@ -49,12 +49,13 @@ class Part:
 
 
 def parts_of(context: Context) -> list[Part]:
-    """The parts of a restore that has its plan. The first has the task's own, as in release 0.5."""
-    plans = [context.plan, *map(Plan.of, context.plan.others)]
+    """The parts of a restore that has its plan."""
+    first = context.plan_as(RestorePlan)
+    plans = [first, *first.others]
     return [_part(context, index, Source(**plan.source), plan) for index, plan in enumerate(plans) if plan.source]
 
 
-def _part(context: Context, index: int, source: Source, plan: Plan) -> Part:
+def _part(context: Context, index: int, source: Source, plan: ClaimPlan) -> Part:
     claim = context.task.request.claims[index]
     copy_id = context.entry_id("copy", claim) if index else context.entry_id("copy")
     return Part(claim, source, plan, copy_id, partners.replaced_id(context.entry_id("replaced"), index))
@@ -76,7 +77,8 @@ async def make_plan(context: Context) -> None:
     choice = SourceChoice(context, inventory)
     first = await choice.choose()
     others = [] if is_copy else await _other_sources(context, inventory, choice, first)
-    plans = [context.plan, *(Plan.of({}) for _ in others)]
+    plan = context.plan_as(RestorePlan)
+    plans = [plan, *(ClaimPlan() for _ in others)]
     parts = [_part(context, index, source, plans[index]) for index, source in enumerate([first, *others])]
     old_nodes = [await objects.node_of(client, volume) if volume else None for volume in volumes]
     placed = next((index for index, volume in enumerate(volumes) if volume), 0)
@@ -96,9 +98,8 @@ async def make_plan(context: Context) -> None:
     for part in parts:
         part.plan.source = part.source.saved()
         part.plan.new_name = f"pvc-{uuid.uuid4()}"
-    context.plan.node = chosen
-    if others:
-        context.plan.others = [vars(plan) for plan in plans[1:]]
+    plan.node = chosen
+    plan.others = plans[1:]
     await context.save()
 
 
@@ -121,7 +122,8 @@ async def secure_room(context: Context, parts: Sequence[Part], node: str, amount
     )
     # The old nodes come first, so that nothing is deleted before the last question.
     needs = [*(room.Need(node=name, replaced=claims) for name, claims in replaced.items()), own]
-    context.plan.forfeited = sorted([name for need in needs for name in await room.secure(context, need)])
+    forfeited = [name for need in needs for name in await room.secure(context, need)]
+    context.plan_as(RestorePlan).forfeited = sorted(forfeited)
 
 
 async def _other_sources(context: Context, inventory: Inventory, choice: SourceChoice, first: Source) -> list[Source]:

@@ -166,7 +166,7 @@ async def _subtract_other_tasks(context: Context, node: str, report: Disks) -> s
     """Take what other tasks have yet to copy off the available space. Returns the entries that they use."""
     in_use: set[str] = set()
     for task in await tasks.list_tasks(context.client):
-        other = tasks.Plan(task.state).reservation
+        other = task.read_plan().reservation
         if other is None or other["node"] != node or task.has_ended or task.id == context.task.id:
             continue
         in_use.update(other["copies"], other["sources"])

@@ -12,7 +12,6 @@ import signal
 import time
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from dataclasses import asdict
 from functools import partial
 from typing import Final, NamedTuple
 
@@ -127,7 +126,7 @@ async def _run_until_cancelled(context: Context, operation: Operation) -> None:
         saved: object = None
         while not (await asyncio.wait([working], timeout=PROGRESS_SECONDS))[0]:
             with suppress(ApiError):  # The operation itself notices an outage.
-                if (state := asdict(context.state)) != saved:
+                if (state := context.snapshot()) != saved:
                     config_map, saved = await context.save(), state
                 else:
                     config_map = await context.read()

@@ -27,7 +27,7 @@ from knarr.cluster.supervision import notify
 from knarr.cluster.volumes import masters, objects, tasks
 from knarr.cluster.volumes.schedule import BACKUPS_MAX
 from knarr.cluster.volumes.scheduler import Scheduler, end_schedule
-from knarr.cluster.volumes.tasks import Plan, Task
+from knarr.cluster.volumes.tasks import Task
 from knarr.conventions import volume_tasks
 from knarr.kits.system.programs import run_program
 from knarr.kits.tasks import Latch, TaskSet
@@ -179,7 +179,7 @@ class VolumeService:
                 return
             why = ended.errors[-1] if ended.errors else f"exit code {ended.code}"
             log.warning("a task on volumes was interrupted", extra={"task": str(task.request), "error": why})
-            if ended.code > 0 and attempt >= RUNNER_FAILURES_MAX and not Plan(current.state).must_finish:
+            if ended.code > 0 and attempt >= RUNNER_FAILURES_MAX and not current.read_plan().must_finish:
                 await self._give_up(current, why)
                 return
             await asyncio.sleep(min(attempt * RESTART_SECONDS, IDLE_SECONDS))

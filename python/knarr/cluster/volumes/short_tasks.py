@@ -1,4 +1,4 @@
-"""The tasks that need no plan: `list-backups`, `purge` and `discard`."""
+"""The short tasks: `list-backups`, `purge` and `discard`."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from knarr.cluster.volumes import binding, pods, sources
 from knarr.cluster.volumes.context import Context
 from knarr.cluster.volumes.inventory import read_inventory, read_node
 from knarr.cluster.volumes.masters import unreachable_backups
+from knarr.cluster.volumes.plans import DiscardPlan, RestorePlan
 from knarr.cluster.volumes.target import open_target
 from knarr.kits.objects import name_of
 
@@ -69,18 +70,20 @@ async def purge(context: Context) -> None:
 
 async def discard(context: Context) -> None:
     """Put the option `directory` on `node` into the bin, unless a claim has got it meanwhile."""
-    await discard_directory(context, context.options["directory"], context.options["node"])
+    await discard_directory(
+        context, context.plan_as(DiscardPlan), context.options["directory"], context.options["node"]
+    )
 
 
-async def discard_directory(context: Context, name: str, node_name: str) -> None:
+async def discard_directory(context: Context, plan: DiscardPlan | RestorePlan, name: str, node_name: str) -> None:
     node = await context.client.get(NODES, node_name)
     agent = await context.agent(name_of(node))
     entry = context.entry_id("discarded")
-    if not context.plan.is_checked:
+    if not plan.is_checked:
         inventory = await read_inventory(context.client, with_sizes=False)
         if not any((item["name"], item["node"]) == (name, agent.name) for item in inventory.unclaimed):
             raise Refusal(f"{name} on node {agent.name} is gone, or a claim has it now", "see `knarr volume list`")
-        context.plan.is_checked = True
+        plan.is_checked = True
         await context.save()
     token, _ = await pods.hold(agent, name, "", "discarded")
     request: RetireRequest = {"volume": name, "claim": "", "token": token, "entry": entry, "reason": "discarded"}

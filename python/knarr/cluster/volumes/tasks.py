@@ -10,12 +10,12 @@ seen       present once a command has shown that a restore failed
 from __future__ import annotations
 
 import json
-from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field
 from typing import TYPE_CHECKING, Literal, cast
 
 from knarr.client.protocol import Client, Object
 from knarr.client.resources import CONFIG_MAPS
+from knarr.cluster.volumes.plans import Plan, parse_plan
 from knarr.conventions.volume_tasks import LABEL as LABEL
 from knarr.conventions.volume_tasks import NAMESPACE as NAMESPACE
 from knarr.conventions.volume_tasks import PREFIX as PREFIX
@@ -23,7 +23,7 @@ from knarr.conventions.volume_tasks import new_task
 from knarr.kits.text.timestamps import seconds_or_zero
 
 if TYPE_CHECKING:
-    from knarr.cluster.volumes.documents import Answer, Options, Reservation, SavedLineage, SavedSource
+    from knarr.cluster.volumes.documents import Options, SavedSource
 
 Operation = Literal["backup", "restore", "move", "list-backups", "purge", "discard"]
 
@@ -43,56 +43,12 @@ class Request:
         return f"{self.operation} of {', '.join(self.claims[:3])}{more}" if self.claims else self.operation
 
 
-class Plan:
-    """What the next runner must know. Its attributes are the keys of `State.plan`, so that stores only those that were
-    set, and keeps those of other releases."""
-
-    group: str | None = None  # the id of the group of masters that began the task
-    failure: Sequence[str] = ()  # the message and the hint, while the task is being undone
-    must_finish: bool = False  # It can no longer be undone.
-    answer: Answer | None = None  # if it has ended with a `Question`
-    # backup
-    done: Sequence[str] = ()
-    failures: dict[str, list[str]] | None = None  # the message and the hint, by claim
-    # restore and move
-    old_node: str = ""  # A restore leaves it empty if that node is lost.
-    reservation: Reservation | None = None
-    # restore
-    node: str = ""
-    others: Sequence[dict[str, object]] = ()  # a plan for each claim after the first
-    forfeited: Sequence[str] = ()  # the claims whose replaced data the bin will not keep
-    is_committed: bool = False  # A group has begun to give up its directories, so it cannot be cancelled.
-    # restore, for each claim, as is `old_node`
-    source: SavedSource | None = None
-    new_name: str = ""  # for the volume, if the claim has none
-    target: str = ""  # the id of the target that had the backup
-    volume: Object | None = None  # the PersistentVolume to publish
-    is_copied: bool = False
-    is_installed: bool = False
-    is_retired: bool = False
-    # move; all by the name of the volume
-    claims: dict[str, str]
-    tokens: dict[str, str] | None = None  # of the holds, once the last changes are copied
-    volumes: dict[str, Object]
-    lineages: dict[str, SavedLineage]
-    is_taking_back: bool = False
-    # move and discard
-    is_checked: bool = False
-
-    def __init__(self, state: State) -> None:
-        self.__dict__ = state.plan
-
-    @classmethod
-    def of(cls, saved: dict[str, object]) -> Plan:
-        return cls(State(plan=saved))
-
-
 @dataclass(slots=True)
 class State:
     phase: Literal["waiting", "running", "done", "failed"] = "waiting"
     progress: str = ""
     messages: list[str] = field(default_factory=list)  # for the user, in order
-    plan: dict[str, object] = field(default_factory=dict)  # see `Plan`
+    plan: dict[str, object] = field(default_factory=dict)  # see plans.py
     result: list[SavedSource] | None = None  # of list-backups
     error: str = ""
     hint: str = ""
@@ -125,6 +81,9 @@ class Task:
     @property
     def has_ended(self) -> bool:
         return self.state.phase in ("done", "failed")
+
+    def read_plan(self) -> Plan:
+        return parse_plan(self.request.operation, self.state.plan)
 
 
 def in_order(config_maps: list[Object]) -> list[Task]:

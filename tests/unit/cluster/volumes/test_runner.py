@@ -11,6 +11,7 @@ from knarr.client.resources import CONFIG_MAPS, NODES
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes import runner, tasks
 from knarr.cluster.volumes.context import TaskLost
+from knarr.cluster.volumes.plans import Plan, RestorePlan
 from knarr.kits.restic import ResticError
 
 from tests.support.jumping_clock import elapsed, on_jumping_clock
@@ -134,7 +135,7 @@ async def test_a_node_that_stays_away_ends_the_move_and_the_pods_may_start(world
 async def test_an_attempt_that_makes_progress_renews_the_patience(monkeypatch, seconds, progresses, attempts):
     monkeypatch.setattr(runner, "STEADY_SECONDS", 5)
     state = tasks.State()
-    context = SimpleNamespace(state=state, plan=tasks.Plan(state), show=lambda _: None)
+    context = SimpleNamespace(state=state, plan=Plan(), show=lambda _: None)
     began = []
 
     async def step():
@@ -150,8 +151,7 @@ async def test_an_attempt_that_makes_progress_renews_the_patience(monkeypatch, s
 
 
 def test_a_plan_stores_only_what_was_set_and_keeps_unknown_keys():
-    state = tasks.State(plan={"of_a_newer_release": 1, "node": "a"})
-    plan = tasks.Plan(state)
+    plan = RestorePlan.parse({"of_a_newer_release": 1, "node": "a"})
     plan.is_copied = True
     assert (plan.node, plan.must_finish) == ("a", False)
-    assert state.plan == {"of_a_newer_release": 1, "node": "a", "is_copied": True}
+    assert plan.saved() == {"of_a_newer_release": 1, "node": "a", "is_copied": True}
