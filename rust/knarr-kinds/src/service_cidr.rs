@@ -6,6 +6,7 @@
 //! ```
 
 use std::collections::BTreeSet;
+use std::net::IpAddr;
 
 use knarr_schema::behavior::{AllocationChanges, Behavior, Cluster, Refusal};
 use knarr_schema::library::Rule;
@@ -15,8 +16,7 @@ use knarr_schema::{FieldError, Natives, formats};
 use knarr_schema::{check_format, metadata};
 use knarr_value::{Value, value};
 
-use crate::network::Network;
-use crate::service::ip_key;
+use crate::network::{Family, Network};
 use crate::text;
 
 pub const NATIVES: Natives = Natives {
@@ -34,6 +34,20 @@ pub const NATIVES: Natives = Natives {
 
 /// The prefix of the allocation keys that reserve ServiceCIDR ranges.
 pub const KEY_PREFIX: &str = "servicecidrs/";
+
+/// The key of an address. It has the canonical text, so that two spellings of an address cannot both be allocated.
+pub fn ip_key(address: IpAddr) -> String {
+    let family = if address.is_ipv4() { Family::Ipv4 } else { Family::Ipv6 };
+    format!("{}{address}", address_prefix(family))
+}
+
+/// The prefix of the allocation keys that reserve addresses.
+pub fn address_prefix(family: Family) -> &'static str {
+    match family {
+        Family::Ipv4 => "clusterips/",
+        Family::Ipv6 => "clusterips6/",
+    }
+}
 
 /// Reserves a ServiceCIDR's ranges until its deletion is requested.
 struct ServiceCidrBehavior;

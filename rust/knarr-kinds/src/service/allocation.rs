@@ -25,7 +25,7 @@ use serde::Deserialize;
 
 use super::families::{resolve_families, to_list};
 use crate::network::{Family, Network};
-use crate::service_cidr;
+use crate::service_cidr::{self, address_prefix, ip_key};
 
 /// Number of random attempts before the range is searched from its start.
 const RANDOM_ATTEMPTS: usize = 32;
@@ -59,19 +59,6 @@ fn default_service_cidr() -> Network {
 
 fn default_node_ports() -> (u16, u16) {
     (30000, 32767)
-}
-
-/// The key of an address. It has the canonical text, so that two spellings of an address cannot both be allocated.
-pub fn ip_key(address: IpAddr) -> String {
-    let family = if address.is_ipv4() { Family::Ipv4 } else { Family::Ipv6 };
-    format!("{}{address}", address_prefix(family))
-}
-
-fn address_prefix(family: Family) -> &'static str {
-    match family {
-        Family::Ipv4 => "clusterips/",
-        Family::Ipv6 => "clusterips6/",
-    }
 }
 
 fn cluster_ips(service: &Value) -> impl Iterator<Item = &str> {

@@ -14,8 +14,6 @@ use knarr_value::Value;
 
 use crate::build_behavior;
 
-pub use allocation::ip_key;
-
 pub const NATIVES: Natives = Natives {
     rules: &[
         ("serviceAddresses", Rule::Plain(rules::validate_addresses)),
