@@ -15,6 +15,8 @@ ROOT = Path(__file__).parents[2]
 README = ROOT / "README.md"
 KUBECTL_COMMAND = re.compile(rf"(?<![\w/.-])(?<!k3s )kubectl\s+(?:-|(?:{'|'.join(command_names())})\b).*")
 MEASUREMENTS = re.compile(r"(?s)<!-- results: .*?<!-- /results -->")
+WORDS_MAX = 80_000
+README_LINES_MAX = 150
 
 
 def search(pattern: re.Pattern[str], *, skip: tuple[str, ...]) -> list[str]:
@@ -22,6 +24,12 @@ def search(pattern: re.Pattern[str], *, skip: tuple[str, ...]) -> list[str]:
     pages = [page for page in (README, ROOT / "docs" / "README.md", *users_pages()) if page.stem not in skip]
     texts = {page: MEASUREMENTS.sub("", page.read_text()) for page in pages}
     return [f"{page.name}: {match[0]}" for page, text in texts.items() for match in pattern.finditer(text)]
+
+
+def test_the_manual_stays_short() -> None:
+    """Words are counted as by `wc -w`. Generated pages do not count."""
+    assert sum(len(page.read_text().split()) for page in users_pages()) <= WORDS_MAX
+    assert len(README.read_text().splitlines()) <= README_LINES_MAX
 
 
 def test_the_readme_leads_to_the_tutorial_first() -> None:

@@ -77,7 +77,7 @@ def notes(history: History, since: datetime | None, *, wants_details: bool) -> l
 
 
 def document(history: History, causes: Causes) -> Object:
-    """What `-o json` prints. docs/reference/history-command.md describes it; fields may only be added."""
+    """What `-o json` prints. docs/reference/history-api.md describes it; fields may only be added."""
     return {
         "entries": [_entry_document(entry, causes) for entry in history.entries],
         "more": history.more,

@@ -1,4 +1,4 @@
-"""Goal: the history keeps what docs/operating/history.md says, for as long as it says, and never a Secret's value in
+"""Goal: the history keeps what docs/guides/history.md says, for as long as it says, and never a Secret's value in
 plain text. A full disk fails no write. Method: servers in this process, whose files are searched."""
 
 from __future__ import annotations
