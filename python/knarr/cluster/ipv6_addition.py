@@ -108,7 +108,9 @@ def _check_node_ranges(added: Ipv6Ranges, nodes: Sequence[Object], restore: bool
     for own, node in held:
         if not restore or own.prefixlen != added.node_prefix:
             message = f"{network} overlaps {own}, the pod range of node {node['metadata']['name']}"
-            flags = "--restore" + f" {dual_stack.MASK_FLAG} {own.prefixlen}" * (own.prefixlen != added.node_prefix)
+            flags = "--restore"
+            if own.prefixlen != added.node_prefix:
+                flags += f" {dual_stack.MASK_FLAG} {own.prefixlen}"
             raise Refusal(message, f"{OTHER_RANGE_HINT}, or {flags} if this one was added before and lost")
     return bool(held)
 

@@ -57,7 +57,7 @@ def list_ranges(config: Config, warn: Callable[[str], None] = ignore_warning) ->
         capacity = 1 << ipv6.node_prefix(system) - each.prefixlen
         uses.append(RangeUsage(each, sum(own.subnet_of(each) for own in given), capacity))
     for node in nodes if ipv6.pod_ranges(system) else ():
-        if why := ipv6.node_problem(node) or "it has no IPv6 range" * ipv6.awaits_range(node):
+        if why := ipv6.node_problem(node) or ("it has no IPv6 range" if ipv6.awaits_range(node) else ""):
             warn(f"warning: pods get only IPv4 on {node['metadata']['name']}: {why}")
     return uses
 

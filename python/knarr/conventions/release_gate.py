@@ -90,7 +90,8 @@ class Hold(NamedTuple):
             case HoldReason.NOT_TRIED:
                 return f"{request} is tried when the containers are ready"
             case HoldReason.NOT_LISTENING:
-                return f"nothing listens on port {self.port}" + f"; it listens on {self.detail}" * bool(self.detail)
+                others = f"; it listens on {self.detail}" if self.detail else ""
+                return f"nothing listens on port {self.port}{others}"
             case HoldReason.LOOPBACK_ONLY:
                 return f"it listens only on {self.detail}, which nothing outside the pod reaches"
             case HoldReason.NO_RESPONSE:

@@ -44,7 +44,9 @@ _NAME_KINDS: Final = {
 def value(content: object, **style: object) -> Object:
     """style: `tone` for a badge, `code` for preformatted text, `percent` for a meter, `to` for a link."""
     text = content if isinstance(content, str) else json.dumps(content)
-    return {"text": text[:TEXT_CHARACTERS_MAX] + "…" * (len(text) > TEXT_CHARACTERS_MAX), **style}
+    if len(text) > TEXT_CHARACTERS_MAX:
+        text = text[:TEXT_CHARACTERS_MAX] + "…"
+    return {"text": text, **style}
 
 
 def link(kind: str, name: str | None) -> Object | None:
@@ -66,7 +68,8 @@ def reference(target: Object | None, default_kind: str = "") -> Object | None:
 
 def _cell(content: object) -> list[Object]:
     parts = [each for each in (content if isinstance(content, list) else [content]) if each not in _ABSENT]
-    parts = parts[:ROWS_MAX] + ["…"] * (len(parts) > ROWS_MAX)
+    if len(parts) > ROWS_MAX:
+        parts = [*parts[:ROWS_MAX], "…"]
     return [each if isinstance(each, dict) else value(each) for each in parts]
 
 

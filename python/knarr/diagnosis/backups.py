@@ -183,7 +183,8 @@ class _Survey:
         notes = [*map(self._note, states[:_NOTES_MAX]), *self._event_notes][:_NOTES_MAX]
         if more := len(states) + len(self._event_notes) - len(notes):
             lacking = sum(not each.made for each in states[_NOTES_MAX:])
-            notes.append(f"and {format_count(more, 'more claim')}" + f", {lacking:,} without a backup" * bool(lacking))
+            without = f", {lacking:,} without a backup" if lacking else ""
+            notes.append(f"and {format_count(more, 'more claim')}{without}")
         return notes
 
     def _note(self, state: VolumeBackupState) -> str:

@@ -92,7 +92,7 @@ class Container:
 
     def logs_command(self, *, previous: bool) -> str:
         logs = command("knarr logs {} -n {} -c {}", name_of(self.pod), namespace_of(self.pod), self.name)
-        return logs + " --previous" * previous
+        return f"{logs} --previous" if previous else logs
 
 
 async def check_container(container: Container) -> list[Cause]:

@@ -65,7 +65,8 @@ def start_hint(container: Object, report: str) -> str:
     if re.search(r"exec: .*(not found|no such file|permission denied)|executable file `", report):
         if program.startswith("-"):
             return _ARGS_HINT
-        return "correct the command: it must be an executable file in the image" + f"; {_ARGS_HINT}" * bool(program)
+        hint = "correct the command: it must be an executable file in the image"
+        return f"{hint}; {_ARGS_HINT}" if program else hint
     if "not a directory" in report and container.get("volumeMounts"):
         return "a volume is a directory, and cannot be mounted over a file: mount one of its files with subPath"
     return "check the container's command, workingDir, volumeMounts and limits"

@@ -197,9 +197,12 @@ def _hung_run(record: _Record, runs: DueRuns, now: float) -> _Run | None:
 def _add_count(inquiry: Inquiry, cause: Cause, record: _Record, runs: DueRuns) -> None:
     since = record.succeeded or _created(record.item)
     count = runs.count_between(since, inquiry.now)
-    due = f"{'at least ' * (count == COUNTED_MAX)}{format_count(count, 'run')}"
+    due = format_count(count, "run")
+    if count == COUNTED_MAX:
+        due = f"at least {due}"
     start = "its last success was" if record.succeeded else "it was created"
-    cause.evidence.append(f"{start} {inquiry.ago(since)}" + f", and its schedule has had {due} since" * bool(count))
+    missed = f", and its schedule has had {due} since" if count else ""
+    cause.evidence.append(f"{start} {inquiry.ago(since)}{missed}")
     cause.fields = {"runsDue": str(count)}
 
 

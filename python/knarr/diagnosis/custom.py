@@ -76,7 +76,8 @@ async def check_by_conditions(inquiry: Inquiry, item: Object) -> Verdict:
         summary = "it exists, but has no conditions to judge it by"
     if where.namespace and is_custom(where.api_version.rpartition("/")[0]):
         owned = await _owned_causes(inquiry, item)
-        summary += "; something that it owns has a problem" * bool(owned)
+        if owned:
+            summary += "; something that it owns has a problem"
         causes = owned + causes
     return Verdict(summary, causes, conclusive=bool(good))
 

@@ -52,7 +52,9 @@ async def finalizer_causes(inquiry: Inquiry, item: Object) -> list[Cause]:
             causes += await deleted_claims.claim_causes(inquiry, item, deleted)
             continue
         group = item["apiVersion"].rpartition("/")[0]
-        kind = f"{item['kind'].lower()}{'.' * bool(group)}{group}"
+        kind = item["kind"].lower()
+        if group:
+            kind += f".{group}"
         edit = command("knarr edit {}/{} -n {}" if namespace else "knarr edit {}/{}", kind, name_of(item), namespace)
         hint = f"check the controller that owns the finalizer; to skip its cleanup, remove the finalizer: {edit}"
         identity = finalizer

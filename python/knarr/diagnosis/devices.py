@@ -61,7 +61,11 @@ async def _creation_cause(inquiry: Inquiry, pod: Object, template: str) -> Cause
     events = await inquiry.reader.events(pod)
     report = next((each.message for each in events if each.reason == "FailedResourceClaimCreation"), "")
     severity = inquiry.severity(pod["metadata"]["creationTimestamp"], 0 if report else REACTION_SECONDS, "error")
-    hint = "correct the template" if report else "check that the controllers run" * (severity == "error")
+    hint = ""
+    if report:
+        hint = "correct the template"
+    elif severity == "error":
+        hint = "check that the controllers run"
     if ADMIN_ACCESS_LABEL in report:
         hint = _ADMIN_HINT
     elif "quota" in report:

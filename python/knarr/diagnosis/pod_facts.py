@@ -36,7 +36,8 @@ class Listener(NamedTuple):
 
     def __str__(self) -> str:
         host = f"[{self.address}]" if ":" in self.address else self.address
-        return f"{host}:{self.port}" + "/UDP" * (self.protocol == "UDP")
+        suffix = "/UDP" if self.protocol == "UDP" else ""
+        return f"{host}:{self.port}{suffix}"
 
 
 class StalledPort(NamedTuple):

@@ -244,7 +244,8 @@ class _PortCheck:
             return ""
         field = "targetPort" if isinstance(self._target, int) else "targetPort, or the containerPort of that name,"
         numbers = " or ".join(map(str, sorted({each.port for each in others})[:3]))
-        return f"set {field} to {numbers}: {edit}" + f"; also {LOOPBACK_HINT}" * others[0].is_loopback
+        also = f"; also {LOOPBACK_HINT}" if others[0].is_loopback else ""
+        return f"set {field} to {numbers}: {edit}{also}"
 
     async def _connection_causes(self, pod: Pod) -> list[Cause]:
         reader, number = self._inquiry.reader, self._number_in(pod)
@@ -280,7 +281,7 @@ class _PortCheck:
             return []
         why = "those of SCTP are not read" if self._protocol == "SCTP" else self._inquiry.nodes.why_missing(pod)
         attempt = "" if self._inquiry.nodes.is_past else "add --connect to try it, or "
-        advice = f"{attempt}give the pods a readinessProbe on that port" * (self._protocol == "TCP")
+        advice = f"{attempt}give the pods a readinessProbe on that port" if self._protocol == "TCP" else ""
         clause = f"but no probe{'' if is_declared else ' and no declared port'} shows that its pods listen there"
         # A lack of evidence is no sign of a fault, so it must not change the exit code.
         return [self._cause("warning", "UnverifiedPort", clause, f"their sockets are unknown: {why}", hint=advice)]

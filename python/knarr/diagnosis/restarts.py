@@ -161,7 +161,7 @@ async def safe_restart_hint(inquiry: Inquiry, pod: Pod, hint: str) -> str:
     """`hint` ends the pod. Returns it with its preconditions, or a warning if no new pod could start."""
     obstacles = await obstacles_of(inquiry, pod)
     if obstacles.prevent_start:
-        gone = [f"{each.kind} {each.name}{f' (key {each.key})' * bool(each.key)}" for each in obstacles.absent]
+        gone = [f"{each.kind} {each.name}" + (f" (key {each.key})" if each.key else "") for each in obstacles.absent]
         gone += [f"PersistentVolumeClaim {each['metadata']['name']}" for each in obstacles.deleted_claims]
         gone += [f"image {each}" for each in obstacles.lost_images]
         return f"{NOT_YET}: a new pod cannot start without {format_names(dict.fromkeys(gone))}"

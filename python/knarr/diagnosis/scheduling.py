@@ -73,7 +73,7 @@ async def scheduling_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
         severity = inquiry.severity(created, REACTION_SECONDS, "error")
         text = f"the scheduler {scheduler} has not placed the pod"
         evidence = f"pod {name} is {inquiry.age(created)} old"
-        hint = "check that a scheduler of this name runs" * (severity == "error")
+        hint = "check that a scheduler of this name runs" if severity == "error" else ""
         return [inquiry.cause(severity, "NotScheduled", text, where, evidence, hint=hint, identity=scheduler)]
     verdict = re.split(r"(?<=\.),? (?:preemption: |no new claims to deallocate)", verdict)[0]
     if node := at(pod, "status", "nominatedNodeName"):

@@ -150,7 +150,7 @@ async def _workload_causes(inquiry: Inquiry, service: Object, workload: Object) 
         severity = "warning"
     elif verdict.summary and await inquiry.reader.pods(namespace_of(workload), workload["spec"]["selector"]) == []:
         severity = "progressing"  # The workload's last pod went after its status was written.
-    hint = "scale it up when it should serve again" * (workload["spec"].get("replicas") == 0)
+    hint = "scale it up when it should serve again" if workload["spec"].get("replicas") == 0 else ""
     return [inquiry.cause(severity, "NoEndpoints", text, ref_of(service), evidence, hint=hint)]
 
 
@@ -193,7 +193,9 @@ async def _load_balancer_causes(inquiry: Inquiry, service: Object) -> list[Cause
     hint = "check that a load balancer controller serves it"
     if failure:
         hint = "if its port or address is taken, choose another; type NodePort needs no load balancer"
-    text = f"{title(service)} has no external address" + f" for port {format_names(closed)}" * has_address
+    text = f"{title(service)} has no external address"
+    if has_address:
+        text += f" for port {format_names(closed)}"
     return [inquiry.cause(severity, "NoLoadBalancer", text, ref_of(service), evidence, hint=hint)]
 
 

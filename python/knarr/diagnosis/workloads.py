@@ -91,7 +91,8 @@ async def _go_back_hint(inquiry: Inquiry, item: Object, sets: list[Object], pods
         if pod := by_revision.get(str(number)):
             if (await obstacles_of(inquiry, pod)).prevent_start:
                 return "fix the new revision; new pods of the earlier one could not start either"
-            undo += f" --to-revision={number}" * (number != earlier[0])
+            if number != earlier[0]:
+                undo += f" --to-revision={number}"
             break
     return f"fix the new revision, or go back: {undo}"
 
@@ -203,7 +204,7 @@ def _workload_verdict(inquiry: Inquiry, item: Object, summary: str, causes: list
         return Verdict(summary, causes)
     if not at(item, "status", "observedGeneration"):
         severity = inquiry.severity(item["metadata"]["creationTimestamp"], REACTION_SECONDS)
-        hint = "check that the controllers run" * (severity != "progressing")
+        hint = "" if severity == "progressing" else "check that the controllers run"
         text = f"no controller has processed {title(item)}"
         causes.append(inquiry.cause(severity, "NotObserved", text, where, hint=hint))
     elif is_outdated(item):

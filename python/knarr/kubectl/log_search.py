@@ -139,7 +139,7 @@ def _build_query(session: Session, line: Line, resource: Resource | None) -> Log
         node=flags.node,
         system=flags.system,
         component=flags.component,
-        grep="(?i)" * flags.ignore_case + flags.grep,
+        grep=f"(?i){flags.grep}" if flags.ignore_case else flags.grep,
         where=flags.where,
         since=since,
         until=until,

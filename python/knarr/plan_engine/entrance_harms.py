@@ -191,6 +191,8 @@ def _line(failure: Failure, keys: list[Key], impact: Impact, *, is_lasting: bool
         return _harm(failure.type, subject, f"requests to {_names(keys)} reach {failure.cause}", impact)
     origin = f" from {format_names(sorted(map(str, failure.clients)))}" if failure.clients else ""
     cause = failure.cause.replace(f"the {subject.kind} {subject.name} ", "it ")
-    requests = f"{'some ' * failure.is_partial}requests{origin} to {_names(keys)}"
+    requests = f"requests{origin} to {_names(keys)}"
+    if failure.is_partial:
+        requests = f"some {requests}"
     harm = _harm(CLOSED, subject, f"{requests} fail{when}: {cause}", impact)
     return replace(harm, is_removal=failure.code == "Removed")

@@ -156,9 +156,8 @@ def _outages(ref: Ref, change: WorkloadChange, pods: _Pods, after: State, *, is_
     workload = after.workloads.get(ref)
     # A DaemonSet also wants no pod when its nodes are lost.
     is_unwanted = not workload.wanted and not pods.evicted and bool(pods.gone) if workload else not pods.evicted
-    held = "; a pod on a lost node is not replaced until the Node is deleted" * (
-        ref.kind == "StatefulSet" and pods.held > 0
-    )
+    is_held = ref.kind == "StatefulSet" and pods.held > 0
+    held = "; a pod on a lost node is not replaced until the Node is deleted" if is_held else ""
     if not change.ready_after and is_unwanted and not change.pending and pods.gone:
         yield harm("stopped", ref, "it is deleted" if ref.kind == "Pod" else "all of its pods stop")
     elif not change.ready_lowest:

@@ -25,7 +25,10 @@ def summarize_images(node: Object) -> str:
     is_knarr = _AGENT in annotations_of(node)
     names_max = _NAMES_MAX_OF_KNARR if is_knarr else _NAMES_MAX_OF_KUBELET
     is_whole = 0 < len(images) < _IMAGES_MAX and all(len(names) < names_max for names in images)
-    return " ".join([*(_checksum(name) for names in images for name in names), *[_WHOLE] * is_whole])
+    words = [_checksum(name) for names in images for name in names]
+    if is_whole:
+        words.append(_WHOLE)
+    return " ".join(words)
 
 
 def has_image(node: Object, full_name: str) -> bool | None:

@@ -123,7 +123,7 @@ def _workload_lines(report: Content) -> Iterator[str]:
 
 def _format_counts(workloads: Sequence[WorkloadChange]) -> str:
     totals = {name: sum(getattr(each, name) for each in workloads) for name in _COUNTS}
-    parts = [f"{count:,} {'to ' * (name != 'pending')}{name}" for name, count in totals.items() if count]
+    parts = [f"{count:,} {'' if name == 'pending' else 'to '}{name}" for name, count in totals.items() if count]
     return ", ".join(parts) or "-"
 
 

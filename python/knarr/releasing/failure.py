@@ -136,7 +136,8 @@ class Failure:
         missing = self._go_back(entry, changes)
         hint = f"`knarr why -n {self._change.namespace}` shows what does not work"
         if missing:
-            hint += f"; {undo} takes back the rest, or says what is in the way" * bool(changes)
+            if changes:
+                hint += f"; {undo} takes back the rest, or says what is in the way"
         else:
             record.stage = "preparing"
         missing += self._faults_after_going_back(switched, restarted=restarted)
@@ -145,7 +146,9 @@ class Failure:
         if missing:
             sequel = "\n  ".join([f"It was taken back only in part:{stays}", *missing])
             return "left", sequel, hint
-        done = "It was taken back" + ", and what worked before works again" * bool(record.working)
+        done = "It was taken back"
+        if record.working:
+            done += ", and what worked before works again"
         return "taken-back", f"{done}.{stays}", _CORRECT
 
     def _is_written(self, write: Write) -> bool:

@@ -146,6 +146,6 @@ def _describe(end: Obstacle, trial: Trial) -> str:
     if end.link == "policy":
         return f"the NetworkPolicy {end.fields.get('policies', '')} blocks it"
     text = _ENDS.get(end.code, f"its way ends at the {end.link} ({end.code})").format_map(end.fields)
-    return text + f"; it listens on {', '.join(trial.listeners)}" * (
-        end.code == "NotListening" and bool(trial.listeners)
-    )
+    if end.code == "NotListening" and trial.listeners:
+        text += f"; it listens on {', '.join(trial.listeners)}"
+    return text

@@ -66,7 +66,10 @@ def _narrows_a_port(service: Write) -> bool:
 
 def _ways_in(service: Object | None) -> set[str]:
     by_type = {"LoadBalancer": ("LoadBalancer", "NodePort"), "NodePort": ("NodePort",)}
-    return {*by_type.get(at(service, "spec", "type"), ()), *["externalIPs"] * bool(at(service, "spec", "externalIPs"))}
+    ways = set(by_type.get(at(service, "spec", "type"), ()))
+    if at(service, "spec", "externalIPs"):
+        ways.add("externalIPs")
+    return ways
 
 
 def _ports(service: Object | None) -> set[tuple[int, str]]:

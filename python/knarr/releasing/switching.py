@@ -195,7 +195,7 @@ class Switching:
         self._since = {key: since for key, since in self._since.items() if key[0] != ref or key in present}
         for each in found:
             if now - self._since.setdefault((ref, each.key), now) >= each.seconds:
-                raise Fault(f"{self._title(ref)} {each.text}", rollout.workload, OTHER_ANSWER * each.is_answer)
+                raise Fault(f"{self._title(ref)} {each.text}", rollout.workload, OTHER_ANSWER if each.is_answer else "")
         self._ask_about_stalled_pod(ref, rollout)
         # While a new pod is unready, the new template must not reach the data of another one.
         is_stuck = all(map(is_ready, rollout.new_pods)) and not all(map(is_ready, rollout.old_pods))

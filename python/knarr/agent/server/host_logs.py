@@ -40,7 +40,9 @@ async def read(file: BinaryIO) -> AsyncIterator[bytes]:
 
 def _render_listing(directory: int) -> bytes:
     with os.scandir(tree.descriptor_path(directory)) as entries:
-        names = sorted(os.fsencode(each.name) + b"/" * each.is_dir(follow_symlinks=False) for each in entries)
+        names = sorted(
+            os.fsencode(each.name) + (b"/" if each.is_dir(follow_symlinks=False) else b"") for each in entries
+        )
     import html  # Imported lazily: its table of entities takes half a megabyte.
 
     links = (f'<a href="{quote(name)}">{html.escape(name.decode(errors="replace"))}</a>\n' for name in names)

@@ -95,7 +95,8 @@ class _Client:
             selection = f"{extra_filter} {_time_filter(low, high)}"
             rows, fill = await self._fetch_page(selection, size)
             if fill >= 1:
-                rows, fill = await self._fetch_page(f"{selection} | sort by (_time){' desc' * backwards}", size)
+                order = " desc" if backwards else ""
+                rows, fill = await self._fetch_page(f"{selection} | sort by (_time){order}", size)
             if fill >= 1:
                 # More rows may have the time of the last one. Those go into the next page, or fill one of their own.
                 first, last = rows[0][0], rows[-1][0]

@@ -204,7 +204,8 @@ def _print_entries(session: Session, history: History, filters: Filters, causes:
     view = View(clock.now(), filters["namespace"], bool(filters["name"] or filters["entry"]), filters["secrets"])
     for index, entry in enumerate(history.entries):
         headline, *lines = entry_lines(entry, view, causes)
-        session.say("\n" * bool(index) + "\n".join([paint(headline, "bold", sys.stdout), *lines]))
+        gap = "\n" if index else ""
+        session.say(gap + "\n".join([paint(headline, "bold", sys.stdout), *lines]))
     if not history.entries and not filters["entry"]:
         session.warn(escape_unprintable(f"Found no changes{_describe(filters)}. {_why_none(session, filters)}"))
 

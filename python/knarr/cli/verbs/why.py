@@ -105,7 +105,8 @@ def _diagnose(session: Session, words: list[str], all_namespaces: bool, connect:
         return run(diagnose(session.http, target.resource, target.name, target.namespace, connect=connect))
     except NotFound:
         near = similar_object(session.http, [target.resource], target.namespace, target.name)
-        listing = f"`knarr get {target.resource.plural}{' -A' * target.resource.namespaced}` shows them"
+        flag = " -A" if target.resource.namespaced else ""
+        listing = f"`knarr get {target.resource.plural}{flag}` shows them"
         hint = f"did you mean {near}?" if near else listing
         if time_of(session.http):
             hint = f"`knarr history {'/'.join(words)}` shows when it existed"

@@ -95,7 +95,9 @@ def check_restic(config: Config, host: Host) -> Iterator[Result]:
     severity = error if config.volume_backup_dir else warning
     needed = "{}.{} or newer".format(*restic.VERSION_MIN)
     if (path := shutil.which("restic")) is None:
-        install = "enable EPEL, then " * (host.family == "rhel") + host.install_command("restic")
+        install = host.install_command("restic")
+        if host.family == "rhel":
+            install = f"enable EPEL, then {install}"
         yield severity("restic is not installed; backups of volumes need it", install)
         return
     done = subprocess.run([path, "version"], capture_output=True, text=True, timeout=RESTIC_SECONDS_MAX, check=False)

@@ -54,7 +54,9 @@ def _put_back(config: Config, saved: Directory, root: Path, is_copy: bool, say: 
         aside = config.paths.replaced / f"snapshot-files-{short_id(str(root), repr(saved.files))[:8]}"
         for name in differing:
             write_private(aside / name, saved.files[name])
-        names = format_names([name + " (a link to nothing)" * _is_broken_link(root / name) for name in differing])
+        names = format_names(
+            [f"{name} (a link to nothing)" if _is_broken_link(root / name) else name for name in differing]
+        )
         say(
             f"warning: these files in {root} differ from the snapshot, and stay as they are: {names}."
             f" To go back to the snapshot's, copy them from {aside} before the start"

@@ -105,7 +105,9 @@ async def _check_listeners(client: HttpClient) -> None:
         if names.class_of(each) in (NAME, "") and any(listeners.faults_of(each))
     ]
     if hidden:
-        shown = ", ".join(hidden[:_NAMES_SHOWN_MAX]) + ", ..." * (len(hidden) > _NAMES_SHOWN_MAX)
+        shown = ", ".join(hidden[:_NAMES_SHOWN_MAX])
+        if len(hidden) > _NAMES_SHOWN_MAX:
+            shown += ", ..."
         raise Refusal(
             f"with Traefik 3.8, a Gateway's listener for many names would take the requests of the Ingress {shown}",
             "give each of them the annotation traefik.ingress.kubernetes.io/router.priority=10000",

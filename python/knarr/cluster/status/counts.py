@@ -40,7 +40,9 @@ def lines(counts: Counts, role: str) -> list[str]:
     for kind, count in (("nodes", counts.get("nodes")), ("pods", counts.get("pods"))):
         if count is None:
             continue
-        text = f"{kind:<12}{count['total']:,}{' on this node' * (role != 'master')}"
+        text = f"{kind:<12}{count['total']:,}"
+        if role != "master":
+            text += " on this node"
         if count["total"] and "ready" in count:
             unready = count["total"] - count["ready"] - count["completed"]
             parts = {"ready": count["ready"], "completed": count["completed"], "not ready: see `knarr why -A`": unready}

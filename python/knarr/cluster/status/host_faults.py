@@ -92,7 +92,8 @@ def _address_problem(config: Config, is_running: bool) -> Refusal | None:
         return None
     lost = f"{config.node_ip} is not an address of this host any more"
     if not config.node_ip_detected:
-        hint = f"restore the address, or run {'`knarr down`, then ' * is_running}`knarr up --node-ip auto`"
+        stop = "`knarr down`, then " if is_running else ""
+        hint = f"restore the address, or run {stop}`knarr up --node-ip auto`"
         return Refusal(f"{lost}; it was given with --node-ip, so knarr waits for it", hint)
     current = startup.detected_address(config)
     if current is None:

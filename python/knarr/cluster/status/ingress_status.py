@@ -79,13 +79,15 @@ def lines(ingress: IngressStatus) -> list[str]:
     addresses = ingress["addresses"]
     ready = ingress["readyNodes"]
     first = [each for family in FAMILIES for each in family.select(addresses)[:ADDRESSES_SHOWN_MAX]]
-    shown = ", ".join(first) + ", ..." * (len(addresses) > len(first))
+    shown = ", ".join(first)
+    if len(addresses) > len(first):
+        shown += ", ..."
     where = f"ports 80 and 443 at {shown}" if shown else "no address"
     texts = [*ingress["warnings"], *ingress["routeFaults"]]
     if outdated := ingress.get("outdated"):
         texts.append(f"{outdated['message']}; {outdated['hint']}")
     warnings = (f"warning     {escape_unprintable(each)}" for each in texts)
-    return [f"ingress     {where} (Traefik is ready on {ready} node{'s' * (ready != 1)})", *warnings]
+    return [f"ingress     {where} (Traefik is ready on {ready} node{'' if ready == 1 else 's'})", *warnings]
 
 
 def problem(ingress: IngressStatus) -> Refusal | None:

@@ -154,7 +154,8 @@ def _clock_problem(config: Config, differences: Iterable[float]) -> Refusal | No
     if abs(ahead) <= CLOCK_SECONDS_MAX:
         return None
     how = f"{duration(abs(ahead))} {'ahead of' if ahead > 0 else 'behind'}"
-    return Refusal(f"this host's clock is {how} that of the {'other ' * config.master}masters", SET_CLOCK)
+    whose = "the other masters" if config.master else "the masters"
+    return Refusal(f"this host's clock is {how} that of {whose}", SET_CLOCK)
 
 
 async def _seconds_ahead(address: str) -> float | None:

@@ -28,7 +28,8 @@ def excessive_rights(tenant: Tenant, bindings: Iterable[Object], roles: Iterable
     for binding in bindings:
         metadata, role = binding["metadata"], binding["roleRef"]
         namespace = metadata.get("namespace", "")
-        name = f"the {binding['kind']} {namespace}{'/' * bool(namespace)}{metadata['name']}"
+        prefix = f"{namespace}/" if namespace else ""
+        name = f"the {binding['kind']} {prefix}{metadata['name']}"
         subjects = binding.get("subjects") or ()
         has_account = any(_is_account(tenant, each, namespace) for each in subjects)
         if has_account and namespace != tenant.namespace:

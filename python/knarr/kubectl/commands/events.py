@@ -87,7 +87,8 @@ def _event_row(event: Object, *, with_namespace: bool) -> list[str]:
     about = event["involvedObject"]
     subject = f"{about.get('kind', '')}/{about.get('name', '')}"
     cells = [event.get("type", ""), event.get("reason", ""), subject, (event.get("message") or "").strip()]
-    return [event["metadata"]["namespace"]] * with_namespace + [event_age(event), *map(escape_controls, cells)]
+    row = [event_age(event), *map(escape_controls, cells)]
+    return [event["metadata"]["namespace"], *row] if with_namespace else row
 
 
 COMMAND = Command(

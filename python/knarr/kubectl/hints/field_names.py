@@ -130,7 +130,10 @@ def _find_below(name: str, schema: Schema) -> FieldPath | None:
     level: list[tuple[FieldPath, Schema]] = [((), schema)]
     for _ in range(_DEPTH_MAX):
         level = [
-            ((*path, field, *[0] * inner.shape.startswith("[]")), Schema(inner.types, inner.shape.removeprefix("[]")))
+            (
+                (*path, field, 0) if inner.shape.startswith("[]") else (*path, field),
+                Schema(inner.types, inner.shape.removeprefix("[]")),
+            )
             for path, outer in level
             for field, inner in outer.fields().items()
             if inner.shape.startswith(("#", "[]#")) and field not in ("status", "initContainers")

@@ -119,7 +119,8 @@ def _scalar_problem(value: Any, shape: str, path: FieldPath, example: str) -> st
     if shape == "int32" and not -(1 << 31) <= value < 1 << 31:
         return "the number is too large"
     if shape == "bytes" and not _BASE64.fullmatch(re.sub(r"[\r\n]", "", value)):
-        return "must be base64" + "; put plain text into stringData instead" * (path[0] == "data")
+        advice = "; put plain text into stringData instead" if path[0] == "data" else ""
+        return f"must be base64{advice}"
     if shape.endswith("Time") and not re.match(r"\d{4}-\d\d-\d\dT", value):
         return "must be a time such as 2030-01-31T12:00:00Z"
     return _quantity_problem(value, path) if shape == "Quantity" and isinstance(value, str) else ""

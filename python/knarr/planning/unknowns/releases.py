@@ -79,7 +79,9 @@ def _replacement(change: Change, workload: WorkloadChange) -> str:
         fields = list(dict.fromkeys(field for field, doubt in unprobed if doubt == gap))
     if not gap:
         return ""
-    stake = format_count(workload.ready_before, "working pod") + _behind(services) + " with data" * has_data
+    stake = format_count(workload.ready_before, "working pod") + _behind(services)
+    if has_data:
+        stake += " with data"
     return f"a change of {format_names(fields)} replaces {stake}, and {gap}"
 
 

@@ -35,7 +35,9 @@ def _top(session: Session, line: Line) -> None:
     field = "capacity" if flags.show_capacity else "allocatable"
     capacity = {node["metadata"]["name"]: _node_resources(node, field) for node in nodes}
     usage = {each["metadata"]["name"]: total_usage([each["usage"]]) for each in metrics}
-    head = ["NAME", "CPU(cores)", "CPU(%)", "MEMORY(bytes)", "MEMORY(%)"] + ["SWAP(bytes)", "SWAP(%)"] * flags.show_swap
+    head = ["NAME", "CPU(cores)", "CPU(%)", "MEMORY(bytes)", "MEMORY(%)"]
+    if flags.show_swap:
+        head += ["SWAP(bytes)", "SWAP(%)"]
     rows = [] if flags.no_headers else [head]
     for node in sorted(usage, key=lambda node: (usage_sort_key(flags.sort_by, usage[node]), node)):
         rows.append([node, *_usage_cells(usage[node], capacity.get(node, {}), swap=flags.show_swap)])

@@ -48,8 +48,12 @@ def _top(session: Session, line: Line) -> None:
             rows += [[*before, name, *row] for row in _container_rows(pod, flags.sort_by, swap=swap)]
         else:
             rows.append([*before, name, *format_usage(total, swap=swap)])
-    head = ["NAMESPACE"] * flags.all_namespaces + ["POD"] * flags.containers + ["NAME", "CPU(cores)", "MEMORY(bytes)"]
-    head += ["SWAP(bytes)"] * swap
+    head = ["NAMESPACE"] if flags.all_namespaces else []
+    if flags.containers:
+        head.append("POD")
+    head += ["NAME", "CPU(cores)", "MEMORY(bytes)"]
+    if swap:
+        head.append("SWAP(bytes)")
     if flags.sum:
         empty = [""] * (len(head) - 2)
         rows += [
