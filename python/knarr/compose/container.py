@@ -105,7 +105,7 @@ def health_check(service: Service, variables: Variables, *, is_awaited: bool) ->
     if form == "CMD-SHELL":  # Docker ignores the image's SHELL here.
         script = words[0]
         if keys.get("test") and not variables.is_public("healthcheck", script):
-            script = f'eval "${variables.hide("KNARR_HEALTHCHECK", script)}"'
+            script = f'eval "${variables.store_in_secret("KNARR_HEALTHCHECK", script)}"'
         words = [*SHELL, script]
     elif keys.get("test") and not all(variables.is_public("healthcheck", word) for word in words):
         keys.warn("test", "a variable's value becomes part of the pod; with CMD-SHELL it would stay in a Secret")

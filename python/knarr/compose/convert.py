@@ -85,13 +85,13 @@ def _inactive_components(project: Project, target: Target) -> list[Component]:
 def _refuse_conflicts(components: Sequence[Component], services: Keys) -> None:
     owners: dict[str, str] = {}
     for component in components:
-        for what in _exclusive_things(component):
+        for what in _exclusive_names_and_ports(component):
             if what in owners:
                 services.refuse(component.title, f"needs {what}, and so does {owners[what]}", "change one of them")
             owners[what] = component.title
 
 
-def _exclusive_things(component: Component) -> Iterator[str]:
+def _exclusive_names_and_ports(component: Component) -> Iterator[str]:
     yield f"the name {component.name}"
     for item in (*component.names, *component.routes):
         if item["kind"] == "Service" and name_of(item) != item["metadata"]["labels"][NAME]:

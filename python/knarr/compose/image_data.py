@@ -95,7 +95,9 @@ def find_moves(stored: Stored, application: Application, real: HttpClient | None
         move = Move(component, workload, pod, {})
         if at(workload, "spec", "replicas") in (None, 1):
             wanted = {
-                path: name for path, name in _claim_paths(component) if name in empty and path not in _mounted(pod)
+                path: name
+                for path, name in _claim_paths(component)
+                if name in empty and path not in _mounted_paths(pod)
             }
             paths = _image_volumes(http, move, list(wanted))
             move.claims.update({path: empty.pop(wanted[path]) for path in paths if wanted[path] in empty})
@@ -110,14 +112,14 @@ def carry_over(stored: Stored, application: Application, show: Show, seconds: fl
     for move in find_moves(stored, application):
         show(move.component.title, f"moving {', '.join(move.claims)} into a volume")
         with one_command("knarr compose up (keep an image's VOLUME)", is_separate=True):
-            _make(stored, move, seconds)
+            _carry_out_move(stored, move, seconds)
 
 
-def _mounted(pod: Object) -> Collection[str]:
+def _mounted_paths(pod: Object) -> Collection[str]:
     return mounts_of(pod["spec"]["containers"][0])
 
 
-def _declared(workload: Object) -> Collection[str] | None:
+def _declared_volumes(workload: Object) -> Collection[str] | None:
     """The VOLUMEs of its image; None if that has not been read."""
     known = recorded_image(workload)
     return None if known is None or known.config is None else known.config.volumes
@@ -130,11 +132,11 @@ def _stop_command(move: Move) -> str:
 
 def _refuse_loss(http: HttpClient, move: Move, pods: Sequence[Object]) -> None:
     """Several replicas cannot share one claim, and a new image may have its VOLUME elsewhere."""
-    earlier = _declared(move.workload)
-    if _declared(move.component.workload) is None:
+    earlier = _declared_volumes(move.workload)
+    if _declared_volumes(move.component.workload) is None:
         return
     for pod in pods:
-        kept = {*_mounted(pod), *(move.claims if pod is move.pod else ())}
+        kept = {*_mounted_paths(pod), *(move.claims if pod is move.pod else ())}
         if earlier is not None and all(path in kept or is_scratch_path(path) for path in earlier):
             continue
         try:
@@ -171,7 +173,11 @@ def _image_volumes(http: HttpClient, move: Move, paths: Sequence[str]) -> list[s
     pod: Object = move.pod | {"kind": "Pod"}
     found = ImageFinder(http, pod, pods=[pod]).find({"image": _image_id(pod)}, looks_only=True)
     image = found[pod["spec"]["containers"][0]["name"]]
-    volumes = image.config.volumes if image.config else _declared(move.workload) or _declared(move.component.workload)
+    volumes = (
+        image.config.volumes
+        if image.config
+        else _declared_volumes(move.workload) or _declared_volumes(move.component.workload)
+    )
     declared = [path for path in paths if path in (volumes or ())]
     if not declared or any(each.state != "unknown" for each in image.reports):
         return declared
@@ -185,7 +191,7 @@ def _image_volumes(http: HttpClient, move: Move, paths: Sequence[str]) -> list[s
     )
 
 
-def _make(stored: Stored, move: Move, seconds: float) -> None:
+def _carry_out_move(stored: Stored, move: Move, seconds: float) -> None:
     annotations = {SELECTED_NODE: move.pod["spec"]["nodeName"], AWAITS_FILES: "true"}
     claims = {}
     for path, claim in move.claims.items():
@@ -197,7 +203,7 @@ def _make(stored: Stored, move: Move, seconds: float) -> None:
 
     def successors() -> list[Object]:
         own = (each for each in stored.pods() if service_of(each) == move.component.name)
-        return [each for each in own if all(path in _mounted(each) for path in move.claims)]
+        return [each for each in own if all(path in _mounted_paths(each) for path in move.claims)]
 
     def is_available() -> bool:
         status = at(stored.find(move.workload["kind"], name_of(move.workload)), "status") or {}

@@ -167,7 +167,7 @@ class Images:
             reference = image.name
         elif not is_fixed and reference == name and image.digest:
             if len({each.digest for each in image.found}) > 1 and not looks_only:
-                image = _agree(image, find, name, policy)
+                image = _choose_common_image(image, find, name, policy)
             reference = f"{name}@{image.digest}" if image.digest else name
         elif not image.found:
             reference = kept or name
@@ -205,7 +205,7 @@ class Images:
         return earlier
 
 
-def _agree(image: NodeImage, find: Callable[[str, str], NodeImage], name: str, policy: str) -> NodeImage:
+def _choose_common_image(image: NodeImage, find: Callable[[str, str], NodeImage], name: str, policy: str) -> NodeImage:
     """The nodes have different images under one tag. The registry decides if it may, and else the first node."""
     if policy == "IfNotPresent" and (pulled := find(name, "Always")).digest:
         image = pulled

@@ -142,7 +142,7 @@ class Lifecycle:
         def pending() -> str:
             return ", ".join(reference_to(each) for each in self._pods(workload) if not has_ended(each))
 
-        wait_until(f"{self._title(workload)} to stop", pending, self._deadline, self._why(workload), self._say)
+        wait_until(f"{self._title(workload)} to stop", pending, self._deadline, self._why_hint(workload), self._say)
 
     def _pods(self, workload: Object) -> list[Object]:
         """A workload's pods. This also shortens the grace period of the pods that are stopping."""
@@ -197,7 +197,7 @@ class Lifecycle:
             self._pods(job)
             return ", ".join(map(reference_to, self._stored.remaining([job])))
 
-        wait_until(f"{self._title(job)} to stop", pending, self._deadline, self._why(job), self._say)
+        wait_until(f"{self._title(job)} to stop", pending, self._deadline, self._why_hint(job), self._say)
         self._stored.create(_copy_of(job))
 
     def _await_start(self, workload: Object, conditions: set[str]) -> None:
@@ -211,7 +211,7 @@ class Lifecycle:
             if workload["kind"] == "Job":
                 owner: Object | None = present
                 if is_condition_true(present, "Failed"):
-                    raise Refusal(f"{self._title(workload)} failed", self._why(workload))
+                    raise Refusal(f"{self._title(workload)} failed", self._why_hint(workload))
                 if is_condition_true(present, "Complete") or COMPLETED in conditions:
                     self._check_pods(workload, pods, restarts)
                     return "" if _has_finished(present) else "it has not completed"
@@ -225,19 +225,19 @@ class Lifecycle:
                 return "its old containers still run"
             return "it is not healthy" if HEALTHY in conditions and not all(map(is_ready, new)) else ""
 
-        wait_until(f"{self._title(workload)} to start", pending, self._deadline, self._why(workload), self._say)
+        wait_until(f"{self._title(workload)} to start", pending, self._deadline, self._why_hint(workload), self._say)
 
     def _check_pods(self, workload: Object, pods: Sequence[Object], earlier_restarts: dict[str, int]) -> None:
         for pod in pods:
             status = container_status(pod)
             reason = at(status, "state", "waiting", "reason")
             if reason in _IMAGE_FAULTS:
-                raise Refusal(f"{self._title(workload)} cannot get its image", self._why(workload))
+                raise Refusal(f"{self._title(workload)} cannot get its image", self._why_hint(workload))
             restarts = status.get("restartCount", 0)
             if restarts >= RESTARTS_MAX and (reason or restarts > earlier_restarts.get(name_of(pod), 0)):
-                raise Refusal(f"{self._title(workload)} keeps exiting", self._why(workload))
+                raise Refusal(f"{self._title(workload)} keeps exiting", self._why_hint(workload))
 
-    def _why(self, workload: Object) -> str:
+    def _why_hint(self, workload: Object) -> str:
         return f"`knarr why {reference_to(workload)} -n {self._stored.namespace}` says why"
 
 

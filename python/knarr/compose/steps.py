@@ -18,7 +18,7 @@ from knarr.releasing.errors import Fault
 from knarr.releasing.problems import Clock
 
 
-def _about_it(title: str, text: str) -> str:
+def _replace_title_with_pronoun(title: str, text: str) -> str:
     return "it" + text.removeprefix(title) if text.startswith(f"{title} ") else text
 
 
@@ -56,7 +56,7 @@ class Steps:
         differences.placements.record(stored)
         for item in differences.new:
             stored.create(item)
-        self._open(differences.application.policy, is_in_use=bool(differences.present))
+        self._widen_policy(differences.application.policy, is_in_use=bool(differences.present))
         for item in (item for each in differences.components for item in each.names):
             if not self._moves(item):
                 stored.write(item)
@@ -65,7 +65,7 @@ class Steps:
             self._follower.skip(title)
         self._follower.run(differences.components, self._start_service, self._finish_service)
 
-    def _open(self, policy: Object, *, is_in_use: bool) -> None:
+    def _widen_policy(self, policy: Object, *, is_in_use: bool) -> None:
         """New pods may need what a policy adds, and old ones what it takes away."""
         self._stored.write(handover.widened(policy, self._differences.present_of(policy)) if is_in_use else policy)
 
@@ -81,7 +81,7 @@ class Steps:
         if component.restarts.is_job and present and is_replaced and not self._stop_job(component, present):
             return False
         for item in (each for each in component.routes if each["kind"] == "NetworkPolicy"):
-            self._open(item, is_in_use=bool(present))
+            self._widen_policy(item, is_in_use=bool(present))
         action = "updating" if is_replaced else "unchanged"
         if not component.restarts.is_job:
             before, after = stored.write(self._switch.gated(component.workload))
@@ -118,7 +118,10 @@ class Steps:
         """Why each unchanged service that the release has gone on without does not work."""
         stranded = self._differences.stranded
         down = (
-            Fault(f"{each.title} is down, because {_about_it(each.title, stranded[each.title])}", each.workload)
+            Fault(
+                f"{each.title} is down, because {_replace_title_with_pronoun(each.title, stranded[each.title])}",
+                each.workload,
+            )
             for each in self._differences.components
             if each.title in stranded
         )
@@ -190,7 +193,7 @@ class Steps:
         for item in sorted(routes, key=lambda each: (each["kind"] == "Ingress", not self._gives_up_address(each))):
             self._stored.write(item)
         self._delete_routes(rivals)
-        self._open(differences.application.policy, is_in_use=differences.is_partial)
+        self._widen_policy(differences.application.policy, is_in_use=differences.is_partial)
 
     def _gives_up_address(self, route: Object) -> bool:
         return bool(handover.public_addresses(self._differences.present_of(route)) - handover.public_addresses(route))

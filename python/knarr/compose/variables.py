@@ -46,7 +46,7 @@ class Variables:
         """Whether this text is a part of what the Compose file says under the service's key."""
         return json.dumps(text)[1:-1] in json.dumps(self._service.written(key) or "")
 
-    def hide(self, name: str, text: str) -> str:
+    def store_in_secret(self, name: str, text: str) -> str:
         """Put a text into the Secret, and return the name of its variable."""
         self._private[name] = text
         return name
@@ -56,7 +56,7 @@ class Variables:
         words: Sequence[str] = self._service.keys.get(key, ())
         has_variables = "$" in json.dumps(self._service.written(key) or "$")
         return [
-            f"$({self.hide(f'KNARR_{key.upper()}_{index}', word)})"
+            f"$({self.store_in_secret(f'KNARR_{key.upper()}_{index}', word)})"
             if has_variables and not self.is_public(key, word)
             else escape(word)
             for index, word in enumerate(words)

@@ -30,10 +30,10 @@ def is_secret(resource: Resource) -> bool:
 def redact_secret(secret: Object) -> Object:
     """Hide a Secret's values and annotations. kubectl and other tools copy the applied object into an annotation."""
 
-    def hide(holder: Object, field: str) -> Object:
+    def redact_field(holder: Object, field: str) -> Object:
         return holder | {field: dict.fromkeys(holder[field], HIDDEN)} if holder.get(field) else holder
 
-    return hide(secret, "data") | {"metadata": hide(secret["metadata"], "annotations")}
+    return redact_field(secret, "data") | {"metadata": redact_field(secret["metadata"], "annotations")}
 
 
 def object_details(resource: Resource, item: Object, reveal: bool) -> Object:

@@ -174,7 +174,7 @@ def _covers(container: _Container, ordinal: int | None, inner: str, outer: str, 
     present = _look_up(container, ordinal, inner)
     if present is None and container.mounts[inner].get("subPath"):  # One file of settings.
         return False
-    is_same = present is not None and _is_same_data(_below(former, part), present)
+    is_same = present is not None and _is_same_data(_row_for_subdirectory(former, part), present)
     return not is_same and not is_scratch_path(part)
 
 
@@ -185,11 +185,11 @@ def _look_up(container: _Container, ordinal: int | None, path: str) -> DataRow |
     own = container.rows.get(ordinal) if ordinal is not None else None
     for rows in (own or {}, container.rows.get(None, {}), *(container.rows.values() if own is None else ())):
         if point in rows:
-            return _below(rows[point], posixpath.relpath(path, point))
+            return _row_for_subdirectory(rows[point], posixpath.relpath(path, point))
     return None
 
 
-def _below(row: DataRow, part: str) -> DataRow:
+def _row_for_subdirectory(row: DataRow, part: str) -> DataRow:
     return row if part == "." else replace(row, directory=posixpath.join(row.directory, part))
 
 

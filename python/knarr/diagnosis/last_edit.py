@@ -99,7 +99,7 @@ async def add_last_edits(inquiry: Inquiry, http: HttpClient, faults: Sequence[Ca
 
 async def _add_last_edit(inquiry: Inquiry, history: _HistoryReader, cause: Cause) -> list[Gap]:
     """Returns the gaps that may hide a later edit."""
-    began = await _began(inquiry, history, cause)
+    began = await _fault_start_time(inquiry, history, cause)
     if began is None:
         return []
     since = _time(began - LEAD_SECONDS if began else inquiry.now - UNDATED_SECONDS)
@@ -124,7 +124,7 @@ async def _add_last_edit(inquiry: Inquiry, history: _HistoryReader, cause: Cause
     return [gap for gap in found[0].gaps if gap.until > since and (until is None or gap.since < until)]
 
 
-async def _began(inquiry: Inquiry, history: _HistoryReader, cause: Cause) -> float | None:
+async def _fault_start_time(inquiry: Inquiry, history: _HistoryReader, cause: Cause) -> float | None:
     """When the fault began; 0 if no status tells; None if it began before all that is known of it."""
     if cause.object.kind == "Node" and not cause.missing:
         node = await inquiry.reader.get(resources.NODES, cause.object.name, optional=True)

@@ -50,7 +50,7 @@ async def _outdated_parts(inquiry: Inquiry, pod: Pod) -> AsyncIterator[tuple[str
     for kind, name, is_mounted in pod.read_once:
         has_changed = None if is_mounted else facts.sources.get(f"{kind}/{name}")
         # Without the node, only the time of the last write is known, but not which keys it changed.
-        written = await inquiry.once(_written, kind, name, pod.namespace) if has_changed is None else 0
+        written = await inquiry.once(_last_write_time, kind, name, pod.namespace) if has_changed is None else 0
         if not has_changed and written <= pod.started:
             continue
         if any(each[:2] == (kind, name) for each in (await obstacles_of(inquiry, pod)).absent):
@@ -65,6 +65,6 @@ async def _outdated_parts(inquiry: Inquiry, pod: Pod) -> AsyncIterator[tuple[str
         yield _REASONS[kind], f"{kind} {name} changed after the pod started", evidence
 
 
-async def _written(inquiry: Inquiry, kind: str, name: str, namespace: str) -> float:
+async def _last_write_time(inquiry: Inquiry, kind: str, name: str, namespace: str) -> float:
     found = await inquiry.reader.get(_RESOURCES[kind], name, namespace, metadata=True, optional=True)
     return float(found["written"]) if found else 0

@@ -27,13 +27,13 @@ class _Parent:
         self._folder = folder
         self._output = os.fdopen(os.dup(sys.stdout.fileno()), "wb")
         os.dup2(sys.stderr.fileno(), sys.stdout.fileno())
-        signal.signal(signal.SIGTERM, lambda *_: self.leave())
-        threading.Thread(target=self._leave_on_hangup, name="knarr-hangup", daemon=True).start()
+        signal.signal(signal.SIGTERM, lambda *_: self.exit_now())
+        threading.Thread(target=self._exit_on_hangup, name="knarr-hangup", daemon=True).start()
 
     def receive(self) -> Object:
         line = sys.stdin.buffer.readline()
         if not line.endswith(b"\n"):
-            self.leave()
+            self.exit_now()
         message: Object = json.loads(line)
         return message
 
@@ -42,7 +42,7 @@ class _Parent:
             self._output.write(json.dumps(message, separators=(",", ":")).encode() + b"\n")
             self._output.flush()
         except BrokenPipeError:
-            self.leave()
+            self.exit_now()
 
     def admit(self, pod: Object) -> Object:
         self.send({"admit": pod})
@@ -52,14 +52,14 @@ class _Parent:
         self.send({"sockets": [node, namespace]})
         return self.receive()
 
-    def _leave_on_hangup(self) -> None:
+    def _exit_on_hangup(self) -> None:
         """The main thread may be busy for a long time."""
         poller = select.poll()
         poller.register(sys.stdin.fileno(), select.POLLHUP)
         poller.poll()
-        self.leave()
+        self.exit_now()
 
-    def leave(self) -> NoReturn:
+    def exit_now(self) -> NoReturn:
         """Nothing of the copy is worth an orderly stop."""
         shutil.rmtree(self._folder, ignore_errors=True)
         os._exit(0)

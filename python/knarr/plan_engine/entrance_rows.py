@@ -90,13 +90,13 @@ class Comparison:
         new = heir_of(old.key, self._now.rows)
         if new is None:
             return self._removal(old)
-        end = self._end(old, new)
+        end = self._new_obstacle(old, new)
         if end and (old.key.kind != "service" or end.code not in _OF_CLIENTS):
             subject = self._subject(old, new, end)
             return [Failure(CLOSED, subject, describe(end), end.code, is_partial=bool(new.way.ready and new.way.end))]
         if has_clients and old.key.kind == "service" and (found := list(self._lost_clients(old, new))):
             return found
-        failure = self._strangers(old, new) or self._lost_nodes(old, new) or self._doubt(old, new)
+        failure = self._failure_for_other_workloads(old, new) or self._lost_nodes(old, new) or self._doubt(old, new)
         return [failure] if failure else []
 
     def capture(self, new: Entrance) -> Failure | None:
@@ -122,7 +122,7 @@ class Comparison:
             cause = "it no longer has this port"
         return [Failure(CLOSED, source, cause, "Removed")]
 
-    def _end(self, old: Entrance, new: Entrance) -> Obstacle | None:
+    def _new_obstacle(self, old: Entrance, new: Entrance) -> Obstacle | None:
         doubt = new.way.doubt
         if doubt and doubt.code == "UnknownClass" and not (old.way.doubt and old.way.doubt.code == doubt.code):
             return doubt  # The object had a class, so the address in its status is that of the former controller.
@@ -170,7 +170,7 @@ class Comparison:
         sides = ((row for row in each.rows.values() if row.key.kind != "service") for each in (self._before, self._now))
         return [{port for row in rows for port in _ports_behind(row)} for rows in sides]
 
-    def _strangers(self, old: Entrance, new: Entrance) -> Failure | None:
+    def _failure_for_other_workloads(self, old: Entrance, new: Entrance) -> Failure | None:
         """A workload that is new, and has an image of the same name, is taken for a new version."""
         if not old.way.targets:
             return None

@@ -50,8 +50,12 @@ def storage_harms(before: State, after: State, bin_problems: Mapping[str, str]) 
                 f"this volume{of_claim} keeps its data, but no new claim can bind it (reclaim policy {current.policy})"
             )
             yield harm("stranded", ref, message, "data")
-        elif volume.phase == "Bound" and any(_reaching(volume, withdrawn)) and not any(_reaching(volume, usable)):
-            nodes = format_names(sorted(_reaching(volume, withdrawn)))
+        elif (
+            volume.phase == "Bound"
+            and any(_nodes_that_reach(volume, withdrawn))
+            and not any(_nodes_that_reach(volume, usable))
+        ):
+            nodes = format_names(sorted(_nodes_that_reach(volume, withdrawn)))
             yield harm("stranded", ref, f"this volume{of_claim} can be used only on {nodes}", "data")
 
 
@@ -69,7 +73,7 @@ def _usable_nodes(state: State) -> dict[Key, Node]:
     return {key: node for key, node in state.nodes.items() if node.state == "True" and not node.is_cordoned}
 
 
-def _reaching(volume: Volume, nodes: dict[Key, Node]) -> Iterator[str]:
+def _nodes_that_reach(volume: Volume, nodes: dict[Key, Node]) -> Iterator[str]:
     """The nodes that a volume with a node affinity can be used on."""
     if volume.affinity and nodes:
         affinity = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": volume.affinity}}

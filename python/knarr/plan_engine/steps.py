@@ -134,7 +134,7 @@ class Steps:
                 seconds = last_jumps.pop(0)
             seconds = max(seconds, _JUMP_SECONDS_MIN)
             firings.update(key for key, left in timers.items() if left <= seconds)
-            self._jump(seconds)
+            self._advance_clocks(seconds)
             self.react()
         return True
 
@@ -144,7 +144,7 @@ class Steps:
         queues = self._hooks.queues.items()
         return {(name, key): due - now for name, queue in queues for key, due in queue.deadlines().items()}
 
-    def _jump(self, seconds: float) -> None:
+    def _advance_clocks(self, seconds: float) -> None:
         self._inventory.server.advance(seconds)
         clock.advance(seconds)
 
@@ -165,7 +165,7 @@ class Steps:
             short = [left for left in self._timers().values() if left < _SHORT_TIMER_SECONDS]
             if not short:
                 return
-            self._jump(max(*short, 0.0))
+            self._advance_clocks(max(*short, 0.0))
 
     def _is_busy(self) -> bool:
         return not all(queue.idle() for queue in self._hooks.queues.values())

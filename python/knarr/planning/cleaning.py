@@ -117,14 +117,14 @@ class Cleaner:
         for name in secret.keys() - {"apiVersion", "kind", "metadata", "type", "immutable", "data", "stringData"}:
             del secret[name]
         if "data" in secret:
-            secret["data"] = _mapped(secret["data"], self._mask_encoded)
+            secret["data"] = _convert_values(secret["data"], self._mask_encoded)
         if "stringData" in secret:
-            secret["stringData"] = _mapped(secret["stringData"], self._mask)
+            secret["stringData"] = _convert_values(secret["stringData"], self._mask)
         if isinstance(annotations := secret.get("metadata", {}).get("annotations"), dict):
             kept = {key: annotations[key] for key in _PLAIN_ANNOTATIONS if key in annotations}
             if isinstance(applied := annotations.get(_LAST_APPLIED), str):
                 kept[_LAST_APPLIED] = self._mask_applied(applied)
-            secret["metadata"]["annotations"] = _mapped(annotations, self._mask) | kept
+            secret["metadata"]["annotations"] = _convert_values(annotations, self._mask) | kept
 
     def _mask_applied(self, text: str) -> str:
         """Mask a Secret's last applied configuration.
@@ -155,7 +155,7 @@ def _encode(text: str) -> str:
     return base64.b64encode(text.encode(errors="replace")).decode()
 
 
-def _mapped(values: Any, convert: Callable[[str], str]) -> Any:
+def _convert_values(values: Any, convert: Callable[[str], str]) -> Any:
     """Convert the values of a map. In a patch, None deletes a key."""
     if not isinstance(values, dict):
         return None

@@ -105,7 +105,7 @@ class Mirror:
         if namespace and namespace not in coverage.namespaces and is_incomplete:
             raise NamespaceNotCopied(namespace)
 
-    def _held(self, target: Target) -> Resource | None:
+    def _copied_resource(self, target: Target) -> Resource | None:
         """The resource, if the copy has what the target names."""
         resource = self._copied.get((target.group, target.version, target.plural))
         if resource == resources.NAMESPACES and target.name:
@@ -124,7 +124,7 @@ class Mirror:
         return response
 
     def _read(self, path: str, target: Target, accept: str = _JSON) -> Object:
-        if self._held(target) not in (None, resources.SECRETS):
+        if self._copied_resource(target) not in (None, resources.SECRETS):
             return self._in_copy("GET", path, accept=accept)
         if target.name and not target.subresource and _key(target) in self._written:
             if (written := self._written[_key(target)]) is None:
@@ -145,7 +145,7 @@ class Mirror:
         result = self._dry_run(target, write, before)
         if write.method == "DELETE":
             return self._delete(write.path, target, write.body, before, result)
-        if (resource := self._held(target)) is None:
+        if (resource := self._copied_resource(target)) is None:
             response = result or _guess(target, before, write.body)
         else:
             if write.content_type == PATCH_TYPES["apply"] and before and result:
@@ -163,7 +163,7 @@ class Mirror:
         """The first server-side apply of an object rewrites its field managers. No command sends another JSON patch."""
         if any(each["path"] not in _BOOKKEEPING for each in write.body):
             raise PlanError("a JSON patch cannot be planned")
-        if self._held(target):
+        if self._copied_resource(target):
             response = self._in_copy("PATCH", write.path, write.body, write.content_type)
         else:
             response = self._read(write.path.partition("?")[0], target)
@@ -185,7 +185,7 @@ class Mirror:
         resource = replace(self._resources[target.group, target.plural], version=target.version)
         path = resource.path(target.namespace, target.name)
         try:
-            if self._held(target):
+            if self._copied_resource(target):
                 return self._in_copy("GET", path)
             return self._read(path, target._replace(subresource=""))
         except (Forbidden, NotFound):
@@ -207,7 +207,7 @@ class Mirror:
     def _delete(self, path: str, target: Target, options: Any, before: Object | None, result: Object | None) -> Object:
         resource = self._resources[target.group, target.plural]
         response = result or {"kind": "Status", "status": "Success"}
-        if self._held(target) and (before is not None or result is None):
+        if self._copied_resource(target) and (before is not None or result is None):
             response = self._in_copy("DELETE", path, options)
         elif resource == resources.CUSTOM_RESOURCE_DEFINITIONS:
             custom_kinds = (*self._snapshot.owner_kinds, *self._snapshot.gateway_kinds)
@@ -247,7 +247,7 @@ class Mirror:
         key = _key(target._replace(name=name))
         if (earlier := self._changes.get(key)) and action != "delete":
             action = "create" if earlier.action == "create" else "update"
-        held = self._held(target)
+        held = self._copied_resource(target)
         resource = replace(self._resources[target.group, target.plural], version=target.version)
         first = self._writes[key].before if key in self._writes else before
         after = self._current(target) if held and target.subresource else item

@@ -121,7 +121,9 @@ class Failure:
         is_safe_only = self._options.rollback == "safe"
         if self._options.rollback == "never" or (is_safe_only and any(map(self._change.must_stay, replaced))):
             return "left", "The release stays as it is.", f"{_CORRECT}, or go back with {undo}"
-        record.hold = "" if is_first else record.hold or next(self._holds(self._new_versions(), failed, seen), "")
+        record.hold = (
+            "" if is_first else record.hold or next(self._reasons_to_hold(self._new_versions(), failed, seen), "")
+        )
         if record.hold and is_safe_only:
             sequel = f"It was not taken back, because {record.hold}, and the earlier version may not suit that data."
             if changes and (wished := list(filter(self._change.may_go_back, replaced))):
@@ -132,7 +134,7 @@ class Failure:
         self._guard()
         self._options.say("taking the release back")
         restarted = list(self._restarted_readers())
-        switched = list(self._switched())
+        switched = list(self._switched_workloads())
         missing = self._go_back(entry, changes)
         hint = f"`knarr why -n {self._change.namespace}` shows what does not work"
         if missing:
@@ -176,7 +178,7 @@ class Failure:
         changes = going_back.entry_changes(self._http, entry)
         edited = {Key.of_change(each) for each in changes or ()}
         writes = [each for each in self._writes if changes is None or going_back.key_of(each) in edited]
-        return next(self._holds(writes, None, set(map(ref_of_write, writes))), "")
+        return next(self._reasons_to_hold(writes, None, set(map(ref_of_write, writes))), "")
 
     def _new_versions(self) -> Iterator[Write]:
         """The writes of new versions, unless the release has not reached them or they run the same program."""
@@ -188,7 +190,9 @@ class Failure:
             if not runs_same_program(write, self._writes):
                 yield write
 
-    def _holds(self, writes: Iterable[Write], failed: ObjectRef | None, seen: Collection[ObjectRef]) -> Iterator[str]:
+    def _reasons_to_hold(
+        self, writes: Iterable[Write], failed: ObjectRef | None, seen: Collection[ObjectRef]
+    ) -> Iterator[str]:
         record = self._turn.record
         for write in writes:
             ref = ref_of_write(write)
@@ -212,7 +216,7 @@ class Failure:
             if rollout and write.before and not _is_unchanged(write.before, rollout.workload):
                 yield rollout.workload
 
-    def _switched(self) -> Iterator[Object]:
+    def _switched_workloads(self) -> Iterator[Object]:
         """The workloads whose addresses change if they go back. Until a new pod is ready, the old ones stay."""
         for write in self._writes:
             if write.before and runs_now(write.before) and str(ref_of_write(write)) in self._turn.record.started:
@@ -242,7 +246,7 @@ class Failure:
         routes = [each for each in self._writes if is_routing(each.after or each.before or {})]
         leaving = [each for each in routes if not any(selects(each.after, workload) for workload in staying)]
         leaving += [each for each in self._writes if ref_of_write(each) in refs]
-        switched = [each for each in self._switched() if ref_of(each) in refs]
+        switched = [each for each in self._switched_workloads() if ref_of(each) in refs]
         left_out = set(map(Key.of_change, changes)) - set(map(going_back.key_of, leaving))
         missing = going_back.undo_entry(self._http, entry, self._options.timeout_seconds, self._checks(), left_out)
         missing += self._faults_after_going_back(switched, refs)

@@ -79,7 +79,9 @@ def undo_entry(http: HttpClient, entry: str, seconds: float, checks: Checks, don
         return [each for each in changes if Key.of_change(each) not in left_out]
 
     def amend(found: Entry) -> Entry:
-        changes = [replace(each, before=each.before and _gated(each.before, checks)) for each in to_undo(found.changes)]
+        changes = [
+            replace(each, before=each.before and _with_gate(each.before, checks)) for each in to_undo(found.changes)
+        ]
         return replace(found, changes=tuple(changes))
 
     if not to_undo(entry_changes(http, entry) or ()):
@@ -91,7 +93,7 @@ def undo_entry(http: HttpClient, entry: str, seconds: float, checks: Checks, don
     return [each.text + (f" ({each.hint})" if each.hint else "") for each in (*plan.refusals, *plan.missing)]
 
 
-def _gated(item: Object, checks: Checks) -> Object:
+def _with_gate(item: Object, checks: Checks) -> Object:
     if "kind" not in item or not has_rollouts(item):
         return item
     annotations = annotations_of(item) | gate_annotation(item["spec"]["template"], checks(item))
@@ -123,7 +125,7 @@ def _restore(http: HttpClient, write: Write, checks: Checks) -> list[str]:
             with suppress(NotFound):
                 finish(http.delete(resource, write.name, write.namespace, propagation="Background"))
     elif write.before and write.after and live:
-        body, conflicts = reverse(_gated(write.before, checks), write.after, live)
+        body, conflicts = reverse(_with_gate(write.before, checks), write.after, live)
         if conflicts:
             return [f"{key} was changed again by something else, and stays as it is"]
         if patch := merge_patch(live, body):

@@ -73,7 +73,7 @@ class NodeImage:
     @property
     def failure(self) -> str:
         """Why the release cannot work: no node gets the image, or one that runs the workload does not."""
-        lacking = self._lacking()
+        lacking = self._reports_without_image()
         decisive = (each for each in lacking if len(lacking) == len(self.reports) or each.node in self.present)
         return next(map(self._describe, decisive), "")
 
@@ -85,10 +85,14 @@ class NodeImage:
         silent = (each for each in self.reports if each.state == "unknown")
         return [
             *(f"the image {self.name} was not checked on node {each.node}: {each.message}" for each in silent),
-            *(f"{self._describe(each)}. A pod there would not start" for each in self._lacking() if not self.failure),
+            *(
+                f"{self._describe(each)}. A pod there would not start"
+                for each in self._reports_without_image()
+                if not self.failure
+            ),
         ]
 
-    def _lacking(self) -> list[ImageReport]:
+    def _reports_without_image(self) -> list[ImageReport]:
         return [each for each in self.reports if each.state not in ("present", "unknown")]
 
     def _describe(self, report: ImageReport) -> str:

@@ -51,7 +51,7 @@ def regression(before: Trial, after: Trial) -> Complaint | None:
     if not before.is_open:
         return None
     if after.end and not after.is_open:
-        seconds = _patience(after, STATUS_SECONDS)
+        seconds = _seconds_to_wait(after, STATUS_SECONDS)
         return Complaint(after, f"{name} answered before, but now {_describe(after.end, after)}", seconds)
     for old, new in ((before.outside, after.outside), (before.inside, after.inside)):
         if _is_worse(old, new):
@@ -96,7 +96,9 @@ def of_new(
                 is_failure &= is_strict and each.end.code not in _WITHOUT_PODS
                 seconds = UNUSED_PORT_SECONDS if is_failure else 0.0
             else:
-                seconds = _patience(each, OTHER_PORT_SECONDS, start_seconds) if is_failure else UNUSED_PORT_SECONDS
+                seconds = (
+                    _seconds_to_wait(each, OTHER_PORT_SECONDS, start_seconds) if is_failure else UNUSED_PORT_SECONDS
+                )
             complaints.append(Complaint(each, text, seconds, is_failure))
         elif (status := each.outside.status or each.inside.status) >= 500 or status == LOOP_STATUS:
             # A proxy finds no server while the program behind it starts.
@@ -134,7 +136,7 @@ def why_untried(trial: Trial) -> str:
     return ""
 
 
-def _patience(trial: Trial, if_listening: float, if_silent: float = START_SECONDS) -> float:
+def _seconds_to_wait(trial: Trial, if_listening: float, if_silent: float = START_SECONDS) -> float:
     """A program that has opened another port has probably finished its start."""
     code = trial.end.code if trial.end else ""
     if code in ("NotListening", "LoopbackOnly"):

@@ -94,7 +94,9 @@ class ManifestChange(Change):
                 before = finish(self._http.get(manifest.resource, ref.name, ref.namespace))
             except NotFound:
                 before = None
-            self._writes[ref] = Write(manifest.resource, ref.namespace, ref.name, before, self._tried(manifest, before))
+            self._writes[ref] = Write(
+                manifest.resource, ref.namespace, ref.name, before, self._dry_run_result(manifest, before)
+            )
         self._removals = list(self.stale([each.before for each in self._writes.values() if each.before]))
         removals = [Write(each.resource, *each.ref[2:], each.item, None) for each in self._removals]
         self._check_successors()
@@ -109,7 +111,7 @@ class ManifestChange(Change):
                 hint = f"nothing was changed; first scale {leaving[claim]} to 0, or keep its name"
                 raise ReleaseFailed(located(self, ref, problem), hint)
 
-    def _tried(self, manifest: Manifest, before: Object | None) -> Object:
+    def _dry_run_result(self, manifest: Manifest, before: Object | None) -> Object:
         try:
             return self.write(self._http, manifest, is_trial=True, is_dry_run=True)
         except (Forbidden, NotFound):

@@ -77,7 +77,7 @@ class Preparation:
         unchecked: list[str] = []
         try:
             for _ in checks:
-                result = self._next(results)
+                result = self._await_result(results)
                 if isinstance(result, BaseException):
                     raise result
                 if isinstance(result, _Result):
@@ -88,7 +88,7 @@ class Preparation:
                 child.interrupt()
         return unchecked
 
-    def _next(self, results: SimpleQueue[object]) -> object:
+    def _await_result(self, results: SimpleQueue[object]) -> object:
         while True:
             with suppress(Empty):
                 return results.get(timeout=_POLL_SECONDS)

@@ -113,7 +113,7 @@ class Probes:
         self._faulty_since = {}
         self._bad_tries.clear()
 
-    def _due(self, complaints: Sequence[Complaint], now: float) -> list[Complaint]:
+    def _lasting_complaints(self, complaints: Sequence[Complaint], now: float) -> list[Complaint]:
         """Note the complaints of one round. Returns those that have lasted long enough to count."""
         self._faulty_since = {each.trial.key: self._faulty_since.get(each.trial.key, now) for each in complaints}
         self._bad_tries = Counter({key: self._bad_tries[key] + 1 for key in self._faulty_since})
@@ -133,7 +133,7 @@ class Probes:
             trials = self._trials.run(survey, moved, only_inside=True)
             judged = (each if each.end and each.end.link == "pod" else each._replace(end=None) for each in trials)
             complaints = [found for each in judged if (found := judging.regression(self._before[each.key], each))]
-            if (due := self._due(complaints, clock.now())) or not complaints:
+            if (due := self._lasting_complaints(complaints, clock.now())) or not complaints:
                 return self._result(survey, due, {}).failures
             clock.sleep(RETRY_SECONDS)
         return []
@@ -162,7 +162,7 @@ class Probes:
             }
             complaints = self._complaints(survey, after, is_strict, seconds_max)
             now = clock.now()
-            due = self._due(complaints, now)
+            due = self._lasting_complaints(complaints, now)
             if len(due) == len(complaints) or any(each.is_failure for each in due):
                 result = self._result(survey, due, after)
                 result.removed = self._removed(survey, after, {each.trial.key for each in complaints})

@@ -103,7 +103,7 @@ class Turn:
             if not is_held:
                 self._ended.set()
 
-    def leave(self) -> None:
+    def hand_back(self) -> None:
         """Keep the record for the next command, which need not wait. If this fails, the Lease expires."""
         with suppress(ApiError):
             self.save(is_held=False)

@@ -118,7 +118,7 @@ class _Transaction:
             if turn.record.stage == "preparing":
                 turn.drop()
             else:
-                turn.leave()
+                turn.hand_back()
 
     def _take_turn(self) -> None:
         turn = self._turn
@@ -172,7 +172,7 @@ class _Transaction:
         probes = Probes(self._http, items, leaving, () if is_meant else unpublished_services(self._writes))
         failure = Failure(self._http, self._change, self._options, self._turn, self._writes, self._guard)
         verifying = Verifying(self._http, self._change, self._options, switching, probes)
-        starting = self._starting(present)
+        starting = self._starting_workloads(present)
         is_needed = record.stage != "preparing" or bool(starting) or any(map(is_changed, self._writes))
         if is_needed:
             if record.started and not record.hold:
@@ -203,7 +203,7 @@ class _Transaction:
         unaccepted = tuple(each for each in unknowns if each.type not in self._options.accept)
         return Outcome(self._entry, is_needed, tuple(self._unchecked), unaccepted)
 
-    def _starting(self, present: dict[ObjectRef, Rollout]) -> list[Write]:
+    def _starting_workloads(self, present: dict[ObjectRef, Rollout]) -> list[Write]:
         """The workloads whose new pods must work. Another command's rollout counts only if there is nothing else."""
         workloads = [each for each in self._writes if each.after and runs_now(each.after)]
         started = self._turn.record.started

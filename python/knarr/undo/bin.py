@@ -38,19 +38,21 @@ def choose_entry(entries: Iterable[Object], claim: Key, volume: str, deleted: fl
 async def running_restores(client: HttpClient) -> dict[str, Object]:
     """The ConfigMaps of the restores that have not ended, by claim. Raises ApiError."""
     tasks = await client.list(CONFIG_MAPS, volume_tasks.NAMESPACE, label_selector=f"{volume_tasks.LABEL}=restore")
-    running = (each for each in tasks["items"] if _part(each, "state").get("phase") not in ("done", "failed"))
-    return {claim: task for task in running for claim in _part(task, "request").get("claims", ())}
+    running = (
+        each for each in tasks["items"] if _decode_task_field(each, "state").get("phase") not in ("done", "failed")
+    )
+    return {claim: task for task in running for claim in _decode_task_field(task, "request").get("claims", ())}
 
 
 def source_of(task: Object) -> str:
-    return at(_part(task, "request"), "options", "from") or "the newest data"
+    return at(_decode_task_field(task, "request"), "options", "from") or "the newest data"
 
 
 def restored_source(task: Object, volume: str, since: float) -> Object:
     """The data that a task has put into this volume after a time, and when that `ended`. Empty if there is none."""
     if labels_of(task).get(volume_tasks.LABEL) != "restore" or namespace_of(task) != volume_tasks.NAMESPACE:
         return {}
-    state = _part(task, "state")
+    state = _decode_task_field(task, "state")
     is_done = state.get("phase") == "done" and state.get("ended", since) >= since
     is_into_volume = at(state, "plan", "volume", "metadata", "name") == volume
     source = at(state, "plan", "source")
@@ -133,7 +135,7 @@ async def restore(client: HttpClient, claim: Key, entry: str, seconds: float, sa
         task = await client.create(CONFIG_MAPS, volume_tasks.new_task(request), volume_tasks.NAMESPACE)
     say(f"restoring the data of {claim}")
     end = time.monotonic() + seconds
-    while (state := _part(task, "state")).get("phase") not in ("done", "failed"):
+    while (state := _decode_task_field(task, "state")).get("phase") not in ("done", "failed"):
         if time.monotonic() > end:
             raise UndoFailed(f"the restore of {claim} has not ended", "see `knarr volume list`, and run the undo again")
         await client.wire.sleep(_POLL_SECONDS)
@@ -151,7 +153,7 @@ async def _has_volume(client: HttpClient, claim: Key) -> bool:
         return False
 
 
-def _part(task: Object, name: str) -> Object:
+def _decode_task_field(task: Object, name: str) -> Object:
     try:
         return dict(json.loads(at(task, "data", name) or "{}"))
     except (ValueError, TypeError):

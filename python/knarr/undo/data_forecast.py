@@ -56,7 +56,7 @@ def suspect_deletions(facts: Facts, plan: UndoPlan) -> Iterator[Note]:
         deletion = facts.last(claim, "delete")
         if claim in planned or facts.live.get(claim) or deletion is None or not _is_by_operator(deletion):
             continue
-        cause = next((key for key in custom if _follows(facts, deletion, key)), None)
+        cause = next((key for key in custom if _was_deleted_soon_after(facts, deletion, key)), None)
         if cause and volumes.had_data(facts, claim, former_claim(facts, claim) or {}):
             text = f"{claim} was deleted {author_of(deletion)}. If it was part of {cause}, that starts without its data"
             yield Note(text, f"to keep the data, first run `{undo_command(deletion.entry, claim)}`", cause)
@@ -66,7 +66,7 @@ def _is_by_operator(change: Change) -> bool:
     return change.category == "edit" and change.user.startswith("system:serviceaccount:")
 
 
-def _follows(facts: Facts, deletion: Change, custom: Key) -> bool:
+def _was_deleted_soon_after(facts: Facts, deletion: Change, custom: Key) -> bool:
     """Whether a claim beside a custom object was deleted soon after the entry, and before that object's next edit."""
     earlier = [each for each in facts.others_changes(custom) if each.revision < deletion.revision]
     if any(each.after and at(each.before, "spec") != at(each.after, "spec") for each in earlier):
@@ -94,14 +94,14 @@ def _difference(facts: Facts, need: Need, bodies: dict[Key, Object]) -> _Differe
     if present.has_data_of(former):
         return None
     if is_terminating(claim):
-        return _Difference(f"{need.claim} is being deleted", _way_to_keep(facts, need.claim, planned))
+        return _Difference(f"{need.claim} is being deleted", _hint_to_keep_data(facts, need.claim, planned))
     if present.volume == former.volume:
         hint = f"`knarr history {volume.arguments}` shows where the former data is"
         return _Difference(f"{volume} was created again for another place", hint, is_recoverable=False)
     return _other_volume(facts, need, former, present)
 
 
-def _way_to_keep(facts: Facts, claim: Key, volume: Object | None) -> str:
+def _hint_to_keep_data(facts: Facts, claim: Key, volume: Object | None) -> str:
     """The deletion of a claim cannot be stopped, and ends with its pods."""
     if volume is None or volumes.is_lost_with_claim(facts, volume):
         return f"its data may be lost for good when its pods stop. `knarr why {claim.arguments}` says how to keep it"
@@ -116,7 +116,7 @@ def _former_row(facts: Facts, need: Need) -> DataRow:
 
 def _other_volume(facts: Facts, need: Need, former: DataRow, present: DataRow) -> _Difference | None:
     text = f"{need.claim} has another volume now"
-    hint = volumes.way_to_former_data(facts, need.claim, need.former)
+    hint = volumes.former_data_hint(facts, need.claim, need.former)
     if sources := {
         each["id"] for each in restored_sources(facts, present.volume)
     }:  # The user has chosen its data since.

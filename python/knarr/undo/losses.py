@@ -54,14 +54,14 @@ def _taken_along(listed: list[Listed], root: Key, gone: set[str], known: Iterabl
     """What goes with an object, also through several owners. Adds their uids to `gone`."""
     deleted = {root, *known}
     along: list[Listed] = []
-    while found := [each for each in listed if each.key not in deleted and _goes(each, deleted, gone)]:
+    while found := [each for each in listed if each.key not in deleted and _is_deleted_too(each, deleted, gone)]:
         along += found
         deleted.update(each.key for each in found)
         gone.update(uid_of(each.item) for each in found)
     return along
 
 
-def _goes(listed: Listed, deleted: set[Key], gone: set[str]) -> bool:
+def _is_deleted_too(listed: Listed, deleted: set[Key], gone: set[str]) -> bool:
     namespace = Key.of(kinds.NAMESPACES, "", listed.key.namespace)
     definition = Key.of(kinds.CUSTOM_RESOURCE_DEFINITIONS, "", listed.key.group_resource)
     return namespace in deleted or definition in deleted or is_orphaned(listed.item, gone)

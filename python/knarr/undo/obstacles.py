@@ -47,10 +47,10 @@ async def start_obstacles(client: HttpClient, facts: Facts, plan: UndoPlan, need
     written = {step.key: step.body for step in plan.steps if step.action in ("create", "update")}
     keys = [each.key for each in facts.effects() if _starts_pods(each) and each.key not in named]
     results = {key: written.get(key) or facts.live.get(key) for key in keys}
-    workloads = {key: item for key, item in results.items() if item and runs_pods(_typed(key, item))}
+    workloads = {key: item for key, item in results.items() if item and runs_pods(_with_kind(key, item))}
     claims = {need.claim: need.user for need in needs if need.user.is_custom and need.user not in named}
     for key, item in workloads.items():
-        rows = data_table([_typed(key, item)]).values()
+        rows = data_table([_with_kind(key, item)]).values()
         claims |= {Key.of(kinds.PERSISTENT_VOLUME_CLAIMS, key.namespace, row.claim): key for row in rows if row.claim}
     # A node takes a moment to report a volume that was just restored.
     left_out = named | {step.key for step in plan.steps}
@@ -64,7 +64,7 @@ def _starts_pods(effect: Effect) -> bool:
     return not effect.is_edit or at(effect.before, "spec") != at(effect.after, "spec")
 
 
-def _typed(key: Key, item: Object) -> Object:
+def _with_kind(key: Key, item: Object) -> Object:
     resource = next(each for each in WORKLOADS if key.is_a(each))
     return item | {"apiVersion": resource.api_version, "kind": resource.kind}
 
@@ -75,7 +75,7 @@ async def _removed_needs(
     """What was missing before the entry too is no difference."""
     users: dict[Key, dict[str, Key]] = {}  # the users of each needed object, by the key of its data, or ""
     for workload, item in workloads.items():
-        for need in pod_needs(at(item, *POD_SPEC_PATHS[_typed(workload, item)["kind"]])):
+        for need in pod_needs(at(item, *POD_SPEC_PATHS[_with_kind(workload, item)["kind"]])):
             if (resource := _NEEDED.get(need.kind)) and not need.is_for_pulls:
                 key = Key.of(resource, workload.namespace if resource.namespaced else "", need.name)
                 users.setdefault(key, {}).setdefault(need.key, workload)

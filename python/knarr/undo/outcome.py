@@ -91,7 +91,7 @@ async def _object_differences(client: HttpClient, plan: UndoPlan) -> dict[Key, s
 async def _wrong_fields(client: HttpClient, step: Step, live: Object) -> list[str]:
     """The fields that the server has not taken, or that something has set to the entry's value again. Any other later
     change is somebody's own."""
-    wrong = _differing(step, live)
+    wrong = _differing_fields(step, live)
     if not wrong or step.is_rescue:
         return []
     key = step.key
@@ -105,7 +105,7 @@ async def _wrong_fields(client: HttpClient, step: Step, live: Object) -> list[st
         secrets=True,
     )
     written = next((each.after for each in reversed(changes) if _is_write_of(step, live, each)), None)
-    not_taken = {each.path for each in _differing(step, written or live)}
+    not_taken = {each.path for each in _differing_fields(step, written or live)}
     of_entry = field_changes(step.live, step.body) if step.action == "update" else []
     return [each.path for each in wrong if each.path in not_taken or each in of_entry]
 
@@ -115,7 +115,7 @@ def _is_write_of(step: Step, live: Object, change: Change) -> bool:
     return is_newer and is_by_undo(change) and uid_of(change.after) == uid_of(live)
 
 
-def _differing(step: Step, live: Object) -> list[FieldChange]:
+def _differing_fields(step: Step, live: Object) -> list[FieldChange]:
     """The step's fields that have other values. What the server and controllers add to a new object is none of them."""
     if step.action == "update":
         own = tuple(each.path for each in field_changes(step.live, step.body))

@@ -83,7 +83,7 @@ class _Planner:
         if not effect.is_edit and recreation.is_automatic(key, effect.before or effect.after or {}):
             return
         if recreation.is_own_record(key):
-            self._leave_record(key)
+            self._skip_record(key)
         elif effect.deleted and not effect.created and recreation.is_made_anew(key, effect.deleted):
             if not effect.is_taken_along:
                 self._made_anew[key.kind or key.plural] += 1
@@ -101,7 +101,7 @@ class _Planner:
         elif effect.created is not None:
             self._plan_removal(effect, effect.created)
 
-    def _leave_record(self, key: Key) -> None:
+    def _skip_record(self, key: Key) -> None:
         if key.name == "knarr-images" and any(each.namespace != key.namespace for each in self._facts.entry.changes):
             self._plan.warnings.append(Note("the built images stay on the nodes"))
         elif not key.name.startswith(volume_tasks.PREFIX):
@@ -152,7 +152,7 @@ class _Planner:
         goes_with_namespace = Key.of(kinds.NAMESPACES, "", key.namespace) in self._removed
         if edit := self._edit_by_another_person(key, live):
             text = f"{key} was changed {author_of(edit)}, and deleting it would lose that"
-            plan.refusals.append(Note(text, _undo_first(edit.entry, key), key, is_firm=goes_with_namespace))
+            plan.refusals.append(Note(text, _undo_first_hint(edit.entry, key), key, is_firm=goes_with_namespace))
         elif goes_with_namespace:
             return
         elif key.is_a(kinds.NODES):
@@ -185,7 +185,7 @@ class _Planner:
                 is_expected = effect.is_taken_along and not effect.values_lost
                 (plan.warnings if is_expected else plan.missing).append(reason)
         elif key.is_a(kinds.PERSISTENT_VOLUMES) and self._goes_with_claim(key, item, live):
-            self._leave_volume(key, item, live)
+            self._skip_volume(key, item, live)
         elif live is None:
             self._plan_creation(effect, item)
         elif is_terminating(live) or uid_of(live) == uid_of(item):
@@ -197,7 +197,7 @@ class _Planner:
         elif not is_replacement and facts.is_successor(key, item):
             self._plan_rest_of_creation(effect, item, live)
         elif recreation.is_default_account(key):
-            self._plan_update(effect, item, _blank(item), live)
+            self._plan_update(effect, item, _empty_object(item), live)
         elif key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS) and (data := data_in_successor(facts, key, item)):
             plan.warnings.append(Note(f"{key} is another object now. It stays, because it has {data}", key=key))
         else:
@@ -220,7 +220,7 @@ class _Planner:
         namespace = Key.of(kinds.NAMESPACES, "", key.namespace)
         return any(each.deleted and each.key in (key, namespace) for each in self._effects)
 
-    def _leave_volume(self, key: Key, item: Object, live: Object | None) -> None:
+    def _skip_volume(self, key: Key, item: Object, live: Object | None) -> None:
         claim = volumes.claim_key(item)
         if is_terminating(live):
             text = f"the deletion of {key} cannot be stopped, but it waits as long as {claim} exists"
@@ -234,7 +234,7 @@ class _Planner:
         body, note = recreation.new_body(key, item)
         if key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS) and not volumes.plan_data(self._facts, plan, effect):
             body["spec"].pop("volumeName", None)
-        after = _blank(item) if recreation.is_default_account(key) else item
+        after = _empty_object(item) if recreation.is_default_account(key) else item
         step = Step(action="create", key=key, resource=effect.resource, before=item, after=after, body=body)
         plan.steps.append(replace(step, owners=tuple(owners_of(item))))
         plan.warnings += [note] if note else []
@@ -253,22 +253,22 @@ class _Planner:
     def _conflict(self, key: Key, path: Path) -> Note:
         changes = reversed(self._facts.others_changes(key))
         change = next((each for each in changes if value_at(each.before, path) != value_at(each.after, path)), None)
-        hint = _undo_first(change.entry, key) if change and change.category == "edit" else ""
+        hint = _undo_first_hint(change.entry, key) if change and change.category == "edit" else ""
         return Note(f"{path_text(path)} of {key} was changed again {author_of(change)}", hint, key)
 
     def _deleted_since(self, key: Key) -> Note:
         change = self._facts.last(key, "delete")
-        hint = _undo_first(change.entry) if change and change.category == "edit" else ""
+        hint = _undo_first_hint(change.entry) if change and change.category == "edit" else ""
         return Note(f"{key} was deleted {author_of(change)}", hint, key)
 
     def _replaced(self, key: Key) -> Note:
         change = self._facts.last(key, "create")
-        hint = _undo_first(change.entry, key) if change and change.category == "edit" else ""
+        hint = _undo_first_hint(change.entry, key) if change and change.category == "edit" else ""
         if key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS):
             former = next((each.deleted for each in self._effects if each.key == key and each.deleted), None)
             if former:
                 again = undo_command(self._facts.entry.id, self._facts.only, self._facts.is_partial)
-                hint = f"{volumes.way_to_former_data(self._facts, key, former)}. Then run `{again}`"
+                hint = f"{volumes.former_data_hint(self._facts, key, former)}. Then run `{again}`"
         return Note(f"{key} is another object now, which was created {author_of(change)}", hint, key)
 
     def _check_namespaces(self) -> None:
@@ -399,7 +399,7 @@ def _without_pod_owners(claim: Object) -> Object:
     return claim | {"metadata": claim["metadata"] | {"ownerReferences": owners}}
 
 
-def _blank(item: Object) -> Object:
+def _empty_object(item: Object) -> Object:
     """An object as it is when nobody has set anything in it."""
     return {"metadata": {"managedFields": at(item, "metadata", "managedFields")}}
 
@@ -415,5 +415,5 @@ def _values_lost(key: Key) -> Note:
     return Note(f"the history does not have the values of {key}", hint, key)
 
 
-def _undo_first(entry: str, key: Key | None = None) -> str:
+def _undo_first_hint(entry: str, key: Key | None = None) -> str:
     return f"to take that back first, run `{undo_command(entry, key)}`"

@@ -115,17 +115,17 @@ async def _confirmed_plan(client: HttpClient, history: History, only: Key | None
         request.confirm(checked.plan)
         if request.is_confirmed:
             break
-        shown = _promises(checked.plan)
+        shown = _confirmed_content(checked.plan)
         entry = checked.plan.entry
         history = await _read_entry(client, entry.id, entry.user, only, request)
         checked = await _checked_plan(client, history, only, request)
-        if _promises(checked.plan) == shown:
+        if _confirmed_content(checked.plan) == shown:
             break
         request.say("the cluster has changed meanwhile, so that plan is not carried out")
     return checked
 
 
-def _promises(plan: UndoPlan) -> object:
+def _confirmed_content(plan: UndoPlan) -> object:
     """All that a user has agreed to, including the objects' uids and the values that a plan hides."""
     updates = [field_changes(step.live, step.body) for step in plan.steps if step.action == "update"]
     return str(plan), [uid_of(step.live) for step in plan.steps], updates

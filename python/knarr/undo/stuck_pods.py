@@ -30,14 +30,14 @@ async def free_stateful_sets(client: HttpClient, plan: UndoPlan) -> list[Note]:
         is_new_template = at(step.live, "spec", "template") != at(step.body, "spec", "template")
         if step.action == "update" and step.key.is_a(kinds.STATEFUL_SETS) and is_new_template:
             try:
-                await delete_stuck_pods(client, await _observed(client, step.key.name, step.key.namespace))
+                await delete_stuck_pods(client, await _await_observed(client, step.key.name, step.key.namespace))
             except ApiError as error:
                 text = f"{step.key} may keep an unready pod of the undone template: {error.message}"
                 notes.append(Note(text, f"see `knarr why {step.key.arguments}`", step.key))
     return notes
 
 
-async def _observed(client: HttpClient, name: str, namespace: str) -> Object:
+async def _await_observed(client: HttpClient, name: str, namespace: str) -> Object:
     """Wait until a StatefulSet's spec is observed. Before that, its controller could create the same pod again."""
     client = client._patient()
     end = time.monotonic() + _OBSERVED_SECONDS_MAX

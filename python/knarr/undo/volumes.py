@@ -62,7 +62,7 @@ def plan_data(facts: Facts, plan: UndoPlan, claim: Effect) -> bool:
         return True
     if not _was_bound(facts, claim.before or {}):
         hint = f"if an earlier claim of yours was, undo its deletion instead. {_start_empty(key)}"
-        plan.missing.append(_waiting(key, f"it was not bound to {wanted}", hint))
+        plan.missing.append(_missing_volume_note(key, f"it was not bound to {wanted}", hint))
         return True
     return _plan_deleted_volume(facts, plan, key, wanted)
 
@@ -95,10 +95,12 @@ def _plan_existing_volume(facts: Facts, plan: UndoPlan, claim: Key, volume: Obje
     uids = {uid_of(each.before) for each in facts.later.get(claim, ())}
     if (reference and claim_key(volume) != claim) or (is_released and reference["uid"] not in uids):
         text = f"{key} belongs to another claim: {claim_key(volume).full_name}"
-        plan.missing.append(_waiting(claim, text, _start_empty(claim)))
+        plan.missing.append(_missing_volume_note(claim, text, _start_empty(claim)))
     elif is_terminating(volume) or (is_released and goes_with_claim(volume)):
         if facts.is_partial:
-            plan.missing.append(_waiting(claim, f"{key} is still being deleted", "run the undo again when it is gone"))
+            plan.missing.append(
+                _missing_volume_note(claim, f"{key} is still being deleted", "run the undo again when it is gone")
+            )
         else:
             plan.waits.append(Wait(key, PERSISTENT_VOLUMES, uid_of(volume)))
     elif is_released:
@@ -111,16 +113,16 @@ def _plan_deleted_volume(facts: Facts, plan: UndoPlan, claim: Key, key: Key) -> 
     if volume is not None and not goes_with_claim(volume):
         deletion = facts.last(key, "delete")
         hint = command("`knarr undo {}` brings it back", deletion.entry if deletion else "")
-        plan.missing.append(_waiting(claim, f"{key} was deleted {author_of(deletion)}", hint))
+        plan.missing.append(_missing_volume_note(claim, f"{key} was deleted {author_of(deletion)}", hint))
     elif volume is not None and not is_local_path(volume):
         hint = f"restore the volume with its storage system's tools. {_start_empty(claim)}"
-        plan.missing.append(_waiting(claim, f"its data was deleted with {key}", hint))
+        plan.missing.append(_missing_volume_note(claim, f"its data was deleted with {key}", hint))
     elif search is None:
         plan.missing.append(_needs_administrator(facts, claim))
     elif search.entry:
         plan.steps.append(Step(action="restore", key=claim, resource=PERSISTENT_VOLUME_CLAIMS, bin_entry=search.entry))
     elif search.problem:
-        plan.missing.append(_waiting(claim, search.problem, "run the undo again when the node is back"))
+        plan.missing.append(_missing_volume_note(claim, search.problem, "run the undo again when the node is back"))
     elif volume is not None and not _was_used(volume):
         return False
     elif search.newer:
@@ -129,13 +131,15 @@ def _plan_deleted_volume(facts: Facts, plan: UndoPlan, claim: Key, key: Key) -> 
         hint = (
             f"to give it that data, run `{_restore_entry(claim, search.newer)}`. `{listing}` shows all that the bin has"
         )
-        plan.missing.append(_waiting(claim, text, hint))
+        plan.missing.append(_missing_volume_note(claim, text, hint))
     elif restore := _restore_backup(claim, volume):
-        plan.missing.append(_waiting(claim, "its data is not in the bin any more", f"{restore}. {_start_empty(claim)}"))
+        plan.missing.append(
+            _missing_volume_note(claim, "its data is not in the bin any more", f"{restore}. {_start_empty(claim)}")
+        )
     else:
         restore = command("knarr volume restore {} -n {}", claim.name, claim.namespace)
         hint = f"if it has a backup or other data in the bin, run `{restore}`. {_start_empty(claim)}"
-        plan.missing.append(_waiting(claim, "its data is not in the bin any more", hint))
+        plan.missing.append(_missing_volume_note(claim, "its data is not in the bin any more", hint))
     return True
 
 
@@ -154,13 +158,13 @@ def _restore_backup(claim: Key, volume: Object | None, flags: str = "") -> str:
     return f"to give the claim its backup of {backup.time}, run `{restore}{flags}`"
 
 
-def _waiting(claim: Key, why: str, hint: str) -> Note:
+def _missing_volume_note(claim: Key, why: str, hint: str) -> Note:
     return Note(f"{claim} has no volume, so its pods wait: {why}", hint, claim)
 
 
 def _needs_administrator(facts: Facts, claim: Key) -> Note:
     hint = f"ask an administrator to run `{command('knarr undo {}', facts.entry.id)}` before the data leaves the bin"
-    return _waiting(claim, "you may not restore volumes", hint)
+    return _missing_volume_note(claim, "you may not restore volumes", hint)
 
 
 def _start_empty(claim: Key) -> str:
@@ -248,7 +252,7 @@ def _loss(facts: Facts, what: str, key: Key, volume: Object) -> Note:
     return Note(text, key=key, is_for_good=is_disk_low and _was_used(volume))
 
 
-def way_to_former_data(facts: Facts, claim: Key, former: Object) -> str:
+def former_data_hint(facts: Facts, claim: Key, former: Object) -> str:
     """The hint for a deleted claim whose name another claim has now."""
     volume, search = volume_key(former), facts.bins.get(claim)
     if search is not None and search.entry and _was_bound(facts, former):

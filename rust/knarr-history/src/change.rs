@@ -199,7 +199,7 @@ impl RecordedChange {
     }
 
     /// Copies the bytes, so that the change no longer keeps its whole block in memory.
-    pub(crate) fn detached(mut self) -> Self {
+    pub(crate) fn with_copied_bytes(mut self) -> Self {
         let versions = self.before.iter_mut().chain(&mut self.after).map(|version| &mut version.value);
         for bytes in versions.chain([&mut self.key, &mut self.author]) {
             *bytes = Bytes::copy_from_slice(bytes);

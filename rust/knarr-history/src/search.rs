@@ -152,7 +152,7 @@ impl View {
                     return Ok(());
                 }
                 page.bytes += change.value_bytes();
-                page.changes.push(change.detached());
+                page.changes.push(change.with_copied_bytes());
             }
             page.blocks += 1;
             if page.blocks >= PAGE_BLOCKS_MAX {

@@ -84,7 +84,7 @@ def test_a_copy_leaves_the_originals_settings_alone_even_with_its_file(tmp_path:
     file.write_text(json.dumps({name.replace("_", "-"): value for name, value in (saved | own).items()}))
     given = startup.merge_settings(directory, str(file), {}, print).values
     saved["logs_store"] = "http://logs.example.com:9428"
-    restored_copy.separate_settings(resolve_config(directory, given), saved, given, print).save()
+    restored_copy.settings_of_copy(resolve_config(directory, given), saved, given, print).save()
 
     config = startup.configure(startup.merge_settings(directory, str(file), {}, print), print)
     assert [name for name in saved if getattr(config, name)] == ["logs_store"]

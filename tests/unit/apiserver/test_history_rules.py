@@ -247,7 +247,7 @@ def test_paths_of_the_past(path, expected):
     try:
         target = past.parse_target(path)
         past.check_kind(target, KINDS)
-        outcome = target.home, target.right.verb
+        outcome = target.home, target.required_right.verb
     except StatusError as error:
         outcome = error.code
     assert outcome == expected

@@ -46,7 +46,7 @@ def read_past(context: RouteContext, request: Request, target: past.Target) -> R
     with _turns.take(request.user):
         is_stale = not history.sync()
         access = _access(context, history, request.user)
-        first = access.require(target.home, target.right)
+        first = access.require(target.home, target.required_right)
         past.check_kind(target, context.registry.kinds)
         moment = past.find_moment(history, request.params["when"], clock.now().timestamp(), is_stale)
         if moment.revision < first:

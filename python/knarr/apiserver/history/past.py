@@ -33,7 +33,7 @@ class Target(NamedTuple):
         return home_of(self.group, self.resource, self.namespace, self.name)
 
     @property
-    def right(self) -> Right:
+    def required_right(self) -> Right:
         return Right("get" if self.name else "list", self.group, self.resource, self.name)
 
 

@@ -110,7 +110,7 @@ def restore_snapshot(
         unlisted_volumes = inspect_objects(config, scratch / "store", is_copy, say)
         # A copy's group is no other group's successor, so no host of the original follows it or stops for it.
         if is_copy:
-            config = restored_copy.separate_settings(config, contents.about["settings"], given, say)
+            config = restored_copy.settings_of_copy(config, contents.about["settings"], given, say)
             group, former = Group(new_id), []
         else:
             earlier = (group_record.parse_group(contents.about.get("group")), record.latest if record else None)

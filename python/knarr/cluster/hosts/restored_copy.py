@@ -33,7 +33,7 @@ MASTER_LISTS: Final = (
 )
 
 
-def separate_settings(config: Config, saved: Mapping[str, Any], given: Mapping[str, Any], say: Say) -> Config:
+def settings_of_copy(config: Config, saved: Mapping[str, Any], given: Mapping[str, Any], say: Say) -> Config:
     """The settings of a copy, with a new id. saved: the original's settings. given: the flags and the file."""
     values: dict[str, Any] = {
         name: DEFAULTS[name]

@@ -77,7 +77,7 @@ class Check:
         state.report = replace(state.report, due_at=host.now() + INTERVAL_SECONDS)
         self._publish(before)
         for setting, receiver in host.receivers.items():
-            self._attend(setting, receiver, is_sender)
+            self._deliver_or_probe(setting, receiver, is_sender)
         if sighting != UNFINISHED:
             self._send_heartbeat()
         pause = max(self._interval(sighting) - (host.now() - began), PAUSE_SECONDS_MIN)
@@ -114,7 +114,7 @@ class Check:
         if self._state.ledger != before:
             self._host.share(self._peers, self._state.ledger)
 
-    def _attend(self, setting: str, receiver: Receiver, is_sender: bool) -> None:
+    def _deliver_or_probe(self, setting: str, receiver: Receiver, is_sender: bool) -> None:
         """Deliver what a receiver lacks. If that is nothing, find out whether it works."""
         state = self._state
         waiting = [each for each in state.ledger.outbox if is_sender and setting not in each.delivered]

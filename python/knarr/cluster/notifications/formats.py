@@ -36,27 +36,27 @@ class Body(NamedTuple):
 
 def encode(message: Message, service: Service) -> Body:
     if service == "slack":
-        text = _fit(message, SLACK_LENGTH_MAX, _escape_for_slack)
+        text = _shorten_to_fit(message, SLACK_LENGTH_MAX, _escape_for_slack)
         section = {"type": "section", "text": {"type": "plain_text", "text": text, "emoji": False}}
         # Slack parses the outer text, which a phone shows. It gets only the title.
         payload = {"text": message.title, "blocks": [section], "unfurl_links": False, "unfurl_media": False}
         return Body(_JSON, json.dumps(payload).encode())
     if service == "discord":
         block = "```\n{}\n```"
-        text = _fit(message, DISCORD_LENGTH_MAX - len(block), lambda line: line.replace("`", "'"))
+        text = _shorten_to_fit(message, DISCORD_LENGTH_MAX - len(block), lambda line: line.replace("`", "'"))
         payload = {"content": block.format(text), "allowed_mentions": {"parse": []}, "flags": _DISCORD_SUPPRESS_EMBEDS}
         return Body(_JSON, json.dumps(payload).encode())
-    return Body("text/plain; charset=utf-8", f"{_fit(message, TEXT_BYTES_MAX - 1, str)}\n".encode())
+    return Body("text/plain; charset=utf-8", f"{_shorten_to_fit(message, TEXT_BYTES_MAX - 1, str)}\n".encode())
 
 
 def _escape_for_slack(line: str) -> str:
     return line.replace("&", "&amp;").replace("<", "&lt;").replace(">", "&gt;")
 
 
-def _fit(message: Message, bytes_max: int, escape: Callable[[str], str]) -> str:
+def _shorten_to_fit(message: Message, bytes_max: int, escape: Callable[[str], str]) -> str:
     """The longest form that fits. The last hints go first, then the last entries. No line is cut: a part of a command
     could do harm."""
-    entries = [(escape(_defuse(line)), escape(_defuse(hint))) for line, hint in message.entries]
+    entries = [(escape(_neutralize_markup(line)), escape(_neutralize_markup(hint))) for line, hint in message.entries]
     shown = hinted = len(entries)
     while True:
         lines = [message.title]
@@ -75,7 +75,7 @@ def _fit(message: Message, bytes_max: int, escape: Callable[[str], str]) -> str:
             shown -= 1
 
 
-def _defuse(text: str) -> str:
+def _neutralize_markup(text: str) -> str:
     text = text if text.isprintable() else printable(text)
     for pattern, replacement in _MARKUP:
         text = re.sub(pattern, replacement, text)

@@ -67,19 +67,22 @@ def of_host(config: Config) -> list[Expiring]:
         *_authorities(config, datetime.now(UTC)),
         *_host_certificates(config),
         *_kubeconfigs(config),
-        *(_foreign(each.subject, each.certificate, each.hint) for each in supplied_certificates(config)),
+        *(
+            _expiry_of_foreign_certificate(each.subject, each.certificate, each.hint)
+            for each in supplied_certificates(config)
+        ),
     ]
-    return _due(expiries)
+    return _describe_due(expiries)
 
 
 def of_cluster(config: Config, nodes: Count | None, failed_secrets: Sequence[str]) -> list[Expiring]:
     """Like `of_host`. nodes: their `counts`. failed_secrets: those that ACME could not renew, as NAMESPACE/NAME."""
     may_have_silent_nodes = nodes is not None and nodes.get("ready") != nodes["total"]
     silent = _silent_nodes(config) if may_have_silent_nodes else ()
-    return _due([*_acme_certificates(config, failed_secrets), *silent])
+    return _describe_due([*_acme_certificates(config, failed_secrets), *silent])
 
 
-def _due(expiries: Sequence[Expiry]) -> list[Expiring]:
+def _describe_due(expiries: Sequence[Expiry]) -> list[Expiring]:
     now = datetime.now(UTC)
     return [_describe(each, now) for each in sorted(expiries, key=lambda each: each.end) if _is_due(each, now)]
 
@@ -110,7 +113,7 @@ def _describe(expiry: Expiry, now: datetime) -> Expiring:
     }
 
 
-def _foreign(subject: str, certificate: x509.Certificate, hint: str) -> Expiry:
+def _expiry_of_foreign_certificate(subject: str, certificate: x509.Certificate, hint: str) -> Expiry:
     """A certificate of any lifetime. A short-lived one is usually renewed with a third left, so it is due later."""
     end = certificate.not_valid_after_utc
     lifetime = end - certificate.not_valid_before_utc
@@ -167,7 +170,7 @@ def _kubeconfigs(config: Config) -> Iterator[Expiry]:
             connection = load_kubeconfig(path)
             for certificate in filter(is_ours, parse_certificates(connection.certificate or b"")[:1]):
                 hint = f"{copy}, or sign a new one for its user; see docs/operating/certificates.md"
-                yield _foreign(f"the certificate in {path}", certificate, hint)
+                yield _expiry_of_foreign_certificate(f"the certificate in {path}", certificate, hint)
 
 
 def _callers_kubeconfigs(config: Config) -> list[Path]:
@@ -183,7 +186,9 @@ def _acme_certificates(config: Config, failed_secrets: Sequence[str]) -> Iterato
         secret = find(config, f"/api/v1/namespaces/{namespace}/secrets/{name}")
         hint = f"remove the cause that `knarr get events -n {namespace}` gives; knarr tries again within an hour"
         for certificate in parse_certificates(rotation_state.secret_value(secret, "tls.crt").encode())[:1]:
-            yield _foreign(f"the certificate in the Secret {key} cannot be renewed, and", certificate, hint)
+            yield _expiry_of_foreign_certificate(
+                f"the certificate in the Secret {key} cannot be renewed, and", certificate, hint
+            )
 
 
 def _silent_nodes(config: Config) -> Iterator[Expiry]:

@@ -40,9 +40,9 @@ def faults(survey: Survey) -> Iterator[Finding]:
                 survey.record_unchecked(f"master {name}", error)
         else:
             survey.unchecked += (printable(f"on {name}, {each}") for each in verdict["unchecked"])
-            yield from (_naming_host(finding_from_dict(each), name) for each in verdict["findings"])
+            yield from (_with_host_name(finding_from_dict(each), name) for each in verdict["findings"])
 
 
-def _naming_host(finding: Finding, name: str) -> Finding:
+def _with_host_name(finding: Finding, name: str) -> Finding:
     """A host's messages say "this host" and "here", and its hints are to be followed there."""
     return replace(finding, message=f"on {name}: {finding.message}") if finding.object == host_ref(name) else finding

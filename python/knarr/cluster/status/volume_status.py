@@ -50,7 +50,7 @@ def status(config: Config, masters: Sequence[Master], survey: VolumeSurvey) -> V
         return {}
     owners = _masters_that_back_up(config)
     working = {config.node_name, *(each["name"] for each in masters if not each["problem"])}
-    stall = _why_nobody_works(owners, masters) if working.isdisjoint(owners) else ""
+    stall = _why_backups_have_stopped(owners, masters) if working.isdisjoint(owners) else ""
     counts = Counter(each.verdict for each in states)
     failure = _describe_fault(states, owners, stall, now)
     if failure is None and _expects_backups(config, states) and _have_left(owners, masters):
@@ -91,10 +91,10 @@ def _expects_backups(config: Config, states: Sequence[VolumeBackupState]) -> boo
 
 def _stopped_error(owners: Sequence[str]) -> Refusal:
     message = f"no backups of volumes are made, because {owners[0]} has left the cluster"
-    return Refusal(message, f"{_takeover(owners[0])}. To keep the earlier backups, PLACE is their disk or bucket")
+    return Refusal(message, f"{_takeover_hint(owners[0])}. To keep the earlier backups, PLACE is their disk or bucket")
 
 
-def _takeover(lost: str) -> str:
+def _takeover_hint(lost: str) -> str:
     return command("run `knarr host remove {} --restore --volume-backup-dir PLACE` on a master", lost)
 
 
@@ -111,11 +111,11 @@ def _have_left(owners: Sequence[str], masters: Sequence[Master]) -> bool:
     return bool(owners and masters) and not any(each["name"] in owners for each in masters)
 
 
-def _why_nobody_works(owners: Sequence[str], masters: Sequence[Master]) -> str:
+def _why_backups_have_stopped(owners: Sequence[str], masters: Sequence[Master]) -> str:
     if not owners:
         return f"backups of volumes are off; to turn them on, {_TURN_ON}"
     if _have_left(owners, masters):
-        return f"no backups are made, because {owners[0]} has left the cluster; {_takeover(owners[0])}"
+        return f"no backups are made, because {owners[0]} has left the cluster; {_takeover_hint(owners[0])}"
     return f"no master that backs up volumes works; start {' or '.join(owners)}, or {_TURN_ON}"
 
 

@@ -119,12 +119,12 @@ class Chooser:
             problem += f", {self._excluded(group, other)}"
         if len(group.members) > 1 or len(group.claims) > 1:
             problem += f". The volumes of {_titles(group)} must be on one node"
-        hint = f"nothing was changed. {self._cure(group, strays, host)}"
+        hint = f"nothing was changed. {self._move_hint(group, strays, host)}"
         if binder and len(set(hosts.values())) == 1 and other in survey.nodes:
             hint += f". Or run `up` on {other}, with the files there"
         return Refusal(problem, hint)
 
-    def _cure(self, group: Group, strays: dict[str, str], host: str) -> str:
+    def _move_hint(self, group: Group, strays: dict[str, str], host: str) -> str:
         survey = self._survey
         if not all(map(survey.is_local, strays)):
             return f"Copy the data to a volume on {host}; knarr moves only volumes of {PROVISIONED_BY[1]}"

@@ -225,7 +225,7 @@ async def _run_controllers(
         await asyncio.Event().wait()  # There are no controllers. Returning would look like the end of a term.
     finally:
         for runner in runners:
-            runner.leave()
+            runner.unsubscribe_all()
 
 
 def _start_catalog(

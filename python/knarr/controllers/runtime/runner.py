@@ -111,7 +111,7 @@ class Runner:
         self._debounced_until: dict[str, float] = {}
 
     def connect(self, source: Source, subscription: int, wakes: Wakes) -> None:
-        """Queue the keys that a source's subscription reports, until `leave` is called."""
+        """Queue the keys that a source's subscription reports, until `unsubscribe_all` is called."""
         self._subscriptions.append((source, subscription))
 
         def enqueue(keys: list[str]) -> None:
@@ -183,10 +183,10 @@ class Runner:
         self._ownership.part(number)
         del self._identities[resource]
 
-    def leave(self) -> None:
+    def unsubscribe_all(self) -> None:
         """End all subscriptions that fill the queue."""
         for source, subscription in self._subscriptions:
-            source.leave(subscription)
+            source.unsubscribe(subscription)
         self._subscriptions.clear()
         for resource in list(self._owner_kinds):
             self.unfollow_ownership(resource)

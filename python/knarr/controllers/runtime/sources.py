@@ -97,7 +97,7 @@ class Source:
     def read(self, subscription: int, reader: Reader) -> None:
         self._readers.append((subscription, reader))
 
-    def leave(self, subscription: int) -> None:
+    def unsubscribe(self, subscription: int) -> None:
         """End a subscription and its reader."""
         self._readers = [reader for reader in self._readers if reader[0] != subscription]
         self.view.unsubscribe(subscription)
@@ -161,7 +161,7 @@ class CatalogSources:
                 if source := self._shared.get(resource):
                     subscription = source.view.subscribe("itself", fields)
                     source.read(subscription, lambda keys: self._changed.set())
-                    subscriptions.callback(source.leave, subscription)
+                    subscriptions.callback(source.unsubscribe, subscription)
             await self._discover()
 
     async def _discover(self) -> None:

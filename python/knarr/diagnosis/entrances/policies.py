@@ -238,8 +238,10 @@ class Policies:
         """The workloads that can look up a name and connect, and OUTSIDE if some address is let in."""
         rules = [each for each in self._rules(target.replicas, "ingress") if each.covers(target)]
         if not self.selecting(target.replicas, "ingress") or any(not each.peers for each in rules):
-            stopped = {client_of(each) for each in self._restricted if not self._gets_through(each, target)}
-            return self._everybody - stopped if stopped else self._everybody
+            stopped = {
+                client_of(each) for each in self._egress_restricted_replicas if not self._gets_through(each, target)
+            }
+            return self._all_clients - stopped if stopped else self._all_clients
         has_addresses = _admits_addresses(rules)
         candidates = self._all_replicas if has_addresses else self._peers(rules)
         found = frozenset(client_of(each) for each in candidates if self._gets_through(each, target))
@@ -266,11 +268,11 @@ class Policies:
         return [each for namespace in self._objects.namespaces_with_pods for each in self._objects.replicas(namespace)]
 
     @cached_property
-    def _restricted(self) -> list[Replicas]:
+    def _egress_restricted_replicas(self) -> list[Replicas]:
         return [each for each in self._all_replicas if self.selecting(each, "egress")]
 
     @cached_property
-    def _everybody(self) -> frozenset[Client]:
+    def _all_clients(self) -> frozenset[Client]:
         return frozenset((OUTSIDE, *map(client_of, self._all_replicas)))
 
     # ---- signs of a mistake ----
@@ -284,7 +286,7 @@ class Policies:
         """A client whose policy names these pods, but allows the Service's port instead of theirs."""
         if self._objects.foreign_policy:
             return None
-        naming = self._naming.get(target.replicas, ())
+        naming = self._egress_rules_by_target.get(target.replicas, ())
         self._objects.budget.spend(target.replicas.sample.namespace, len(naming))
         for client, rule in naming:
             if rule.covers(target._replace(port=service_port)) and not self._lets_out(client, target):
@@ -293,7 +295,7 @@ class Policies:
         return None
 
     @cached_property
-    def _naming(self) -> dict[Replicas, list[tuple[Replicas, Rule]]]:
+    def _egress_rules_by_target(self) -> dict[Replicas, list[tuple[Replicas, Rule]]]:
         """For pods, the egress rules that select them by their labels, each after its client."""
         found = defaultdict(list)
         for namespace in self._objects.namespaces_with_pods:

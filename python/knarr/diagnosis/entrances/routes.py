@@ -176,7 +176,7 @@ class Routes:
             attached = [
                 (listener, hosts)
                 for listener in listeners
-                if self._takes(namespace, listener, route, ref) and (hosts := _shared_hosts(route, listener))
+                if self._listener_accepts(namespace, listener, route, ref) and (hosts := _shared_hosts(route, listener))
             ]
             if parent is None or not attached:
                 way = Way(end=obstacle("route", "NoListener" if parent else "MissingGateway", name=name))
@@ -188,7 +188,7 @@ class Routes:
             for listener, hosts in attached:
                 yield from self._at_listener(route, listener, hosts, self._gateway_controller(parent, listener))
 
-    def _takes(self, namespace: str, listener: Object, route: Object, ref: Object) -> bool:
+    def _listener_accepts(self, namespace: str, listener: Object, route: Object, ref: Object) -> bool:
         if ref.get("sectionName") not in (None, listener.get("name")) or ref.get("port") not in (
             None,
             listener["port"],

@@ -82,10 +82,10 @@ def _finalized(ref: Ref, event: str, finalizers: list[str], stake: str = "") -> 
 
 
 def _finalizers(change: Change, ref: Ref, item: Object | None) -> list[str]:
-    return _foreign(change.finalizers.get(ref) or at(item, "metadata", "finalizers"))
+    return _unknown_finalizers(change.finalizers.get(ref) or at(item, "metadata", "finalizers"))
 
 
-def _foreign(finalizers: Iterable[str] | None) -> list[str]:
+def _unknown_finalizers(finalizers: Iterable[str] | None) -> list[str]:
     return [each for each in finalizers or () if not _KNOWN_FINALIZER.fullmatch(each)]
 
 
@@ -103,8 +103,8 @@ def _taken_along(change: Change, write: Write) -> Iterator[Unknown]:
         event = "it goes with its namespace"
         yield from _custom_deletions(change, [each for each in custom if each.namespaced], write.name, event)
         for key, names in change.finalizers.items():
-            if key[1] == write.name and _foreign(names):
-                yield _finalized(Ref(*key), event, _foreign(names))
+            if key[1] == write.name and _unknown_finalizers(names):
+                yield _finalized(Ref(*key), event, _unknown_finalizers(names))
     elif write.resource == resources.CUSTOM_RESOURCE_DEFINITIONS:
         defined = [each for each in custom if each.group_resource == write.name]
         yield from _custom_deletions(change, defined, "", "it goes with its definition")

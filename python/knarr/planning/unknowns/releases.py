@@ -39,7 +39,7 @@ def find(change: Change) -> Iterator[Unknown]:
             replaced.add(ref_of(workload))
             message = _replacement(change, workload)
         else:
-            message = _newcomer(change, workload) if workload.start and not workload.ready_before else ""
+            message = _describe_new_workload(change, workload) if workload.start and not workload.ready_before else ""
         if message:
             yield unknown("ungated", ref_of(workload), message)
     yield from _directories(change)
@@ -79,7 +79,7 @@ def _replacement(change: Change, workload: WorkloadChange) -> str:
         fields = list(dict.fromkeys(field for field, doubt in unprobed if doubt == gap))
     if not gap:
         return ""
-    stake = format_count(workload.ready_before, "working pod") + _behind(services)
+    stake = format_count(workload.ready_before, "working pod") + _services_phrase(services)
     if has_data:
         stake += " with data"
     return f"a change of {format_names(fields)} replaces {stake}, and {gap}"
@@ -120,7 +120,7 @@ def _has_outdated_pods(item: Object) -> bool:
     return bool(updated < (status.get("replicas") or status.get("currentNumberScheduled") or 0))
 
 
-def _newcomer(change: Change, workload: WorkloadChange) -> str:
+def _describe_new_workload(change: Change, workload: WorkloadChange) -> str:
     """A new workload whose pods get the requests of a Service that works today, as a canary's do."""
     write = change.written.get(ref_of(workload))
     if write is None or write.after is None:
@@ -139,7 +139,7 @@ def _newcomer(change: Change, workload: WorkloadChange) -> str:
     }
     services = [each for each in services if name_of(each) in working]
     gap = services and (_probe_gap(spec, spec, [""], services) or _unready_gap(change, namespace, services))
-    return f"it puts {format_count(workload.start, 'new pod')}{_behind(services)}, and {gap}" if gap else ""
+    return f"it puts {format_count(workload.start, 'new pod')}{_services_phrase(services)}, and {gap}" if gap else ""
 
 
 def _versions(change: Change, ref: Ref) -> tuple[Object | None, Object | None]:
@@ -177,7 +177,7 @@ def _services(change: Change, namespace: str, labels: dict[str, str], spec: Obje
     ]
 
 
-def _behind(services: list[Object]) -> str:
+def _services_phrase(services: list[Object]) -> str:
     return f" behind the Service {format_names(sorted(map(name_of, services)))}" if services else ""
 
 
@@ -264,7 +264,7 @@ def _mounted_files(change: Change, replaced: set[Ref]) -> Iterator[Unknown]:
             # A node keeps the files of a deleted object, unless it is optional.
             is_reached = any(_uses_any(each, keys) and (write.after or each.is_optional) for each in uses)
             workload = change.census.workload_of(pods)
-            if not is_reached or not pods.ready or workload in replaced or _stops(change, workload):
+            if not is_reached or not pods.ready or workload in replaced or _is_deleted(change, workload):
                 continue
             if pods.has_data or _services(change, write.namespace, pods.labels):
                 reached[workload] = reached.get(workload, 0) + pods.ready
@@ -275,6 +275,6 @@ def _mounted_files(change: Change, replaced: set[Ref]) -> Iterator[Unknown]:
             yield unknown("ungated", ref_of(write), message)
 
 
-def _stops(change: Change, workload: Ref) -> bool:
+def _is_deleted(change: Change, workload: Ref) -> bool:
     write = change.written.get(workload)
     return write is not None and write.after is None

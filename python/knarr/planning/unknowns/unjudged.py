@@ -60,9 +60,9 @@ def find(change: Change) -> Iterator[Unknown]:
         elif not changes_content(write):
             continue
         elif resource.group in BUILT_IN_GROUPS:
-            message = _BY_KIND.get(resource.kind, _any_kind)(change, write)
+            message = _BY_KIND.get(resource.kind, _describe_unknown_kind)(change, write)
         else:
-            message = _any_kind(change, write)
+            message = _describe_unknown_kind(change, write)
         if message:
             yield unknown("not-judged", ref_of(write), message)
 
@@ -89,9 +89,9 @@ def _addresses(endpoint_slice: Object) -> set[str]:
     return {address for each in endpoint_slice.get("endpoints") or () for address in each["addresses"]}
 
 
-def _any_kind(change: Change, write: Write) -> str:
+def _describe_unknown_kind(change: Change, write: Write) -> str:
     start = f"a plan does not know what a {write.resource.kind} does"
-    touched = format_names(sorted(_touched(change, write)))
+    touched = format_names(sorted(_referenced_objects(change, write)))
     if touched:
         return f"{start} to {touched}"
     count = sum(each.count for each in change.census.pods(write.namespace))
@@ -102,7 +102,7 @@ def _any_kind(change: Change, write: Write) -> str:
     return f"{start} to the {format_count(count, 'pod')} in {scope}" if count else start
 
 
-def _touched(change: Change, write: Write) -> set[str]:
+def _referenced_objects(change: Change, write: Write) -> set[str]:
     """The running workloads, the claims and the Services that an object names or selects."""
     values = list(nested_values([content_of(write.before), content_of(write.after)]))
     names = {each for each in values if isinstance(each, str)}

@@ -204,7 +204,7 @@ impl<'a, 'h> Evaluator<'a, 'h> {
                 if matches!((rule, &self.meter), (CostRule::Pairs { .. }, _) | (CostRule::Sets(_), Some(_))) {
                     // The work may be quadratic, so it is charged before it is done.
                     self.charge(call_cost(*rule, &values, &Val::Null))?;
-                    self.meter_pairs(&values)?;
+                    self.meter_quadratic_call(&values)?;
                     check_overloads(name, guard, &values)?;
                     return self.charge_memory(function(name, &values));
                 }

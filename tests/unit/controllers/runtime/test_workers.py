@@ -261,7 +261,7 @@ async def test_a_plan_may_queue_other_keys_and_a_filter_may_skip_them():
         bench.change("skipped", 2)
         bench.change("broken", 3)
         await asyncio.sleep(1)
-        bench.runner.leave()
+        bench.runner.unsubscribe_all()
         bench.change("later", 4)
     assert sorted(key for _, key in bench.reconciled) == ["n/broken", "n/delegated", "n/p"]
 

@@ -46,7 +46,7 @@ impl<'a> Evaluator<'a, '_> {
     }
 
     /// Counts a call that compares each element with all others.
-    pub(super) fn meter_pairs(&mut self, args: &[Val<'a>]) -> Result<()> {
+    pub(super) fn meter_quadratic_call(&mut self, args: &[Val<'a>]) -> Result<()> {
         let before = self.memory.as_values();
         self.meter_arguments(args)?;
         let rounds = args.iter().filter_map(Val::size).min().unwrap_or(0);
