@@ -92,7 +92,7 @@ def options_of(context: click.Context) -> dict[str, list[str]]:
     for option in context.command.params:
         if isinstance(option, click.Option) and (record := option.get_help_record(context)):
             flag, description = record
-            if option.opts[-1] == "--data-dir":  # its help shows the default of the current user
+            if option.opts[-1] == "--data-dir":  # this option's help shows the default of the current user
                 description = f"{location_flags.DATA_DIR.help} [default: {DATA_DIR_DEFAULT}]"
             rows[option.opts[-1]] = [f"`{flag}`", " ".join(description.split()).replace("<", "&lt;")]
     return rows

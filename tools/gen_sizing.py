@@ -32,7 +32,7 @@ def fit(amounts: Mapping[int, float]) -> tuple[float, float]:
 
 
 def table(sections: Mapping[str, Section]) -> str:
-    """It has the rows that both runs have. Raises LookupError if there are not two."""
+    """The sizing table, with the rows that both runs have. Raises LookupError if there are not two."""
     arguments = [key.removeprefix("failover/") for key in sections if key.startswith("failover/")]
     sizes = sorted(int(each) for each in arguments if each.isdigit())[-2:]
     if len(sizes) < 2:

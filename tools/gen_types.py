@@ -148,4 +148,4 @@ def annotation(shape: str, names: dict[int, str]) -> str:
         return f"dict[str, {annotation(shape[2:], names)}]"
     if shape.startswith("#"):
         return names[int(shape[1:])]
-    return WORDS.get(shape, "Any")  # the others are a type or something else
+    return WORDS.get(shape, "Any")  # the other shapes are a type or something else

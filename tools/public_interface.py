@@ -170,7 +170,7 @@ def _call(path: str, function: Any) -> Iterator[str]:
     except ValueError:  # an exception class without a constructor of its own
         return
     yield f"call {path}({', '.join(arguments)})"
-    # imported by whatever uses it; the releases themselves lack it
+    # `knarr._released` is imported by whatever uses it. The releases themselves lack that module.
     earlier = getattr(sys.modules.get("knarr._released"), "EARLIER", {}).get(function)
     if isinstance(earlier, tuple):
         position, moved = earlier
@@ -189,7 +189,7 @@ def _arguments(function: Any) -> list[str]:
         elif parameter.kind is parameter.VAR_KEYWORD:
             arguments.append("**kwargs")
         elif parameter.kind is parameter.KEYWORD_ONLY and parameter.name.startswith("_"):
-            continue  # It is private.
+            continue  # The parameter is private.
         elif parameter.name != "self":
             if parameter.kind is parameter.KEYWORD_ONLY and not {"*", "*args"} & set(arguments):
                 arguments.append("*")

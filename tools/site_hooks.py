@@ -53,7 +53,7 @@ def link_on_site(link: re.Match[str], directory: Path) -> str:
     if target == ROOT / CHANGELOG:
         return link[0].replace("](../", "](", 1)
     if not target.exists() or (target.is_file() and target.is_relative_to(DOCS)):
-        return link[0]  # MkDocs checks it.
+        return link[0]  # MkDocs checks this link.
     path = target.relative_to(ROOT).as_posix()
     return link["text"] if path in link["text"] else f"{link['text']} (`{path}`)"
 

@@ -715,7 +715,7 @@ class NodeServer:
 
     @property
     def port(self) -> int:
-        """The port it listens on; 0 before `start`."""
+        """The port the server listens on; 0 before `start`."""
 
     def reload_certificate(self) -> None:
         """Reload the files of the certificate and of the clients' CA. Raises OSError, ValueError."""

@@ -19,11 +19,11 @@ CORRECTIONS: dict[str, list[str]] = {
     "core.v1.Lifecycle.stopSignal": ["ContainerStopSignals"],  # no marker
     "core.v1.VolumeMountStatus.volumeStatus": ["ImageVolumeWithDigest"],  # the marker is on its only field
     "core.v1.VolumeStatus.image": [],
-    "core.v1.ContainerStatus.stopSignal": [],  # Kubernetes keeps it
+    "core.v1.ContainerStatus.stopSignal": [],  # Kubernetes keeps this field
     "core.v1.PodLogOptions.stream": [],  # a query parameter
     "core.v1.TypedObjectReference.namespace": [],  # a claim loses its whole dataSourceRef
     "core.v1.VolumeProjection.podCertificate": ["PodCertificateRequest"],  # the marker names no gate
-    "storage.v1.CSIDriverSpec.storageCapacity": [],  # its gate was removed
+    "storage.v1.CSIDriverSpec.storageCapacity": [],  # the field's gate was removed
 }
 
 
@@ -48,7 +48,10 @@ def read_gates(sources: Sources) -> dict[str, Gate]:
 
 
 def _applies(spec: Mapping[str, str]) -> bool:
-    """By default, Kubernetes stays compatible with its previous release."""
+    """Whether a gate's spec applies to this release.
+
+    By default, Kubernetes stays compatible with its previous release.
+    """
     since, compatible = (int(spec.get(key, "1.0").split(".")[1]) for key in ("version", "minCompatibilityVersion"))
     return since <= MINOR and compatible < MINOR
 

@@ -105,7 +105,7 @@ class _AgentClient(HttpClient):
         try:
             async for chunk in super().stream(path, params=params, accept=accept, on_open=opened):
                 yield chunk
-                del chunk  # Free it while the watch is idle.
+                del chunk  # Free the chunk while the watch is idle.
         except ConnectionFailed:
             self._on_connection_lost()
             raise
@@ -178,7 +178,7 @@ class _ProxyClient(_AgentClient):
             try:
                 async for chunk in super().stream(path, **options):
                     yield chunk
-                    del chunk  # Free it while the watch is idle.
+                    del chunk  # Free the chunk while the watch is idle.
             except Forbidden as error:  # The refusal comes before the first chunk.
                 if was_separate:
                     raise

@@ -65,8 +65,8 @@ class Record:
     storage_class: str = ""
     access_modes: str = ""  # separated by commas
     claim_uid: str = ""
-    is_reused: str = ""  # "true" once a second claim has mounted it
-    exceeded: str = ""  # the size that it has passed, which an Event has reported
+    is_reused: str = ""  # "true" once a second claim has mounted the volume
+    exceeded: str = ""  # the size that the volume has passed, which an Event has reported
     mounted_inode: str = ""  # the inode of the directory that the last container got
     mounted_since: str = ""  # when that took the place of another one, in RFC 3339
     # The UID of the last pod that mounted the volume. A pod with one claim does not replace a pod with several.
@@ -138,8 +138,8 @@ class Lineage:
     """Tells the data of a claim from other data that has had the same name. A directory that starts empty gets new
     values for both, even at the path of an earlier one."""
 
-    origin: str  # A move and a restore keep it.
-    series: str  # Only a move keeps it. A backup can push out only older ones of its own series.
+    origin: str  # A move and a restore keep the origin.
+    series: str  # Only a move keeps the series. A backup can push out only older backups of its own series.
 
     @classmethod
     def of(cls, directory: Path, record: Record) -> Lineage:

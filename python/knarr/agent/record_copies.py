@@ -29,7 +29,7 @@ def save(volume: Path, record: Mapping[str, str], original: Path) -> None:
 
 
 def read(volume: Path) -> dict[str, str]:
-    """Empty if there is no readable copy."""
+    """The copy of a volume's record; empty if there is no readable copy."""
     try:
         return dict(json.loads(_file(volume).read_bytes()))
     except (OSError, ValueError, TypeError):

@@ -30,7 +30,7 @@ BIN_DIRECTORY: Final = ".bin"
 CLAIM_CHARACTERS_MAX: Final = 200  # A file name has at most 255 bytes.
 _TIME_FORMAT: Final = "%Y%m%dT%H%M%SZ"
 _NAME: Final = re.compile(r"([^_]*)_([^_]*)_(\d{8}T\d{6}Z)_([a-z]+)_([0-9a-f]{8})")
-_RECORD_NAME: Final = re.compile(r"\.?([0-9a-f]{8})\.json(\..+)?")  # or the temporary file of its write
+_RECORD_NAME: Final = re.compile(r"\.?([0-9a-f]{8})\.json(\..+)?")  # a record, or the temporary file of its write
 
 BinKey = Literal["claim", "volume"]
 Reason = Literal["deleted", "replaced", "moved", "discarded", "copy", "purging"]
@@ -41,7 +41,7 @@ Reason = Literal["deleted", "replaced", "moved", "discarded", "copy", "purging"]
 class BinEntry:
     path: Path
     id: str
-    claim: str  # NAMESPACE/NAME, or "" if it is unknown
+    claim: str  # NAMESPACE/NAME, or "" if the claim is unknown
     time: float
     reason: str
     # The record also has the other fields of a `Record`. It is empty if the disk was full.

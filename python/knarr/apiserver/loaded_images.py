@@ -24,7 +24,7 @@ class PinnedImage(NamedTuple):
 
 
 def pin_loaded_image(local: Local, name: str, *, looks_only: bool) -> PinnedImage | None:
-    """None if no image was loaded under this name."""
+    """Pin a loaded image. Returns None if no image was loaded under this name."""
     try:
         listed = local.request("get", "", "v1", "configmaps", NAMESPACE, LIST).get("data") or {}
         entry = json.loads(listed[short_id(full_name(name))])

@@ -43,22 +43,23 @@ class Options(CheckedFields):
     front-proxy-ca.crt and the front-proxy-client files.
     """
 
-    store_dir: str  # With etcd, it is used only for snapshots.
+    store_dir: str  # With etcd, the directory is used only for snapshots.
     pki_dir: str
     address: str
     port: int
     service_cidr: str
     pod_ranges: tuple[str, int] | None = None  # The pod network and a node's prefix length. None assigns no ranges.
     fsync: bool = True
-    settings: Mapping[str, Any] = field(default_factory=dict)  # Joining hosts inherit these.
+    settings: Mapping[str, Any] = field(default_factory=dict)  # Joining hosts inherit these settings.
     member: Mapping[str, Any] | None = None  # The Raft membership, for `_core.Store.open`.
     scheduler_config: str | None = None  # The path of a KubeSchedulerConfiguration.
     etcd: Mapping[str, Any] | None = None  # The external store, for `_core.Store.connect`.
     shares: Mapping[str, Any] = field(default_factory=dict)  # The etcd settings that joining masters inherit.
     node_ports: tuple[int, int] = NODE_PORTS  # The first and the last NodePort.
     logs: LogSettings = field(default_factory=LogSettings)
-    security: Mapping[str, Any] = field(default_factory=dict, repr=False)  # Joining masters inherit these.
-    security_fingerprints: Mapping[str, str] = field(default_factory=dict)  # Masters compare `security` by these.
+    security: Mapping[str, Any] = field(default_factory=dict, repr=False)  # Joining masters inherit these settings.
+    # Masters compare `security` by these fingerprints.
+    security_fingerprints: Mapping[str, str] = field(default_factory=dict)
     encryption_file: str | None = None  # The keys of encrypted Secrets, if they are not in `pki_dir`.
     encrypt_new: bool = False  # Whether an empty store starts with encryption.
     audit: AuditOptions | None = None
@@ -76,6 +77,6 @@ class Options(CheckedFields):
     disabled_plugins: Sequence[str] = ()  # The admission plugins that do not run.
     schedules: bool = True  # Whether `start` starts the scheduler.
     listens: bool = True  # Whether `start` opens the port. Otherwise the caller uses `gateway.serve`.
-    bare: bool = False  # Whether to create only those initial objects that kube-apiserver creates.
+    bare: bool = False  # Whether to create only the initial objects that kube-apiserver creates.
     history: HistoryOptions | None = None  # Where changes are recorded. With None, they are not.
     ipv6: Ipv6Ranges | None = None  # The IPv6 ranges that a cluster without any gets, at most one of each sort.

@@ -204,7 +204,7 @@ class ApiServer:
             authn["older_issuers"] = options.issuers[1:]
         return cls(
             store,
-            cast("list[Kind]", kinds),  # The registry takes them too, but they are not public.
+            cast("list[Kind]", kinds),  # The registry also takes kinds as documents, which are not public.
             authn,
             admission=admission,
             cold=routes.all_routes(),

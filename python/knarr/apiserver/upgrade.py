@@ -45,7 +45,7 @@ class Countdown:
 
 
 def is_held(store: _core.Store) -> bool:
-    """Level 0 is that of a new store, which gets its level without delay."""
+    """Whether the feature level is held back. Level 0 belongs to a new store, which gets its level without delay."""
     return bool(0 < store.standing()["level"] < _core.FEATURE_LEVEL)
 
 

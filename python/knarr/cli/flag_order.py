@@ -54,7 +54,7 @@ def arrange(context: click.Context, arguments: Sequence[str]) -> list[str]:
         elif isinstance(level.command, click.Group):
             name = _subcommand_name(context, level.command, rest[0])
             if (command := level.command.get_command(context, name)) is None:
-                return [*_joined(levels), *rest]  # click reports it
+                return [*_joined(levels), *rest]  # click reports the unknown command
             del rest[0]
             levels.append(_level(context, name, command))
         elif level.command.context_settings.get("allow_interspersed_args", True):
@@ -92,7 +92,7 @@ def _flag_name(word: str) -> str:
 
 
 def _global_flag(name: str) -> Flag | None:
-    from knarr.kubectl.session import GLOBAL  # Roles never get here, so they do not keep it in memory.
+    from knarr.kubectl.session import GLOBAL  # Roles never get here, so they do not keep this module in memory.
 
     return next((each for each in GLOBAL if name.replace("_", "-") in (f"--{each.name}", f"-{each.short}")), None)
 

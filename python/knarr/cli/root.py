@@ -76,7 +76,7 @@ class Verbs(click.Group):
             return None
         command: click.Command = importlib.import_module(f"knarr.cli.verbs.{cmd_name}").command
         for each in (command, *(command.commands.values() if isinstance(command, click.Group) else ())):
-            each.short_help = each.short_help or _first_sentence(each.help or "")  # click would cut it
+            each.short_help = each.short_help or _first_sentence(each.help or "")  # click would cut the sentence
         return command
 
     def resolve_command(

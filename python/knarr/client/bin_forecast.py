@@ -63,7 +63,7 @@ def _judge(name: str, host: str, inventory: Object) -> BinProblem | None:
 
 
 async def _read_inventory(client: HttpClient, host: str) -> Object:
-    """Empty if the node does not answer."""
+    """A node's inventory of volumes; empty if the node does not answer."""
     try:
         nodes = await client.list(NODES, label_selector=f"kubernetes.io/hostname={host}")
         node = next(filter(is_ready, nodes["items"]), None)

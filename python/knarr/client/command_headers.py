@@ -11,7 +11,7 @@ from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from typing import Any, Final
 
-#: Tasks inherit it, but threads and child processes do not.
+#: Tasks inherit the headers, but threads and child processes do not.
 _HEADERS: Final[ContextVar[tuple[tuple[str, str], ...]]] = ContextVar("command_headers", default=())
 
 

@@ -41,7 +41,7 @@ _ID_COUNT: Final = 16**10
 class Command:
     release: Release
     verb: str  # install, upgrade, rollback, uninstall or test
-    first: Change  # the write of a record by which it is known
+    first: Change  # the write of a record by which the command is known
     writes: list[Change] = field(default_factory=list)  # the writes of release records, oldest first
     has_ended: bool = False  # Otherwise the command was killed, or is still running.
     has_rolled_back: bool = False

@@ -34,7 +34,7 @@ class Change:
 
     revision: int
     time: datetime
-    entry: str = ""  # the id of its entry
+    entry: str = ""  # the id of the change's entry
     user: str = ""  # empty if the master that made the write records no history
     program: str = ""  # the User-Agent
     command: str = ""  # such as `knarr apply`, if the program sent one

@@ -216,7 +216,7 @@ class Informer:
         try:
             async for chunk in self._stream(params):
                 self._revision = self._sink.chunk(chunk) or self._revision
-                del chunk  # Free it, or every idle watch would hold its last chunk.
+                del chunk  # Free the chunk, or every idle watch would hold its last chunk.
         finally:
             if self._recovery is not None:
                 self._recovery.cancel()

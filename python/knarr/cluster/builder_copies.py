@@ -52,7 +52,7 @@ def remove_old(config: Config, say: Say) -> None:
         try:
             _remove(copy)
             removed.append(copy)
-        except _ERRORS as error:  # For example, a container uses it. The next call tries again.
+        except _ERRORS as error:  # For example, a container uses the copy. The next call tries again.
             why = error.stderr.strip() if isinstance(error, subprocess.CalledProcessError) else error
             say(f"warning: {copy.builder[0]} keeps its copy of {copy.name}: {why}")
     if removed:

@@ -74,7 +74,7 @@ class JoinRequest(TypedDict, total=False):
     raftCA: bool
     featureLevel: int
     replaces: bool
-    security: dict[str, str]  # The fingerprints of its security settings.
+    security: dict[str, str]  # The fingerprints of the joining host's security settings.
 
 
 class EtcdAccess(TypedDict):

@@ -72,7 +72,7 @@ class Recipe(NamedTuple):
     file: str = ""
     arguments: Sequence[str] = ()
     target: str = ""
-    flags: Sequence[str] = ()  # further ones, which both builders know
+    flags: Sequence[str] = ()  # further flags, which both builders know
 
     def command_line(self) -> list[str]:
         """The arguments for either builder. Raises Refusal."""

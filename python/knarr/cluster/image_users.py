@@ -23,7 +23,7 @@ _WARNINGS_MAX: Final = 10
 
 
 async def warnings(client: HttpClient, loaded: Mapping[Entry, str]) -> list[str]:
-    """loaded: each new image with its id in the runtime."""
+    """The warnings about newly loaded images. loaded: each new image with its id in the runtime."""
     found = [
         f"warning: pods pull {_short(entry.name)} from a registry instead, because the tag latest makes their"
         " imagePullPolicy Always\n  fix: use a tag such as :1, or set imagePullPolicy: IfNotPresent"

@@ -48,8 +48,8 @@ class Image(NamedTuple):
     """An image in the cluster's list."""
 
     entry: Entry
-    there: int  # How many nodes have it.
-    wanted: int  # How many nodes should have it.
+    there: int  # How many nodes have the image.
+    wanted: int  # How many nodes should have the image.
 
 
 def load(config: Config, source: str, nodes: Sequence[str], say: Say, *, names_users: bool = True) -> None:

@@ -54,7 +54,7 @@ def add(config: Config, request: Request, warn: Callable[[str], None]) -> list[s
             check_virtual_addresses(config, network)
             check_routes(config, network, warn)
         service_cidr = _new_service_cidr(added, service_cidrs) if added.services else None
-        if service_cidr:  # An admission policy may forbid it.
+        if service_cidr:  # An admission policy may forbid the ServiceCIDR.
             call(config, "POST", f"{SERVICE_CIDRS}?dryRun=All", service_cidr)
         if added.pods:  # The pod ranges come first, because a Service with IPv6 needs pods that have it.
             system["metadata"]["annotations"] = ipv6.annotations_with(system, added)

@@ -68,7 +68,7 @@ def up(config: Config, say: Say, take_over: bool = False) -> None:
         elif config.master:
             say(f"serving on {config.server_url}")
             say(f"kubeconfig is {config.admin_kubeconfig}")
-            if not take_over:  # Under systemd, nobody reads it.
+            if not take_over:  # Under systemd, nobody reads the next steps.
                 say_next_steps(config, say)
         else:
             say(f"node {config.node_name} is {'registered' if 'pod-network' in config.disable else 'Ready'}")
@@ -97,7 +97,7 @@ def kill_supervisor(config: Config) -> None:
     """End a running supervisor, and leave its roles to the next one. Raises Refusal."""
     if (running := supervisor_of(config)) is not None:
         update_running_settings(config)
-        running.signal(signal.SIGKILL)  # on SIGTERM it would also stop the servers
+        running.signal(signal.SIGKILL)  # on SIGTERM the supervisor would also stop the servers
         running.wait(KILL_SECONDS_MAX)
 
 

@@ -109,7 +109,8 @@ def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> None:
 
 def check_virtual_addresses(config: Config, network: IPv4Network | IPv6Network) -> None:
     """Raises Refusal if a pod or a Service in this range could take a virtual address."""
-    from knarr.cluster.settings.virtual_settings import addresses_by_flag  # `knarr status` starts faster without it
+    # `knarr status` starts faster without this import.
+    from knarr.cluster.settings.virtual_settings import addresses_by_flag
 
     for flag, addresses in addresses_by_flag(config):
         if inside := [each for each in addresses if ip_address(each) in network]:
@@ -117,7 +118,7 @@ def check_virtual_addresses(config: Config, network: IPv4Network | IPv6Network) 
 
 
 def check_routes(config: Config, network: IPv4Network | IPv6Network, warn: Callable[[str], None]) -> None:
-    from knarr.cluster.checks.network import overlapping_routes  # `knarr status` starts faster without it
+    from knarr.cluster.checks.network import overlapping_routes  # `knarr status` starts faster without this import
 
     text = str(network)
     overlaps = overlapping_routes({"the range": text}, family_of(text)) if config.real and config.cri is None else []

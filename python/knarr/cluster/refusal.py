@@ -25,7 +25,7 @@ class Refusal(Exception):
     def __init__(self, message: str, hint: str = "") -> None:
         super().__init__(message)
         self.message = message  # What went wrong, on one line and without a full stop.
-        self.hint = hint  # What to do about it.
+        self.hint = hint  # What to do about the refusal.
 
     def split(self) -> list[Refusal]:
         """One Refusal for each of its problems."""

@@ -89,7 +89,8 @@ def read_published(config: Config) -> PublishedState:
     """Read the rotation state from the Secret, or from the local copy if that is newer. Raises ApiError, Refusal."""
     require_master(config)
     pki = config.paths.pki
-    own = rotation_state.read_local(pki)  # Read it first, so that a race cannot make it newer than the Secret.
+    # Read the local state first, so that a race cannot make it newer than the Secret.
+    own = rotation_state.read_local(pki)
     try:
         secret = call(config, "GET", f"{SECRETS}/{SECRET}")
     except NotFound:
@@ -125,7 +126,7 @@ def hosts_behind(nodes: Sequence[Object], masters: set[str], serial: int) -> lis
     ]
     for node in nodes:
         name, reported = node["metadata"]["name"], node["metadata"].get("annotations", {}).get(ANNOTATION, "")
-        if reported.isdecimal() and int(reported) >= serial:  # after a restore, it may be ahead
+        if reported.isdecimal() and int(reported) >= serial:  # after a restore, a host may be ahead
             continue
         reason = "has not followed" if reported else "has not followed (is it down, or does it run an older version?)"
         if condition(node, "Ready", "Unknown"):

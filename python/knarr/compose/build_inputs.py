@@ -26,7 +26,7 @@ def dockerfile_of(build: Build) -> str:
 
 
 def inputs_digest(build: Build) -> str | None:
-    """None if equal inputs need not give an equal image, or if they cannot be read."""
+    """The digest of a build's inputs. None if equal inputs need not give an equal image, or if they cannot be read."""
     contexts = [each.split("=", 2)[2] for each in build.flags if each.startswith("--build-context=")]
     if any(each in _UNREPEATABLE_FLAGS for each in build.flags) or not all(map(os.path.isdir, contexts)):
         return None

@@ -32,7 +32,10 @@ class _Record(NamedTuple):
 
 
 def record(config: Config, build: Build, name: str, digest: str | None, image: str) -> None:
-    """digest: that of the inputs before the build. If this fails, plans merely expect a new image."""
+    """Record a build.
+
+    digest: the digest of the inputs before the build. If this fails, plans merely expect a new image.
+    """
     with suppress(*_ERRORS):
         if digest:
             others = [each for each in _read(config) if (each.digest, each.name) != (digest, name)]

@@ -24,7 +24,7 @@ _UNRELATED_REFUSAL: Final = re.compile(
 
 
 def has_namespace(stored: Stored) -> bool:
-    """Raises Refusal if it is being deleted, and ApiError."""
+    """Whether the project's namespace exists. Raises Refusal if it is being deleted, and ApiError."""
     try:
         namespace = finish(stored.client.get(resources.NAMESPACES, stored.namespace))
     except Forbidden:  # The user may still have rights inside it.

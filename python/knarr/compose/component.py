@@ -48,8 +48,8 @@ class Component:
     build: Build | None
     dependencies: list[Dependency]
     restarts: Restarts
-    is_awaited: bool  # whether another service waits for it to complete
-    health_seconds_max: int  # 0 if it has no health check
+    is_awaited: bool  # whether another service waits for this one to complete
+    health_seconds_max: int  # 0 if the service has no health check
 
     @property
     def name(self) -> str:
@@ -87,7 +87,7 @@ def dependencies_of(service: Service) -> list[Dependency]:
 def convert_service(service: Service, awaited: set[str]) -> Component:
     """awaited: the conditions for which other services wait."""
     keys = service.keys
-    keys.get("profiles")  # Compose has applied them.
+    keys.get("profiles")  # Compose has applied the profiles.
     replicas = _replicas(keys)
     variables = Variables(service)
     mounts = Mounts(service, replicas)
@@ -113,7 +113,7 @@ def convert_service(service: Service, awaited: set[str]) -> Component:
         lifecycle["preStop"] = {"sleep": {"seconds": DRAIN_SECONDS}}
         grace_seconds += DRAIN_SECONDS
     is_inner_server = bool(declared or awaited) and not (restarts.is_job or is_exclusive)
-    if is_inner_server and not _states_order(keys):  # The release drains it, so its template needs no pause.
+    if is_inner_server and not _states_order(keys):  # The release drains such a server, so its template needs no pause.
         updates = updates._replace(starts_first=True)
     main = {"name": service.name, **container.image_fields(service), **container.command_fields(service, variables)}
     main |= variables.container_fields() | without_empty(

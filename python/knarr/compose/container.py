@@ -86,7 +86,7 @@ def record_image(service: Service, workload: Object) -> None:
 class HealthCheck:
     probe: Object
     seconds_max: int  # from a container's start until Docker would call it unhealthy
-    is_stated: bool  # whether the file has it, rather than only the image
+    is_stated: bool  # whether the file has the check, rather than only the image
 
 
 def health_check(service: Service, variables: Variables, *, is_awaited: bool) -> HealthCheck | None:

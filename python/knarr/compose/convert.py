@@ -21,7 +21,7 @@ from knarr.kits.objects import Object, name_of
 @dataclass(frozen=True, slots=True)
 class Application:
     labels: dict[str, str]  # the labels of all the application's objects
-    components: list[Component]  # each after those that it depends on
+    components: list[Component]  # each comes after the components that it depends on
     claims: list[Object]
     external_claims: list[str]
     policy: Object
@@ -76,7 +76,7 @@ def manifests(application: Application, namespace: str = "") -> str:
 
 
 def _inactive_components(project: Project, target: Target) -> list[Component]:
-    """What is wrong with them is reported when their profile is used."""
+    """The services of inactive profiles. Their mistakes are reported when their profile is used."""
     context = Context(project, target, Keys(project.every_profile, "", Report()))
     titles = [each for each in context.top.section("services") if each not in (project.config.get("services") or {})]
     return [convert_service(Service(context, title), set()) for title in titles]

@@ -48,7 +48,7 @@ class Deployed:
     """All methods raise ApiError."""
 
     def __init__(self, stored: Stored, project: Project | None) -> None:
-        """project: None if the user has given only its name."""
+        """project: None if the user has given only the project's name."""
         self.stored = stored
         self._services: Mapping[str, Any] = (project.config.get("services") or {}) if project else {}
         self._inactive = set(map(object_name, project.inactive if project else ()))

@@ -13,9 +13,9 @@ from knarr.kits.objects import Object, name_of
 
 class Release(NamedTuple):
     components: Sequence[Component]
-    replaced: Sequence[Object]  # the present workloads that it updates or removes
+    replaced: Sequence[Object]  # the present workloads that the release updates or removes
     untouched: Sequence[Object]  # the objects of other profiles
-    claims: Sequence[Object]  # the project's present ones
+    claims: Sequence[Object]  # the project's present claims
     new_claims: Sequence[str]
 
 

@@ -17,7 +17,7 @@ from knarr.kits.objects import Object, annotations_of, name_of
 
 #: On the project's NetworkPolicy: where `up` last ran, unless -p named the project.
 DIRECTORY: Final = "knarr.dev/compose-directory"
-#: Beside it: the Compose files of the last `up`.
+#: Beside the directory: the Compose files of the last `up`.
 FILES: Final = "knarr.dev/compose-files"
 
 

@@ -54,7 +54,7 @@ _READY_SECONDS: Final = 60.0
 
 
 class Move(NamedTuple):
-    """claims: by their paths in the container."""
+    """The move of a container's files into claims. claims: by their paths in the container."""
 
     component: Component
     workload: Object
@@ -217,7 +217,7 @@ def _carry_out_move(stored: Stored, move: Move, seconds: float) -> None:
     for claim in claims.values():
         stored.patch(claim, {"metadata": {"annotations": {AWAITS_FILES: None}}})
     if is_ready(move.pod):
-        with suppress(Refusal):  # The release then finds it unready, and may be the cure.
+        with suppress(Refusal):  # The release then finds the pod unready, and may be the cure.
             deadline = Deadline(min(seconds, _READY_SECONDS))
             wait_until(title, lambda: "" if is_available() else title, deadline, "")
 

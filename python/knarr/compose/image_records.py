@@ -15,9 +15,11 @@ RECORD: Final = "knarr.dev/image"
 
 
 class KnownImage(NamedTuple):
-    """name: as the file or the build gives it. reference: a name that always means the same image, if there is one.
+    """An image and what is known about it.
 
-    config: None if the image could not be read. id: that of a loaded image, which has no digest.
+    name: as the file or the build gives it. reference: a name that always means the same image, if there is one.
+
+    config: None if the image could not be read. id: the id of a loaded image, which has no digest.
     """
 
     name: str

@@ -57,7 +57,7 @@ class Images:
         self.read_cluster()
 
     def read_cluster(self) -> None:
-        """Call it again when the project's workloads or pods may have changed."""
+        """Read the project's workloads and pods. Call this again when they may have changed."""
         self._workloads = {service_of(each): each for each in self._stored.own(*WORKLOADS)}
         self._pods = self._stored.pods()
 

@@ -84,7 +84,7 @@ class Lifecycle:
                 self._show(self._title(each), "stopped")
 
     def start(self, workloads: Sequence[Object], *, until_healthy: bool = False) -> None:
-        """Start those that are stopped. As with Docker Compose, a task that has ended runs again."""
+        """Start the services that are stopped. As with Docker Compose, a task that has ended runs again."""
         self._bring_up(workloads, replaces=False, until_healthy=until_healthy)
 
     def start_for(self, dependent: str, workloads: Sequence[Object]) -> None:

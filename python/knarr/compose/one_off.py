@@ -65,7 +65,7 @@ class OneOff:
         container = self._component.container
         for key in ("ports", "readinessProbe", "stdin", "tty"):
             container.pop(key, None)
-        if "sleep" in (at(container, "lifecycle", "preStop") or {}):  # No proxy has to drop it first.
+        if "sleep" in (at(container, "lifecycle", "preStop") or {}):  # No proxy has to drop this pod first.
             del container["lifecycle"]["preStop"]
         container |= without_empty(stdin=stdin, stdinOnce=stdin, tty=tty)
         if held_command:
@@ -74,7 +74,7 @@ class OneOff:
             script = 'read -r _ ; exec "$@"' if tty else 'read -r _ && exec "$@" 8>&1 9>&2'
             container["command"] = [_SHELL, "-c", script, "sh", *self._restoring_variables(), *held_command]
             container.pop("args", None)
-        #: What lets it go on. A terminal would echo a newline, but not Ctrl-D.
+        #: The input that lets the waiting container go on. A terminal would echo a newline, but not Ctrl-D.
         self.release = b"\x04" if tty else b"\n"
 
     def _restoring_variables(self) -> list[str]:

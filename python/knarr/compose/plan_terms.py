@@ -23,7 +23,8 @@ class ProjectChange:
     """A project's workloads and routes, before and after `up`."""
 
     namespace: str
-    titles: Mapping[str, str] = field(default_factory=dict)  # the services' names in the file, by those of workloads
+    # The services' names in the file, by the names of their workloads.
+    titles: Mapping[str, str] = field(default_factory=dict)
     before: Sequence[Object] = ()
     after: Sequence[Object] = ()
     hidden_data: Sequence[tuple[Object, str]] = ()  # what `up` warns of

@@ -60,7 +60,7 @@ PortNames = dict[tuple[int, str], str]  # by a container's port and its protocol
 def read_ports(service: Service) -> list[Port]:
     ports = []
     for each in service.keys.items("ports", "target"):
-        for comment in ("mode", "name", "app_protocol"):  # Docker Compose does nothing with these either.
+        for comment in ("mode", "name", "app_protocol"):  # Docker Compose does nothing with these keys either.
             each.get(comment)
         address = each.get("host_ip", "")
         published = int(str(each.get("published") or 0).partition("-")[0])

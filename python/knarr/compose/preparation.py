@@ -21,7 +21,10 @@ from knarr.kits.objects import name_of
 
 
 class Prepared(NamedTuple):
-    """application: the selected services, with their final images. moves: those that must precede the release."""
+    """application: the selected services, with their final images.
+
+    moves: the moves of data that must precede the release.
+    """
 
     application: Application
     images: Images | None = None

@@ -40,7 +40,7 @@ def revision_of(item: Object) -> str:
 
 
 def current_replica_set(deployment: Object, replica_sets: Sequence[Object]) -> Object | None:
-    """None until the controller has seen the latest spec."""
+    """A Deployment's current ReplicaSet; None until the controller has seen the latest spec."""
     if deployment["metadata"]["generation"] > (deployment.get("status") or {}).get("observedGeneration", 0):
         return None
     own = owned_by(deployment, replica_sets)

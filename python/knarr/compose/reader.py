@@ -120,7 +120,10 @@ def read_project(selection: Selection, services: Sequence[str] = ()) -> Project:
 def _with_profiles_of(
     titles: set[str], selection: Selection, active: Mapping[str, Any], whole: Mapping[str, Any]
 ) -> Selection:
-    """--profile overrides COMPOSE_PROFILES, so it also gets the profiles of the services that are active already."""
+    """The selection with the profiles of some services.
+
+    --profile overrides COMPOSE_PROFILES, so it also gets the profiles of the services that are active already.
+    """
     profiles = [
         profile
         for title in sorted(titles | (active.get("services") or {}).keys())

@@ -28,7 +28,7 @@ def _is_silent(stored: Stored, node: str) -> bool:
 
 
 def give_up(stored: Stored, pods: Sequence[Object]) -> list[Object]:
-    """Remove those without a volume at once, and return them. The others may still write. Raises ApiError.
+    """Remove the pods without a volume at once, and return them. The others may still write. Raises ApiError.
 
     The eviction would replace them within minutes too, and their node stops them when it returns."""
     stateless = [pod for pod in pods if not any(map(_has_data, pod["spec"].get("volumes") or ()))]

@@ -70,7 +70,7 @@ class Steps:
         self._stored.write(handover.widened(policy, self._differences.present_of(policy)) if is_in_use else policy)
 
     def _start_service(self, component: Component) -> bool:
-        """Returns False if it must be called again later."""
+        """Start a service. Returns False if this must be called again later."""
         stored, differences = self._stored, self._differences
         present = differences.present_of(component.workload)
         is_replaced = component.title in differences.replaced

@@ -45,7 +45,7 @@ _REPLACED: Final = (UNDERSCORE_NAME, ROLLBACK_ON_FAILURE, ROLLED_BACK, STOPPED_R
 
 
 def service_of(item: Object) -> str:
-    """Empty for an object of the whole project."""
+    """The service that an object belongs to; empty for an object of the whole project."""
     return str((item["metadata"].get("labels") or {}).get(NAME, ""))
 
 

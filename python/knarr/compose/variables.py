@@ -32,7 +32,7 @@ class Variables:
         self._private: dict[str, str] = {}
         written = _as_mapping(service.written("environment"))
         for name, value in service.keys.get("environment", {}).items():
-            if value is None:  # Compose found no value for it.
+            if value is None:  # Compose found no value for the variable.
                 continue
             if not value or written.get(name) == value:
                 self._public[name] = value

@@ -86,7 +86,9 @@ class Follower:
     def run(
         self, components: Sequence[Component], start: Callable[[Component], bool], finish: Callable[[Component], None]
     ) -> None:
-        """start: returns False if it must be called again later. finish: gets a service when it works.
+        """Start and follow the services.
+
+        start: returns False if it must be called again later. finish: gets a service when it works.
 
         Raises Fault, ApiError."""
         while True:
@@ -176,7 +178,7 @@ class Follower:
         return state
 
     def _stop(self, component: Component) -> None:
-        """Docker would not start it again, and a Deployment would do so for ever."""
+        """Stop a service that has exited. Docker would not start it again, but a Deployment would do so for ever."""
         self._stored.patch(component.workload, {"spec": {"replicas": 0}})
         self.skip(component.title)
         self._warn(f'{component.title} is stopped, but may have run twice. Add `restart: "no"` if it is a one-off task')

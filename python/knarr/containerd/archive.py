@@ -272,7 +272,7 @@ def read(path: Path, *, decompress: bool = True) -> Archive:
     """Open an image archive and read its metadata. Raises ArchiveError, or OSError if the file is unreadable."""
     import tarfile  # An idle agent does not need it.
 
-    file: IO[bytes] = open(path, "rb")  # noqa: SIM115  (the Archive closes it)
+    file: IO[bytes] = open(path, "rb")  # noqa: SIM115  (the Archive closes the file)
     try:
         start = os.pread(file.fileno(), 8, 0)
         for magic, opened in _DECOMPRESSORS.items():
@@ -293,7 +293,7 @@ def read(path: Path, *, decompress: bool = True) -> Archive:
 
 def _decompress(file: IO[bytes], opened: Any) -> IO[bytes]:
     """Decompress into a temporary file, because blobs are read at their offsets."""
-    unpacked = tempfile.TemporaryFile()  # noqa: SIM115  (the Archive closes it)
+    unpacked = tempfile.TemporaryFile()  # noqa: SIM115  (the Archive closes the file)
     try:
         with file, opened(file) as stream:
             shutil.copyfileobj(stream, unpacked, 1 << 20)

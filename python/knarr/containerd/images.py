@@ -39,9 +39,9 @@ class Image:
     """An image in containerd."""
 
     name: str  # with registry and tag
-    digest: str  # the digest of its manifest or index
-    id: str  # the digest of its configuration
-    chain: str  # the snapshot of all its layers
+    digest: str  # the digest of the image's manifest or index
+    id: str  # the digest of the image's configuration
+    chain: str  # the snapshot of all the image's layers
     config: Mapping[str, Any]  # user, command, variables and so on, as in OCI's image specification
 
 

@@ -29,7 +29,7 @@ class Record(NamedTuple):
 
 
 def parse_record(item: Object | None) -> Record | None:
-    """None if the object is no record. Only labels are read, because the history may lack a Secret's values."""
+    """Helm's record in an object, or None. Only labels are read, because the history may lack a Secret's values."""
     labels = labels_of(item)
     name = labels.get("name", "")
     version = labels.get("version", "")

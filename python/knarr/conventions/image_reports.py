@@ -13,7 +13,7 @@ CONFIG_KEYS: Final = ("Volumes", "Healthcheck", "Shell", "User", "ExposedPorts",
 State = Literal[
     "present",
     "pulling",
-    "absent",  # The node lacks it, and was not to pull it.
+    "absent",  # The node lacks the image, and was not to pull it.
     "failed",
     "unknown",  # The node was not reached, or runs an earlier release.
 ]

@@ -13,7 +13,8 @@ from typing import Any, Final, NamedTuple
 from knarr.kits.objects import annotations_of
 
 POD_RANGES: Final = "knarr.dev/pod-ranges-ipv6"  # Canonical CIDRs, separated by commas.
-NODE_PREFIX: Final = "knarr.dev/node-cidr-mask-size-ipv6"  # The prefix length of each node's part of them.
+# The prefix length of each node's part of the IPv6 pod ranges.
+NODE_PREFIX: Final = "knarr.dev/node-cidr-mask-size-ipv6"
 SUPPORT: Final = "knarr.dev/ipv6"
 """An annotation of a Node: `READY`, or the reason why its pods cannot have IPv6. Release 0.4 does not set it."""
 READY: Final = "ready"

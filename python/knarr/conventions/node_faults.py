@@ -43,7 +43,8 @@ DISK_FAILING: Final = FaultType("DiskFailing")
 DISK_HANGING: Final = FaultType("DiskHanging")
 DISK_NEARLY_FULL: Final = FaultType("DiskNearlyFull", "warning")
 DISK_NOT_CHECKED: Final = FaultType("DiskNotChecked", "unknown")
-CLOCK_DIFFERS: Final = FaultType("ClockDiffers")  # A host's own status finds it too, even if the API rejects the host.
+# A host's own status finds this fault too, even if the API rejects the host.
+CLOCK_DIFFERS: Final = FaultType("ClockDiffers")
 REPORT_DAMAGED: Final = FaultType("NodeReportDamaged", "unknown")
 
 DIRECTORY_FAULTS: Final = {
@@ -61,7 +62,7 @@ DISK_SHARE_HINT: Final = (
     " files, mount the claim in a separate pod that writes nothing and has the annotation"
     " knarr.dev/frees-disk-space=true"
 )
-_AGENT_ANNOTATION: Final = "knarr.dev/volumes"  # Every agent sets it, and no kubelet.
+_AGENT_ANNOTATION: Final = "knarr.dev/volumes"  # Every agent sets this annotation, and no kubelet does.
 _LOCAL_TABLE: Final = "255"  # This table's rule comes before all others.
 _TASKS_OF_FILES: Final = frozenset({"containerd-config", "registries"})
 _CONDITIONS: Final = {
@@ -192,7 +193,7 @@ def pod_traffic_problem(node: Object) -> tuple[str, str] | None:
 def _fields(node: Object, fault: FaultType) -> Fields:
     try:
         return next((each.fields for each in reports_of(node) if each.code == fault.code), {})
-    except ValueError:  # `node_findings` reports it.
+    except ValueError:  # `node_findings` reports the malformed annotation.
         return {}
 
 

@@ -20,7 +20,7 @@ USUAL_GRACE_SECONDS: Final = 50
 RETRY_SECONDS: Final = 2.0
 """The pause after a failed renewal."""
 FEATURE_LEVEL: Final = 7
-"""Below it, a controller may lead that gives every node the same grace period."""
+"""Below this level, a controller may lead that gives every node the same grace period."""
 
 _INTERVALS_PER_DURATION: Final = 4
 _SPARE_SECONDS_MIN: Final = 20  # for a renewal that times out after 10 s, and for the next attempt

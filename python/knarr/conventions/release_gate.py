@@ -58,7 +58,7 @@ class Check(NamedTuple):
 
 
 class Gate(NamedTuple):
-    template: str  # the digest of the template whose pods it holds
+    template: str  # the digest of the template whose pods the gate holds
     checks: tuple[Check, ...]
 
 
@@ -200,7 +200,7 @@ def _parse_json(text: str | None) -> object:
 
 
 def _without_empty(value: Any) -> Any:
-    """Encodings differ in whether they keep nulls and empty maps."""
+    """A value without nulls and empty maps or lists. Encodings differ in whether they keep nulls and empty maps."""
     if isinstance(value, Mapping):
         kept = {key: _without_empty(each) for key, each in value.items()}
         return {key: each for key, each in kept.items() if each not in (None, {}, [])}

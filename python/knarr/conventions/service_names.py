@@ -19,7 +19,10 @@ def is_healthy_first(service: Object) -> bool:
 
 
 def underscore_name(service: Object) -> str:
-    """Empty unless it is the Service's own name with `_` for some `-`. So no two Services can have the same one."""
+    """A Service's name with underscores.
+
+    Empty unless it is the Service's own name with `_` for some `-`. So no two Services can have the same one.
+    """
     metadata = service["metadata"]
     name = str((metadata.get("annotations") or {}).get(UNDERSCORE_NAME, ""))
     return name if "_" in name and name.replace("_", "-") == metadata["name"] else ""

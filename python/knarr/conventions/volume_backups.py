@@ -43,13 +43,13 @@ class BackupResult:
     time: str = ""
     id: str = ""
     consistency: str = ""
-    target: str = ""  # the id of the directory or bucket that has it
+    target: str = ""  # the id of the directory or bucket that has the backup
     failed: str = ""
     error: str = ""
     hint: str = ""
     reason: str = ""  # DAMAGED, NODE_ABSENT, or "" for any other error
     as_of: str = ""  # The backup has every write before this instant, such as that of its freeze, by the node's clock.
-    frozen: str = ""  # for how many seconds its pods were frozen
+    frozen: str = ""  # for how many seconds the volume's pods were frozen
     checked: str = ""  # when a scheduled backup last checked and thinned its repository
 
     @property
@@ -72,8 +72,8 @@ class BackupResult:
 class BackupInterval:
     """What a claim gets of the interval that it asks for."""
 
-    seconds: int = 0  # 0 if it follows the schedule
-    notice: str = ""  # why that is not what it asks for
+    seconds: int = 0  # 0 if the claim follows the schedule
+    notice: str = ""  # why the interval differs from what the claim asks for
     hint: str = ""
 
     @classmethod

@@ -29,7 +29,7 @@ class TaskSummary(NamedTuple):
     claims: tuple[str, ...]
     phase: str
     has_begun: bool  # The task had a plan, so it was not refused at once.
-    is_seen: bool  # A command has shown its failure.
+    is_seen: bool  # A command has shown the task's failure.
     is_cancelled: bool
     error: str
     hint: str

@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 class WorkloadKind(NamedTuple):
     group: str
     plural: str
-    creates: str = "Pod"  # the kind of the objects that it controls
+    creates: str = "Pod"  # the kind of the objects that this kind controls
     template_path: tuple[str, ...] = ("spec", "template")
     has_selector: bool = True
     has_replicas: bool = False

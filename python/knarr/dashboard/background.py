@@ -23,7 +23,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True, slots=True)
 class _Request:
-    """Awaiting this hands it to `compute_in_threads`."""
+    """A request. Awaiting it hands it to `compute_in_threads`."""
 
     send: Callable[[], Awaitable[Any]]
 
@@ -68,7 +68,7 @@ async def _resume_in_thread(resume: Callable[[], _Request]) -> _Request | StopIt
             future.set_result(resume())
         except StopIteration as end:
             future.set_result(end)
-        except BaseException as error:  # noqa: BLE001 - the caller gets it
+        except BaseException as error:  # noqa: BLE001 - the caller gets the error
             future.set_exception(error)
 
     threading.Thread(target=run, name="knarr-diagnosis", daemon=True).start()

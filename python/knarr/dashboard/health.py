@@ -66,7 +66,7 @@ def _word_tone(word: str) -> Tone:
 
 
 def condition_tone(type_: str, status: str) -> Tone:
-    """No tone if it is not known whether True is good for this type."""
+    """The tone of a condition. There is none if it is not known whether True is good for this type."""
     tones: dict[str, Tone] = {}
     if type_.lower() in _TRUE_IS_GOOD:
         tones = {"true": "good", "false": "bad", "unknown": "warning"}

@@ -142,7 +142,7 @@ _CARDS: Final[dict[str, Callable[[Object, Object], Cards] | None]] = {
     "nodes": _node,
     "pods": pod_cards,
     "roles.rbac.authorization.k8s.io": _role,
-    "secrets": None,  # only `object_details` may give out their values
+    "secrets": None,  # only `object_details` may give out a Secret's values
     "services": _service,
     **{each.group_resource: _workload for each in workload_resources()},
 }

@@ -49,7 +49,7 @@ class Row(NamedTuple):
 class FilterAndSort:
     """How to filter and sort rows."""
 
-    words: tuple[str, ...] = ()  # a row must contain each of them, and none of those that begin with `!`
+    words: tuple[str, ...] = ()  # a row must contain each of the words, and none of those that begin with `!`
     sort: str = ""  # the name of a column
     descending: bool = False
 

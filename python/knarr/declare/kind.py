@@ -71,7 +71,7 @@ class Subresource(CheckedFields):
     update: Nodes = ()
     changes: tuple[str, ...] = ()  # the fields that an update may change, besides metadata
     prepare: Nodes = ()  # steps that run before the `update` rules
-    cold: bool = False  # whether a Python route serves it instead of the core
+    cold: bool = False  # whether a Python route serves the subresource instead of the core
     scale: Scale | None = None
 
     def document(self) -> dict[str, Any]:

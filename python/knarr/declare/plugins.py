@@ -18,7 +18,7 @@ class Plugin(CheckedFields):
     resources: frozenset[str]  # `group/plural` (`/pods` in the core group), or `*` for all namespaced kinds
     settings: Mapping[str, Any] = field(default_factory=dict)
     reads: tuple[str, ...] = ()  # the other resources that the plugin reads, for the documentation
-    optional: bool = False  # whether the administrator must enable it
+    optional: bool = False  # whether the administrator must enable the plugin
 
     def applies(self, group: str, plural: str, namespaced: bool) -> bool:
         return f"{group}/{plural}" in self.resources or ("*" in self.resources and namespaced)

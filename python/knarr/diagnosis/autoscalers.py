@@ -15,7 +15,7 @@ from knarr.diagnosis.reader import MISSING
 from knarr.kits.objects import at, condition, conditions_of, reason_and_message, title
 from knarr.kits.text.wording import format_count
 
-_FIRST_METRICS_SECONDS: Final = 120  # A new pod has none until it has been measured twice.
+_FIRST_METRICS_SECONDS: Final = 120  # A new pod has no metrics until it has been measured twice.
 #: The API group that serves a metric, by the reason of the failure to get it.
 _METRICS_APIS: Final = {
     "FailedGetResourceMetric": "metrics.k8s.io",

@@ -71,7 +71,8 @@ async def name_causes(inquiry: Inquiry, route: Object, hosts: Iterable[str], nam
     if not (lacking := [each for each in lacking if not is_covered(each, others or ())]):
         return []
     has_issuer = wants_certificate(route) or any(key.startswith("cert-manager.io/") for key in annotations_of(route))
-    severity: Severity = "warning" if has_issuer or others is None else "error"  # An issuer may be about to renew it.
+    # An issuer may be about to renew the certificate.
+    severity: Severity = "warning" if has_issuer or others is None else "error"
     text = f"the certificate in Secret {name} is not valid for {format_names(lacking)}"
     evidence = f"{title(route)} serves it, but it is for {format_names(sorted(names))}"
     hint = (

@@ -22,7 +22,8 @@ from knarr.kits.text.wording import format_names
 _READY_TYPES: Final = ("Ready", "Available", "Healthy", "Succeeded", "Established", "Programmed")
 HEALTHY_CONDITIONS: Final = (*_READY_TYPES, "Synced", "Reconciled", "Accepted", "NamesAccepted", "ResolvedRefs")
 UNHEALTHY_CONDITIONS: Final = ("Stalled", "Degraded", "Failed", "Failure", "Error", "Denied")
-_FINAL_TYPES: Final = ("Succeeded", "Stalled", "Failed", "Failure", "Denied")  # Waiting does not help with these.
+# Waiting does not help with these conditions.
+_FINAL_TYPES: Final = ("Succeeded", "Stalled", "Failed", "Failure", "Denied")
 _OWNED_RESOURCES: Final = (*workload_resources(), resources.SERVICES, resources.PERSISTENT_VOLUME_CLAIMS)
 
 

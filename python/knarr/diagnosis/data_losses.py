@@ -35,7 +35,10 @@ _OF_EACH_HOST: Final = re.compile(
 
 
 class DataLoss(NamedTuple):
-    """text: a sentence about the workload, such as `it no longer has the volume data at /data, ...`."""
+    """Data that a workload loses.
+
+    text: a sentence about the workload, such as `it no longer has the volume data at /data, ...`.
+    """
 
     path: DataPath
     former: DataRow

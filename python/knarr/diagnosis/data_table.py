@@ -225,7 +225,7 @@ def _rows(
             elif row := _volume_row(volume, part, ref.namespace, index, of_pods):
                 yield DataPath(ref, None, container["name"], path), replace(row, is_read_only=is_read_only)
         for path in map(_joined, image_volumes.get(container.get("image", ""), ())):
-            if path not in mounts:  # The runtime covers it with a new directory, even inside a mounted volume.
+            if path not in mounts:  # The runtime covers the path with a new directory, even inside a mounted volume.
                 yield DataPath(ref, None, container["name"], path), replace(of_pods, source="image")
 
 
@@ -236,7 +236,7 @@ def mounts_of(container: Object) -> dict[str, Object]:
 
 
 def _volume_row(volume: Object, part: str, namespace: str, index: _Index, of_pods: DataRow) -> DataRow | None:
-    """None for a volume without data of its own, such as a ConfigMap or a socket."""
+    """The row of a volume; None for a volume without data of its own, such as a ConfigMap or a socket."""
     if claim := at(volume, "persistentVolumeClaim", "claimName"):
         return replace(index.row_of_claim(namespace, claim), directory=_joined(part))
     if (directory := at(volume, "hostPath", "path")) and at(volume, "hostPath", "type") not in _SPECIAL_FILES:

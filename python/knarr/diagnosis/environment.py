@@ -43,7 +43,7 @@ class Address(NamedTuple):
     container: str
     variable: str
     host: str
-    port: int  # 0 if it is not known
+    port: int  # 0 if the port is not known
     is_database: bool  # Otherwise the address may be meant for browsers.
 
     @property

@@ -99,7 +99,10 @@ def _backends(route: Object) -> list[tuple[str, Backend]]:
 
 
 async def _parent_causes(inquiry: Inquiry, item: Object, is_accepted: bool) -> list[Cause]:
-    """What keeps its parents from serving it. The faults of their other listeners do not concern an accepted route."""
+    """What keeps an object's parents from serving it.
+
+    The faults of their other listeners do not concern an accepted route.
+    """
     causes: list[Cause] = []
     for parent, _ in parents_of(item):
         if found := await inquiry.reader.get(_resource_of(parent), parent.name, parent.namespace, optional=True):

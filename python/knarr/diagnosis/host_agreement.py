@@ -72,7 +72,10 @@ def setting_findings(nodes: Sequence[Object]) -> Iterator[Finding]:
 
 
 def clock_findings(times: Mapping[str, float], tolerance: float) -> list[Finding]:
-    """times: when each host renewed its Lease, by its own clock; the most senior host first. tolerance: in seconds."""
+    """Find wrong clocks.
+
+    times: when each host renewed its Lease, by its own clock; the most senior host first. tolerance: in seconds.
+    """
     groups: list[list[str]] = []
     for name in sorted(times, key=times.__getitem__):
         if not groups or times[name] - times[groups[-1][-1]] > tolerance:

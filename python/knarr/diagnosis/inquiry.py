@@ -55,10 +55,10 @@ class Cause:
     logs: list[str] = field(default_factory=list)
     affected: list[ObjectRef] = field(default_factory=list)
     related: list[Cause] = field(default_factory=list)  # underlying causes, reported with each duplicate
-    port: Object | None = None  # the only port of a Service that it concerns
+    port: Object | None = None  # the only port of a Service that the cause concerns
     is_new: bool = True  # False for a duplicate, so that checks fetch its evidence only once
     missing: Absent | None = None  # the object whose absence is the cause
-    history: Literal["related", "own", "none"] = "related"  # the objects whose edits may explain it
+    history: Literal["related", "own", "none"] = "related"  # the objects whose edits may explain the cause
     is_dormant: bool = False  # whether the cause harms only the next start of pods that run
     origin: Cause | None = None  # the fault of which this is a milder form
     oldest_pod: Object | None = None  # the oldest of the examined pods that have this cause
@@ -107,7 +107,7 @@ class Verdict(NamedTuple):
     summary: str  # the object's state in a few words
     causes: Sequence[Cause] = ()
     conclusive: bool = True  # whether the absence of causes proves that the object is healthy
-    notes: Sequence[str] = ()  # facts that say nothing about its health
+    notes: Sequence[str] = ()  # facts that say nothing about the object's health
 
 
 Check = Callable[["Inquiry", Object], Awaitable[Verdict]]

@@ -17,7 +17,7 @@ _ANY: Final = ("", "")  # No label has an empty key, so this stands for all obje
 
 
 class Labelled(NamedTuple, Generic[T]):
-    """size: the steps that it takes to look at the item."""
+    """An item with its labels. size: the steps that it takes to look at the item."""
 
     item: T
     labels: Mapping[str, str]

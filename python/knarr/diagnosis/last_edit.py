@@ -212,7 +212,7 @@ async def _claim_owners(inquiry: Inquiry, namespace: str) -> set[tuple[str, str,
         return None
     found = set()
     for claim in claims:
-        for owner in owners_of(claim):  # Each counts, as if it were the controller.
+        for owner in owners_of(claim):  # Each owner counts, as if it were the controller.
             stub = claim | {"metadata": claim["metadata"] | {"ownerReferences": [owner | {"controller": True}]}}
             found |= {(group, kind, name) for group, kind, _, name in await _with_owners(inquiry, stub)}
     return found

@@ -19,10 +19,10 @@ from knarr.kits.objects import annotations_of, is_ready
 _PATH: Final = "/knarr/v1/pod-facts"
 _TIMEOUT_SECONDS: Final = 15.0
 _NODES_MAX: Final = 100  # nodes that one diagnosis asks
-_OPTIONAL_NODES_MAX: Final = 20  # Beyond these, a node is asked only if a verdict depends on it.
+_OPTIONAL_NODES_MAX: Final = 20  # Beyond this number, a node is asked only if a verdict depends on it.
 _SAMPLE_NOTE: Final = "only some nodes were asked about ports and images; name a namespace or an object to see more"
 _FAILURES_MAX: Final = 3
-_AGENT_ANNOTATION: Final = "knarr.dev/volumes"  # Every agent sets it, and no kubelet.
+_AGENT_ANNOTATION: Final = "knarr.dev/volumes"  # Every agent sets this annotation, and no kubelet does.
 _PROXY_ERROR: Final = "error trying to reach service: "
 
 

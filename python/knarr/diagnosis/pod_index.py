@@ -49,15 +49,15 @@ class Pod:
     name: str
     uid: str
     labels: dict[str, str]
-    owner: str  # the uid of its controller
+    owner: str  # the uid of the pod's controller
     node: str
     phase: str
     ready: bool
     deleted: bool
-    drained: bool  # whether a drain evicts it
+    drained: bool  # whether a drain evicts the pod
     ports: tuple[tuple[str, int, str], ...]  # (name, number, protocol)
     host_ports: tuple[tuple[str, int, int, str], ...]  # (hostIP, hostPort, containerPort, protocol)
-    probed_ports: frozenset[int]  # the TCP ports that must accept connections for it to be ready
+    probed_ports: frozenset[int]  # the TCP ports that must accept connections for the pod to be ready
     uses_host_network: bool
     address: str  # the pod's first address, or ""
     has_ipv6: bool
@@ -67,10 +67,10 @@ class Pod:
     read_once: tuple[tuple[str, str, bool], ...]  # as from `_objects_read_once`
     environment: tuple[Address | Unfilled, ...]
     needs: tuple[Need, ...]
-    runs_once: bool  # whether neither its node nor a controller would start it again
+    runs_once: bool  # whether neither the node nor a controller would start the pod again
     claims: tuple[str, ...]
     requests: tuple[tuple[str, int], ...]  # as from `pod_total`
-    size: int  # about how many steps a check takes for it
+    size: int  # about how many steps a check takes for the pod
     encoded: bytes  # the whole object as JSON, if it shows any sign of trouble
 
     @property

@@ -65,7 +65,7 @@ class Event(NamedTuple):
     warning: bool
     reason: str
     message: str
-    container: str  # "" if it is about the whole object
+    container: str  # "" if the event is about the whole object
     detail: str = ""  # only in knarr's Events about routes
 
 
@@ -531,7 +531,10 @@ def is_safe_name(text: str) -> bool:
 
 
 def _latest_events(found: list[tuple[Event, int]]) -> list[Event]:
-    """found: each Event with its revision, which breaks the ties of timestamps with whole seconds."""
+    """The latest Events.
+
+    found: each Event with its revision, which breaks the ties of timestamps with whole seconds.
+    """
     ordered = sorted(found, key=lambda each: (each[0].time, each[1]), reverse=True)
     return [event for event, _ in ordered[:_EVENTS_MAX]]
 

@@ -28,7 +28,7 @@ class Reference(NamedTuple):
     resource: Resource
     name: str
     key: str  # "" for the whole object
-    use: str  # who needs it, and for what
+    use: str  # who needs the object, and for what
     volume: str = ""
 
 
@@ -90,7 +90,7 @@ async def _reference_cause(inquiry: Inquiry, namespace: str, reference: Referenc
 
 
 def missing_key_cause(inquiry: Inquiry, where: ObjectRef, key: str, found: Object | None, *evidence: str) -> Cause:
-    """found: the Secret or ConfigMap, if it can be read."""
+    """The cause for a missing key. found: the Secret or ConfigMap, if it can be read."""
     message, hint = f"{where.kind} {where.name} has no key {key}", "add the key, or correct its name"
     cause = inquiry.cause("error", "MissingKey", message, where, *evidence, hint=hint)
     if cause.is_new and found:

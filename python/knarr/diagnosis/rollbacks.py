@@ -22,7 +22,7 @@ _UNDO_HINT: Final = (
 
 
 def rollback_causes(inquiry: Inquiry, item: Object, sets: Sequence[Object]) -> list[Cause]:
-    """sets: the Deployment's ReplicaSets, if the user may read them."""
+    """The causes that concern rollbacks. sets: the Deployment's ReplicaSets, if the user may read them."""
     annotations = item["metadata"].get("annotations") or {}
     by_revision = {at(each, "metadata", "annotations", REVISION): each for each in sets}
     is_stuck = (condition(item, "Progressing", "False") or {}).get("reason") == "ProgressDeadlineExceeded"

@@ -67,7 +67,7 @@ _FOUND_BY_WHY: Final = (
     *("AcmeWithoutTls", "HostWithoutTls", "TlsHostMismatch", "MissingPort", "MissingSecret", "MissingService"),
     *("IgnoredBackend", "InvalidAnnotation", "InvalidRule", "LiteralPath", "MiddlewareWithoutProvider"),
 )
-#: With these, the routes may still work as intended.
+#: With these reasons, the routes may still work as intended.
 WARNING_REASONS: Final = frozenset(("HostWithoutTls", "IgnoredBackend", "LiteralPath", "UnknownCertResolver"))
 _HINT: Final = "; hint: "
 _HINT_CHARACTERS_MAX: Final = 180

@@ -66,7 +66,8 @@ async def _unbound_cause(inquiry: Inquiry, claim: Object) -> Cause | None:
     created = claim["metadata"]["creationTimestamp"]
     if volume and await reader.get(PERSISTENT_VOLUMES, volume) is MISSING:
         hint = "create it, or correct volumeName"
-        if volume.startswith("pvc-"):  # A provisioner has named it, so it was deleted. An undo leaves such claims.
+        # A provisioner has named the volume, so it was deleted. An undo leaves such claims.
+        if volume.startswith("pvc-"):
             restore = command("knarr volume restore {} -n {}", name_of(claim), namespace_of(claim))
             hint = f"an administrator can bring a local volume back with `{restore}`. Otherwise {hint}"
         return inquiry.missing(PERSISTENT_VOLUMES, volume, "", f"{title(claim)} names it", hint=hint)

@@ -15,7 +15,7 @@ DIRECTORY: Final = "staticManifestsDir"
 
 class ManifestPlugin(NamedTuple):
     configuration_kind: str
-    plurals: Mapping[str, str]  # The kinds that its directory may hold, with their plurals.
+    plurals: Mapping[str, str]  # The kinds that the plugin's directory may hold, with their plurals.
 
 
 PLUGINS: Final = {

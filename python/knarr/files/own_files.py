@@ -66,7 +66,8 @@ class ValueBuilder:
     """Converts a syntax tree to Python values, whose mappings know the line of each key."""
 
     scalar: Callable[[YamlNode], Any] = YamlNode.value
-    on_duplicate: Callable[[str, int], None] = lambda _key, _line: None  # unless it raises, the last value wins
+    # Unless this function raises, the last value wins.
+    on_duplicate: Callable[[str, int], None] = lambda _key, _line: None
     last_merge_wins: bool = False  # among several `<<` in one mapping
 
     def build(self, root: YamlNode) -> Any:

@@ -20,7 +20,7 @@ _REPLACED = (FileNotFoundError, NotADirectoryError)
 
 
 class Entry(NamedTuple):
-    parent: int  # a descriptor of its directory, valid until the walk continues
+    parent: int  # a descriptor of the entry's directory, valid until the walk continues
     name: str
     status: os.stat_result
 

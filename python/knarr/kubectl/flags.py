@@ -118,7 +118,7 @@ class Line:
     flags: Flags
     words: list[str]  # everything that is not a flag
     dash: int | None = None  # the number of words before `--`, or None without one
-    command: str = ""  # as the user called it (`kubectl create job`)
+    command: str = ""  # the command as the user called it (`kubectl create job`)
 
     @property
     def before_dash(self) -> list[str]:

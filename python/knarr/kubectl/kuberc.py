@@ -112,7 +112,7 @@ def open_for_editing(named: str) -> tuple[Path, Preferences]:
         return file, Preferences()
     except (ValueError, OSError) as error:
         raise CommandError(f"error reading kuberc file: {error}") from None
-    if preferences.unknown_fields:  # Saving would delete them.
+    if preferences.unknown_fields:  # Saving would delete these fields.
         raise CommandError(f"error reading kuberc file: {preferences.unknown_fields}")
     return file, preferences
 

@@ -67,7 +67,7 @@ def is_alias(arguments: Sequence[str]) -> bool:
     try:
         return at is not None and arguments[at] in kuberc.load(arguments, quiet=True).aliases
     except (CommandError, OSError):
-        return True  # `main` reports it
+        return True  # `main` reports the error
 
 
 def main(

@@ -31,5 +31,5 @@ def find(arguments: Sequence[str]) -> list[str] | None:
 def run(arguments: Sequence[str]) -> None:
     """Replace this process with the plugin. Returns if there is none. Raises OSError."""
     if command := find(arguments):
-        signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Python ignores it, and the plugin would inherit that
+        signal.signal(signal.SIGPIPE, signal.SIG_DFL)  # Python ignores SIGPIPE, and the plugin would inherit that
         os.execve(command[0], command, os.environ | {"KUBECTL_PATH": os.path.abspath(sys.argv[0])})

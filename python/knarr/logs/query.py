@@ -25,7 +25,8 @@ _TEXT_PARAMS = {
 }
 _NUMBERS = ("since", "until", "tail", "limit")
 _FLAGS = ("system", "follow")
-_IGNORED_PARAMS = ("timeout", "pretty")  # clients add them to any request, and the gateway applies the timeout
+# Clients add these parameters to any request, and the gateway applies the timeout.
+_IGNORED_PARAMS = ("timeout", "pretty")
 _PATTERN_CHARACTERS_MAX = 4096
 _FOLDED_CLASSES_MAX = 16  # Case folding is slow: the regex compiler visits every character of a class.
 _IGNORE_CASE, _CLASS = re.compile(r"\(\?[imsU]*i"), re.compile(r"\[|\\[pP]")

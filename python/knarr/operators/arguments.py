@@ -38,7 +38,7 @@ def check_type(name: str, value: object, expected: type) -> None:
 
 
 def check_optional(instance: object, expected: type, *fields: str) -> None:
-    """Check those of the fields that are not empty."""
+    """Check the type of the fields that are not empty."""
     for field in fields:
         if value := getattr(instance, field):
             check_type(f"{type(instance).__name__}.{field}", value, expected)

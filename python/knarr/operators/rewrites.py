@@ -39,14 +39,14 @@ class Progress(NamedTuple):
     plans: int  # How many such plans in a row have been executed.
     series: int  # How many of them have continued the current series.
     is_woken: bool
-    has_unsent_plan: bool  # Unless only a timer has caused it.
+    has_unsent_plan: bool  # A plan that only a timer has caused does not count.
     is_suspicious: bool  # The key's writes keep changing although nothing that it reads changes.
 
 
 class _Object(NamedTuple):
     resource: Resource
     namespace: str
-    name: str  # "" if the server generates it
+    name: str  # "" if the server generates the name
 
 
 class _Target(NamedTuple):
@@ -109,7 +109,7 @@ class Rewrites:
         return [(item, None if revision == _DELETED else revision) for item, revision in revisions.items()]
 
     def progress(self, key: str) -> Progress | None:
-        """None if the key has failed, or has nothing new to write."""
+        """A key's progress; None if the key has failed, or has nothing new to write."""
         history = self._histories.get(key)
         if history is None or history.has_failed:
             return None

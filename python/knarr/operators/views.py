@@ -23,7 +23,7 @@ R = TypeVar("R")
 
 class _NotWatched(UsageError, KeyError):
     def __str__(self) -> str:
-        return str(self.args[0])  # A KeyError would quote it.
+        return str(self.args[0])  # A KeyError would quote the message.
 
 
 def reject(problem: str) -> None:
@@ -121,7 +121,7 @@ class CheckedViews(Views):
             return
         if "/" in name:
             self._report(f"{name!r} is a key, not a name; write get(*key.split('/'))")
-        if self._key or len(self._lenses[watch.row]):  # In `given`, it may be the key of a deleted object.
+        if self._key or len(self._lenses[watch.row]):  # In `given`, the name may be the key of a deleted object.
             self.explain_empty(resource, namespace)
         self.check_order(watch, namespace, name)
 

@@ -81,7 +81,7 @@ def main() -> None:
                 parent.send({"result": getattr(control_plane, name)(**arguments)})
             except PlanError as error:
                 parent.send({"error": str(error)})
-            except Exception as error:  # noqa: BLE001 - the parent reports it
+            except Exception as error:  # noqa: BLE001 - the parent reports the error
                 parent.send({"error": f"the copy of the cluster failed to {name}: {type(error).__name__}: {error}"})
 
 

@@ -121,7 +121,7 @@ class ControlPlane:
         self._steps.on_stall = self._explain_stalled_rollouts
 
     def _explain_stalled_rollouts(self) -> None:
-        """Ask now why their pods wait, because a rollback will delete those pods."""
+        """Ask now why the stalled rollouts' pods wait, because a rollback will delete those pods."""
         state = self._inventory.state
         pending = new_pending_pods(self._course.before, state)
         waiting = {top_owner(state, owner): key for key in pending if (owner := state.pods[key].owner)}

@@ -56,7 +56,8 @@ class _Replay:
         self._tables = tables
         self._lost_nodes = {name for _, name in lost_nodes(before, after)}
         self._old_rows: dict[Key, Entrance] = {}
-        self._failures: dict[Key, tuple[list[Failure], bool]] = {}  # with whether they last
+        # The failures of each entrance, and whether they last.
+        self._failures: dict[Key, tuple[list[Failure], bool]] = {}
         self._emptied: dict[Ref, bool] = {}  # The Services without a ready endpoint, with whether that lasts.
 
     def findings(self) -> list[Harm | Unknown]:

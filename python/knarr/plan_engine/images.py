@@ -13,16 +13,16 @@ from knarr.kits.objects import at, name_of
 from knarr.plan_engine.inventory import Inventory
 from knarr.planning.node_images import has_image
 
-#: Podman gives its builds the first, and the second is reserved for names that never resolve.
+#: Podman gives its builds the host `localhost`, and `.invalid` is reserved for names that never resolve.
 _WITHOUT_REGISTRY: Final = re.compile(r"(localhost|[^/]*\.invalid)/")
 LOADED_IMAGES: Final = ("kube-system", "knarr-images")
 
 
 class MissingImage(NamedTuple):
-    """is_certain: False if the node does not tell all of its images."""
+    """An image that a node lacks. is_certain: False if the node does not tell all of its images."""
 
     name: str
-    why: str  # why no pull brings it
+    why: str  # why no pull brings the image
     is_certain: bool
 
 
@@ -52,7 +52,7 @@ def loaded_images(config_map: Object | None) -> dict[str, tuple[str, ...]]:
 
 
 class NodeImages:
-    """Create it before the change, when all running pods are real."""
+    """The images on the nodes. Create this before the change, when all running pods are real."""
 
     def __init__(self, inventory: Inventory) -> None:
         self._inventory = inventory

@@ -17,7 +17,8 @@ from knarr.plan_engine.records import Key, Ref
 from knarr.pods import Placement, daemon_pod_spec
 
 _RESOURCES: Final = {each.kind: each for each in (*workload_resources(WORKLOAD_KINDS), resources.PODS)}
-_NUMEROUS_KINDS: Final = ("ReplicaSet", "Pod")  # Most are parts of other workloads, so they are not listed.
+# Most objects of these kinds are parts of other workloads, so they are not listed.
+_NUMEROUS_KINDS: Final = ("ReplicaSet", "Pod")
 _METADATA: Final = ("namespace", "name", "uid", "deletionTimestamp")
 
 

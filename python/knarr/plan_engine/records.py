@@ -42,7 +42,7 @@ class Pod(NamedTuple):
     phase: str = "Running"
     is_ready: bool = True  # A terminating pod is not.
     is_terminating: bool = False
-    disruption: str = ""  # The reason of its condition DisruptionTarget.
+    disruption: str = ""  # The reason of the pod's condition DisruptionTarget.
     labels: tuple[tuple[str, str], ...] = ()
     program: Program = Program()
     images: tuple[str, ...] = ()
@@ -58,13 +58,13 @@ class Pod(NamedTuple):
 
 
 class Workload(NamedTuple):
-    wanted: int  # How many pods it asks for.
+    wanted: int  # How many pods the workload asks for.
     owner: Ref | None = None
     has_failed: bool = False
 
 
 class Node(NamedTuple):
-    state: str = "True"  # The status of its condition Ready.
+    state: str = "True"  # The status of the node's condition Ready.
     is_cordoned: bool = False
     labels: tuple[tuple[str, str], ...] = ()
     addresses: tuple[str, ...] = ()

@@ -39,7 +39,7 @@ class Result(NamedTuple):
 
 
 class WorkloadChecks:
-    """Create it when the copy is at rest before the change."""
+    """Checks the workloads. Create this when the copy is at rest before the change."""
 
     def __init__(self, inventory: Inventory, coverage: Coverage) -> None:
         self._inventory = inventory

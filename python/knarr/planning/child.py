@@ -34,7 +34,7 @@ class Child:
     def __init__(self) -> None:
         self.admit: Callable[[Object], Object] = lambda pod: {}
         self.read_sockets: Callable[[str, str], Object] = lambda node, namespace: {}
-        self._errors = tempfile.TemporaryFile()  # noqa: SIM115 - `close` closes it
+        self._errors = tempfile.TemporaryFile()  # noqa: SIM115 - `close` closes the file
         # The child talks only to itself, and must not do so through a proxy.
         environment = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
         self._process = subprocess.Popen(

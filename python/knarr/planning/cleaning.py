@@ -32,9 +32,9 @@ _FINALIZERS: Final = (
 #: Validation reads these annotations of a Secret. Any other may contain a copy of its values.
 _PLAIN_ANNOTATIONS: Final = ("kubernetes.io/service-account.name", "kubernetes.io/service-account.uid")
 _LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
-#: Nobody applies these, and the records of their field managers are a third of their size.
+#: Nobody applies these kinds, and the records of their field managers are a third of their size.
 _WITHOUT_MANAGERS: Final = (resources.PODS, resources.REPLICA_SETS, resources.CONTROLLER_REVISIONS, resources.NODES)
-_RESERVED_RANGE: Final = ipaddress.IPv4Network("240.0.0.0/4")  # Routers do not forward it.
+_RESERVED_RANGE: Final = ipaddress.IPv4Network("240.0.0.0/4")  # Routers do not forward this range.
 _DISCARDED_RANGE: Final = ipaddress.IPv6Network("100::/64")  # RFC 6666
 
 

@@ -35,7 +35,7 @@ class Target(NamedTuple):
 
 
 def parse_path(path: str) -> Target | None:
-    """None for a path that names no resource, such as those of discovery."""
+    """The target of a path; None if it names no resource, like discovery's paths."""
     match = _PATH.fullmatch(path.partition("?")[0])
     return Target(*map(unquote, match.groups(""))) if match else None
 

@@ -58,7 +58,7 @@ COPIED: Final[dict[Resource, str]] = {
     resources.NODES: "every new pod is assumed to fit",
     resources.NAMESPACES: _CHECKS,
 }
-#: No plan is possible without these.
+#: No plan is possible without these kinds.
 REQUIRED: Final = (resources.PODS, resources.REPLICA_SETS)
 #: A test's copy also has these, and all custom objects.
 COPIED_FOR_TESTS: Final = (

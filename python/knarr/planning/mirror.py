@@ -156,7 +156,7 @@ class Mirror:
             is_guess = resource is None and result is None
             self._record(target, before, response, is_guess=is_guess)
             if resource == resources.NAMESPACES:
-                self._child.call("react")  # Pods need its ServiceAccount.
+                self._child.call("react")  # Pods need the namespace's ServiceAccount.
         return response
 
     def _transfer_fields(self, target: Target, write: _Write) -> Object:
@@ -171,7 +171,7 @@ class Mirror:
         return response
 
     def _dry_run(self, target: Target, write: _Write, before: Object | None) -> Object | None:
-        """None if the real server cannot tell, as for an object that the change has written before."""
+        """The result of a dry run. None if the real server cannot tell, as for an object written before."""
         if _key(target) in self._written:
             return None
         path, _, query = write.path.partition("?")

@@ -11,7 +11,7 @@ from knarr.kits.objects import annotations_of, at
 #: On a copy's Node: the checksums, separated by spaces, and `_WHOLE` if the node has no other image.
 IMAGES: Final = "knarr.dev/real-images"
 _WHOLE: Final = "whole"
-_AGENT: Final = "knarr.dev/volumes"  # Every agent sets it, and no kubelet.
+_AGENT: Final = "knarr.dev/volumes"  # Every agent sets this annotation, and no kubelet does.
 #: A node lists at most so many images, and names of each. Source: kubelet's `nodeStatusMaxImages` and
 #: `MaxNamesPerImageInNodeStatus`, and agent/node/image_status.py.
 _IMAGES_MAX: Final = 50

@@ -23,7 +23,7 @@ _WORKLOADS_SHOWN_MAX: Final = 8
 _FINDINGS_SHOWN_MAX: Final = 8
 _WIDTH: Final = 118
 _COUNTS: Final = ("start", "restart", "move", "stop", "pending")
-_POD_SPEC: Final = "spec.template.spec."  # Most changed fields are below it, and are clear without it.
+_POD_SPEC: Final = "spec.template.spec."  # Most changed fields are below this prefix, and are clear without it.
 
 
 class Content(NamedTuple):
@@ -80,7 +80,7 @@ def _verdict(report: Content) -> str:
 
 
 def _objects_sentence(report: Content) -> str:
-    """Empty if the lines below it show every object."""
+    """The sentence that counts the objects; empty if the lines below it show every object."""
     actions = Counter(each.action for each in report.objects)
     parts = [f"{action}s {format_count(count, 'object')}" for action, count in sorted(actions.items())]
     return f" It {', '.join(parts)}." if len(report.objects) > _OBJECTS_SHOWN_MAX else ""

@@ -27,7 +27,8 @@ OBJECTS_MAX: Final = 100_000
 _PAGE: Final = 250
 _LARGE_OBJECTS_PAGE: Final = 50
 _DEFAULT_SERVICE_RANGE: Final = "10.96.0.0/12"
-#: No pod uses these. Helm's are large, and the controller that restarts workloads writes its records anew.
+#: No pod uses Secrets of these types. Helm's are large, and the controller that restarts workloads writes its records
+#: anew.
 _SKIPPED_SECRETS: Final = ("helm.sh/release.v1", "knarr.dev/restart-record")
 _FILTERS: Final = {
     resources.SECRETS: {"fieldSelector": ",".join(f"type!={each}" for each in _SKIPPED_SECRETS)},
@@ -41,7 +42,9 @@ Batch = tuple[Resource, list[Object]]
 
 
 class Snapshot:
-    """Creating it finds out what the user may read, and how large the cluster is. `batches` then lists it.
+    """A snapshot of the real cluster.
+
+    The constructor finds out what the user may read, and how large the cluster is. `batches` then lists it.
 
     `real` must be read-only. `namespaces` are tried for each kind that cannot be listed in the whole cluster.
     `for_tests` adds the kinds that a plan does not need. Raises PlanError, ApiError.
@@ -135,7 +138,7 @@ class Snapshot:
         items = page["items"] or []
         if not items and not continue_token(page):
             self._empty.add((resource, namespace))
-        if resource != resources.ENDPOINT_SLICES:  # Few of them are copied.
+        if resource != resources.ENDPOINT_SLICES:  # Few EndpointSlices are copied.
             self._count(resource, len(items) + (page["metadata"].get("remainingItemCount") or 0))
         if resource == resources.SERVICES and items and "." in (address := items[0]["spec"].get("clusterIP", "")):
             self.service_range = str(ipaddress.ip_network(f"{address}/12", strict=False))
@@ -221,7 +224,10 @@ class Snapshot:
                 yield served.resource, self._cleaned(served.resource, map(substitutes.outline_of, items))
 
     def _custom_objects(self, served: ServedResource) -> list[Object] | None:
-        """None unless they can be read wherever the pods can, because a missing owner would look deleted."""
+        """The objects of a custom kind.
+
+        None unless they can be read wherever the pods can, because a missing owner would look deleted.
+        """
         resource = served.resource
         try:
             self._probe(resource)

@@ -15,4 +15,4 @@ class Write(NamedTuple):
     name: str
     before: Object | None
     after: Object | None
-    is_copied: bool = True  # Whether the copy holds its kind, in this version.
+    is_copied: bool = True  # Whether the copy holds the object's kind, in this version.

@@ -55,7 +55,7 @@ class Switch(Protocol):
         """The object to write in place of `item`: a copy with the gate's annotation, if it needs one."""
 
     def note_written(self, item: Object) -> None:
-        """Call it with the server's response to a write. A Job may end and delete itself before anybody looks."""
+        """Note the server's response to a write. A Job may end and delete itself before anybody looks."""
 
     def check(self, workloads: Sequence[Object]) -> None:
         """Fail if the new pods of these written workloads clearly cannot work. A caller's own wait calls it often."""

@@ -32,8 +32,8 @@ class CrashWatch:
         self._ready: set[str] = set()
 
     def begin(self) -> None:
-        """Call it when the rollouts are done. Earlier restarts do not count: a program may wait for its database by
-        exiting."""
+        """Begin to count crashes, when the rollouts are done. Earlier restarts do not count: a program may wait for its
+        database by exiting."""
         for _, pod in self._pods():
             self._earlier.add(uid_of(pod))
             if is_ready(pod):

@@ -33,7 +33,11 @@ def _program(workload: Object) -> Object:
 
 
 def started_containers(pod: Object, *, with_starting: bool) -> set[str]:
-    """with_starting: also those that the node is about to start, because they may do so before an undo stops them."""
+    """The names of a pod's containers that have run.
+
+    with_starting: also the containers that the node is about to start, because they may do so before an undo stops
+    them.
+    """
     statuses = container_statuses(pod)
     names = {each["name"] for each in statuses if _has_run(each)}
     is_held_up = any(at(each, "state", "waiting", "message") for each in statuses)

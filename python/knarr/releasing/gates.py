@@ -23,7 +23,7 @@ _FIXED_PORT_MAX: Final = 32767
 
 
 def template_of(item: Object) -> Object:
-    """Empty unless it is a workload."""
+    """An object's pod template; empty unless the object is a workload."""
     kind = workload_kind(item["apiVersion"], item["kind"])
     return (at(item, *kind.template_path) if kind else None) or {}
 

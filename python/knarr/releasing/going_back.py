@@ -24,7 +24,7 @@ from knarr.undo.recreation import new_body
 from knarr.undo.reversal import merge_patch, reverse
 from knarr.undo.run import Request, undo
 
-#: Deleting these could delete data, so they stay even if the release has created them.
+#: Deleting objects of these kinds could delete data, so they stay even if the release has created them.
 _KEPT: Final = (resources.NAMESPACES, resources.PERSISTENT_VOLUME_CLAIMS, resources.PERSISTENT_VOLUMES)
 _RECENT_CHANGES: Final = 20
 

@@ -37,7 +37,10 @@ _ENDS: Final = {
 
 
 class Complaint(NamedTuple):
-    """seconds: how long to try again before it counts. is_failure: otherwise it is a warning."""
+    """A complaint about an entrance.
+
+    seconds: how long to try again before it counts. is_failure: otherwise it is a warning.
+    """
 
     trial: Trial
     text: str

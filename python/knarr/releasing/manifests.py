@@ -54,7 +54,7 @@ _PREREQUISITES: Final = (
 
 
 class Manifest(NamedTuple):
-    """item: with its name and, if its kind has one, its namespace."""
+    """An object of a release. item: the object, with its name and, if its kind has one, its namespace."""
 
     resource: Resource
     item: Object
@@ -190,7 +190,7 @@ class ManifestChange(Change):
 
 
 def _rank(manifest: Manifest) -> int:
-    """Pods find what they need when they start."""
+    """A manifest's place in the order of writes, so that pods find what they need when they start."""
     kind = manifest.resource.kind
     return _PREREQUISITES.index(kind) if kind in _PREREQUISITES else len(_PREREQUISITES) + runs_now(manifest.item)
 

@@ -24,7 +24,10 @@ _HINT = "move the data as the image's manual says. If you mean this, accept it w
 
 
 class MovedData:
-    """Create it before the pull, which may replace a tag. The client must be a blocking one. Raises ApiError."""
+    """Finds data that new images keep elsewhere.
+
+    Create this before the pull, which may replace a tag. The client must be a blocking one. Raises ApiError.
+    """
 
     def __init__(self, http: HttpClient, writes: Sequence[Write]) -> None:
         self._http = http
@@ -35,7 +38,7 @@ class MovedData:
         ]
 
     def problems(self) -> list[Problem]:
-        """Call it after the pull."""
+        """The problems that were found. Call this after the pull."""
         return [
             Problem(after, text, _HINT)
             for before, after, earlier in self._updates

@@ -69,7 +69,7 @@ class Preparation:
         def work(check: Callable[[], object]) -> None:
             try:
                 results.put(check())
-            except BaseException as error:  # noqa: BLE001 - the waiting thread raises it
+            except BaseException as error:  # noqa: BLE001 - the waiting thread raises the error
                 results.put(error)
 
         for check in checks:

@@ -55,7 +55,9 @@ class Verification:
 
 
 class Probes:
-    """items: the objects of the release, each with its namespace. leaving: those that it removes.
+    """Tries the entrances of a release.
+
+    items: the objects of the release, each with its namespace. leaving: the objects that it removes.
 
     unpublished: the Services that keep their ports, but no longer publish them. Any other entrance that no longer
     exists was removed on purpose, and is only named."""
@@ -76,7 +78,7 @@ class Probes:
         self._before: dict[Key, Trial] = {}
         self._gates = Gates([], [])
         self._faulty_since: dict[Key, float] = {}
-        self._bad_tries: Counter[Key] = Counter()  # in a row
+        self._bad_tries: Counter[Key] = Counter()  # each entrance's failed tries in a row
 
     def try_before(self) -> None:
         survey = Survey(self._http, self._namespaces)

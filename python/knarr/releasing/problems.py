@@ -13,7 +13,7 @@ from knarr.planning.report import Unknown
 
 
 class Problem(NamedTuple):
-    """item: the object that has it. text: a clause that names what does not work."""
+    """A problem. item: the object that has it. text: a clause that names what does not work."""
 
     item: Object
     text: str

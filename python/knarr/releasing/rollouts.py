@@ -105,7 +105,7 @@ def resource_of(ref: ObjectRef) -> Resource:
 
 
 def read_rollout(http: HttpClient, ref: ObjectRef) -> Rollout | None:
-    """None if the workload does not exist. Raises ApiError."""
+    """Read a workload's rollout; None if the workload does not exist. Raises ApiError."""
     try:
         workload = finish(http.get(resource_of(ref), ref.name, ref.namespace))
     except NotFound:

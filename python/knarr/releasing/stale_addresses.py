@@ -56,7 +56,7 @@ class StaleAddresses:
         self._since = 0.0
 
     def begin(self, replaced: Sequence[Object], fresh: Iterable[ObjectRef] = ()) -> None:
-        """Restart those that are known to need it. Call it when the `replaced` workloads have their new pods.
+        """Restart the clients that are known to need it. Call this when the `replaced` workloads have their new pods.
 
         fresh: the workloads that have been started in the right order."""
         self._clients = self._change.clients() if replaced else []

@@ -43,9 +43,10 @@ class Switching:
     ) -> None:
         """guard: raises if this command must not go on."""
         self.followed: set[ObjectRef] = set()
-        self.newcomers: set[ObjectRef] = set()  # Nothing that worked before depends on these.
-        self.gates: dict[ObjectRef, tuple[Object, list[Check]]] = {}  # each with its template, as the server stores it
-        self.earlier_pods: set[str] = set()  # the uids of those that stay when a workload is only scaled
+        self.newcomers: set[ObjectRef] = set()  # Nothing that worked before depends on these workloads.
+        # For each workload: its template as the server stores it, and the checks.
+        self.gates: dict[ObjectRef, tuple[Object, list[Check]]] = {}
+        self.earlier_pods: set[str] = set()  # the uids of the pods that stay when a workload is only scaled
         self.rollouts: dict[ObjectRef, Rollout] = {}  # as last seen
         self.is_patient = True  # Whether a new pod may exit a few times, because it may wait for another one.
         self._http = http
@@ -81,7 +82,7 @@ class Switching:
             self.rollouts[ref_of(item)] = Rollout(item, [], [])
 
     def note_old_ports(self, rollout: Rollout) -> None:
-        """Call it before the first write. Only knarr's nodes tell."""
+        """Note the ports on which the old pods listen, before the first write. Only knarr's nodes tell."""
         pod = next((each for each in (*rollout.new_pods, *rollout.old_pods) if is_ready(each)), None)
         if pod is not None:
             with suppress(ApiError, ValueError, TypeError, KeyError, AttributeError):

@@ -22,7 +22,7 @@ _WARMING_UP: Final = (502, 503, 504)
 
 
 class Symptom(NamedTuple):
-    """key: the same for as long as it lasts. seconds: how long it must last."""
+    """A sign that a rollout fails. key: stays the same while the symptom lasts. seconds: how long it must last."""
 
     key: str
     text: str

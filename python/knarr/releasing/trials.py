@@ -110,7 +110,7 @@ class Trials:
         self._connected: set[Key] = set()  # without HTTP, since the release. Their sockets tell the rest.
 
     def remember(self, trials: Sequence[Trial]) -> None:
-        """Call it with the trials from before the release."""
+        """Remember the trials from before the release."""
         self._connected.clear()
         for each in (each for each in trials if each.is_open):
             answers = (each.inside, each.outside)
@@ -123,7 +123,7 @@ class Trials:
                 self._unreachable.add(each.key)
 
     def run(self, survey: Survey, rows: Sequence[Entrance], *, only_inside: bool = False) -> list[Trial]:
-        """only_inside: the public addresses do not lead to these pods yet. Raises ApiError."""
+        """Try these entrances. only_inside: the public addresses do not lead to these pods yet. Raises ApiError."""
         started: dict[tuple[str, Check], Future[Answer]] = {}
         with ThreadPoolExecutor(_THREADS) as pool:
 
@@ -237,7 +237,10 @@ def _is_other_protocol(trial: Trial) -> bool:
 
 
 def _end_of(row: Entrance) -> Obstacle | None:
-    """Nothing could reach the pods of hollow nodes, so they need no load balancer."""
+    """The obstacle at which an entrance's way ends.
+
+    Nothing could reach the pods of hollow nodes, so they need no load balancer.
+    """
     end = row.way.end
     is_hollow = bool(row.way.targets) and all(each.replicas.sample.is_hollow for each in row.way.targets)
     if end and end.code == "NoLoadBalancer" and is_hollow:

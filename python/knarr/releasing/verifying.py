@@ -45,7 +45,7 @@ class Verifying:
         self.stale_addresses = StaleAddresses(http, change, options, switching, probes)
 
     def try_ahead(self, writes: Sequence[Write]) -> None:
-        """Call it before the routes change. No gate has tried a pod that was running already."""
+        """Try the new entrances before the routes change. No gate has tried a pod that was running already."""
         if self._options.accepts_other_answers:
             return
         changed = [each.after for each in writes if each.after and is_changed(each)]

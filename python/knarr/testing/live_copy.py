@@ -30,7 +30,10 @@ _FURTHER_CONTROLLERS: Final = ("clusterrole_aggregation", "endpoints", "endpoint
 
 
 class LiveCopy:
-    """Creating it checks the user's rights and the cluster's size. Raises ApiError, ConfigError, PlanError."""
+    """A copy of a live cluster.
+
+    The constructor checks the user's rights and the cluster's size. Raises ApiError, ConfigError, PlanError.
+    """
 
     def __init__(self, kubeconfig: str | os.PathLike[str] | None, context: str) -> None:
         connection = connect(kubeconfig, context)

@@ -45,7 +45,7 @@ class OperatorError(Exception):
 
 
 class StrictOperator(Operator):
-    """Stops at its first mistake, and keeps it for the test's thread."""
+    """An operator that stops at its first mistake, and keeps it for the test's thread."""
 
     is_strict = True
 
@@ -158,7 +158,7 @@ class StrictOperator(Operator):
 
 
 def _delete(client: SyncClient, item: Any) -> None:
-    with suppress(NotFound):  # The test may have deleted its namespace.
+    with suppress(NotFound):  # The test may have deleted the object's namespace.
         client.delete(item)
 
 
@@ -174,7 +174,7 @@ def _describe_mistake(error: BaseException) -> str:
     if error.code == 403 and _DENIED.search(error.message):
         return f"{error.message}; declare it in the controller's `writes`"
     if malformed := _MALFORMED.search(error.message):
-        return malformed[0]  # The text before it may quote the whole object.
+        return malformed[0]  # The text before the match may quote the whole object.
     return error.message if error.code == 415 else ""
 
 
@@ -194,6 +194,6 @@ class RunningOperator:
         self.stop()
 
     def stop(self) -> None:
-        """Cancel its reconciles, wait for their end, and remove its roles. Raises OperatorError for a mistake that has
-        not been reported yet. Later calls do nothing."""
+        """Cancel the operator's reconciles, wait for their end, and remove its roles. Raises OperatorError for a
+        mistake that has not been reported yet. Later calls do nothing."""
         self._operator.stop()

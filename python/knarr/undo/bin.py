@@ -65,10 +65,13 @@ class Bins:
     def __init__(self, client: HttpClient) -> None:
         self._client = client
         self._nodes: list[Object] | None = None
-        self._entries: dict[str, list[Object] | str] = {}  # or why they are unknown
+        self._entries: dict[str, list[Object] | str] = {}  # the entries of each bin, or why they are unknown
 
     async def search(self, claim: Key, name: str, volume: Object | None, deleted: float) -> BinSearch:
-        """volume: the last state of the PersistentVolume `name`, if it is known. Raises ApiError."""
+        """Search the bins for a claim's data.
+
+        volume: the last state of the PersistentVolume `name`, if it is known. Raises ApiError.
+        """
         if self._nodes is None:
             self._nodes = (await self._client.list(NODES))["items"]
         problem = ""

@@ -21,7 +21,7 @@ from knarr.undo.releases import guard_releases
 #: A program may wait this long in the middle of a command, as for a rollout.
 _PAUSE_MAX: Final = timedelta(minutes=10)
 _PERIOD_MIN: Final = timedelta(seconds=5)
-_SEARCHED_ENTRIES: Final = 50  # on each side
+_SEARCHED_ENTRIES: Final = 50  # the entries that are searched before and after the chosen one
 
 
 async def check_entry(client: HttpClient, plan: UndoPlan) -> None:

@@ -167,8 +167,8 @@ async def read_entry(client: HttpClient, entry_id: str) -> History:
 
 
 def single_entry(entries: Sequence[Entry], author: str, only: Key | None) -> Entry:
-    """The entry that is meant, of those with one id. Ids are short, so a user can search for another's. And a stored
-    entry may have parts of several commands of Helm.
+    """The entry that is meant, among the entries with one id. Ids are short, so a user can search for another's. And a
+    stored entry may have parts of several commands of Helm.
 
     Raises UndoFailed.
     """

@@ -19,7 +19,7 @@ from knarr.undo.plan import Note, Step, UndoPlan
 
 
 def plan_custom_objects(facts: Facts, plan: UndoPlan, effects: Sequence[Effect]) -> None:
-    """Call it when the steps are complete and in order."""
+    """Adapt a plan to custom objects. Call this when the steps are complete and in order."""
     _order(plan, effects)
     _leave_out_ownerless(facts, plan)
     left_deleted: set[str] = set()

@@ -119,7 +119,7 @@ def _other_volume(facts: Facts, need: Need, former: DataRow, present: DataRow) -
     hint = volumes.former_data_hint(facts, need.claim, need.former)
     if sources := {
         each["id"] for each in restored_sources(facts, present.volume)
-    }:  # The user has chosen its data since.
+    }:  # The user has chosen the volume's data since.
         is_back = not former.bin_entry or former.bin_entry.partition("@")[0] in sources
         return None if is_back else _Difference(text, hint, is_recoverable=False)
     search = facts.bins.get(need.claim)

@@ -32,7 +32,7 @@ class Effect:
     revision: int  # the revision of the first change
     subresources: frozenset[str] = frozenset()
     values_lost: bool = False
-    is_taken_along: bool = False  # A controller has deleted it because of the entry.
+    is_taken_along: bool = False  # A controller has deleted the object because of the entry.
 
     @property
     def is_edit(self) -> bool:

@@ -161,8 +161,8 @@ class Executor:
                 dependents[index] = step, await self._read_again(step, written)
 
     def _take_adoptable(self, dependents: list[tuple[Step, Object]], current: Step) -> list[tuple[Step, Object]]:
-        """Remove and return those whose owners all exist now. Claims come first: CloudNativePG does nothing until it
-        owns its Services, and could promote a stale replica if it then saw only that one's claim."""
+        """Remove and return the dependents whose owners all exist now. Claims come first: CloudNativePG does nothing
+        until it owns its Services, and could promote a stale replica if it then saw only that one's claim."""
 
         def is_adoptable(step: Step) -> bool:
             return all(owner["uid"] in self._plan.new_uids for owner in step.owners)
@@ -277,7 +277,10 @@ class Executor:
         return [each | {"uid": uids[each["uid"]]} for each in step.owners if each["uid"] in uids]
 
     def _with_owners_and_managers(self, step: Step) -> Object:
-        """A second write could make that of the object's controller fail."""
+        """A step's body with its owners and field managers, for one write.
+
+        A second write could make a write of the object's controller fail.
+        """
         uids = self._plan.new_uids
         owner_uids = {each["uid"]: uids[each["uid"]] for each in step.owners if each["uid"] in uids}
         added = {
@@ -369,7 +372,7 @@ def _refusal(step: Step, problem: str) -> Note:
         hint = "the server allows this change only in one direction. To go back, delete the object and create it again"
         if key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS, kinds.PERSISTENT_VOLUMES):
             hint = "the server allows this change only in one direction"
-    # Without these the rest cannot come back, or would start on an empty volume.
+    # Without objects of these kinds, the rest cannot come back, or would start on an empty volume.
     is_needed = key.is_a(kinds.NAMESPACES, kinds.CUSTOM_RESOURCE_DEFINITIONS, kinds.PERSISTENT_VOLUME_CLAIMS)
     is_firm = is_needed and step.action in ("create", "restore")
     return Note(f"{key} cannot be {what}: {problem}", hint, key, is_firm)

@@ -44,11 +44,12 @@ class Facts:
     owner_keys: dict[str, Key] = field(default_factory=dict)  # the keys of the deleted objects' owners, by uid
     listed: list[Listed] = field(default_factory=list)  # possible dependents and contents
     volumes: dict[str, Object] | None = None  # all PersistentVolumes, if they matter and the user may read them
-    bins: dict[Key, BinSearch] = field(default_factory=dict)  # by claim; lacks those that the user may not search for
+    # By claim; lacks the claims that the user may not search for.
+    bins: dict[Key, BinSearch] = field(default_factory=dict)
     bin_problems: dict[str, BinProblem] = field(default_factory=dict)  # the problems of the volumes at stake, by name
     entry_starts: dict[str, int] = field(default_factory=dict)  # the first revisions of entries that 0.5 has undone
     early_states: dict[str, Object] = field(default_factory=dict)  # custom objects before the deletion began, by uid
-    late_statuses: set[str] = field(default_factory=set)  # the uids of those whose early state is not known
+    late_statuses: set[str] = field(default_factory=set)  # the uids of the objects whose early state is not known
     #: For each deleted custom object whose status is a subresource: why it cannot come back with it, or "".
     status_obstacles: dict[Key, str] = field(default_factory=dict)
 
@@ -61,7 +62,7 @@ class Facts:
             self.later[key] = [known[revision] for revision in sorted(known)]
 
     def own_effects(self) -> list[Effect]:
-        """If the chosen object is not among them, a deletion may have taken it along."""
+        """The entry's own effects. If the chosen object is not among them, a deletion may have taken it along."""
         own = own_effects(self.entry.changes)
         return [each for each in own if each.key == self.only] or own
 

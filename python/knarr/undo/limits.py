@@ -59,7 +59,7 @@ class _Lack(NamedTuple):
     former: Object
     text: str
     cure: str  # a command
-    is_own: bool  # The entry has removed it.
+    is_own: bool  # The entry has removed the limit.
 
 
 def limit_holds(facts: Facts, plan: UndoPlan) -> list[Note]:
@@ -154,7 +154,7 @@ class _Judge:
             cure = undo_command(entry, key, is_partial=self._is_in_other_namespace(key))
             return _Lack(key, former, str(key), cure, effect is not None)
         if effect is None or self._is_undone(effect, live):
-            return None  # Whoever has changed it since has decided that.
+            return None  # Whoever has changed the limit since has decided that.
         return _Lack(key, former, f"the former settings of {key}", _patch_command(key, former, live), True)
 
     def _is_undone(self, effect: Effect, live: Object) -> bool:
@@ -170,7 +170,7 @@ class _Judge:
 
     def _lack_of_namespace(self, key: Key, former: Object) -> _Lack | None:
         effect, live = self._effects.get(key), present_object(self._facts, key)
-        if live is None:  # Nothing can be created in it.
+        if live is None:  # Nothing can be created in a missing namespace.
             return None
         is_replaced = not self._facts.is_successor(key, former)
         after = effect.after if effect and effect.is_edit else former
@@ -241,7 +241,7 @@ class _Judge:
         key = effect.key
         if not key.is_a(*BINDINGS) or not _widens(key, effect.before, effect.after):
             return False
-        if key not in self._facts.live:  # The user may not read it.
+        if key not in self._facts.live:  # The user may not read the binding.
             return True
         return self._keeps_added_subject(key, effect.before, effect.after)
 
@@ -277,7 +277,7 @@ class _Judge:
             return None
         role, _ = role_of(step.key, step.body)
         former, result = former_object(self._facts, role), self._result(role)
-        if at(result, "aggregationRule"):  # A controller fills in its rules.
+        if at(result, "aggregationRule"):  # A controller fills in an aggregated role's rules.
             return None if at(former, "aggregationRule") == at(result, "aggregationRule") else role
         return role if uncovered_rules(at(former, "rules") or (), at(result, "rules") or ()) else None
 

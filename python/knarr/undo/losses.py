@@ -25,7 +25,7 @@ from knarr.undo.plan import Note, Step, UndoPlan
 def dangers(facts: Facts, steps: list[Step], own: set[Key]) -> list[Note]:
     """own: the objects of the entry."""
     notes = []
-    causes: dict[Key, Key] = {}  # each object that goes, with that of the step that makes it go
+    causes: dict[Key, Key] = {}  # for each deleted object, the key of the step that deletes it
     gone: set[str] = set()
     operated = operated_workloads(facts, facts.effects()) if any(step.key.is_custom for step in steps) else {}
     for step in steps:

@@ -120,7 +120,7 @@ async def _get(client: HttpClient, resource: Resource, key: Key) -> Object | Non
 
 
 async def _unusable_volumes(client: HttpClient, facts: Facts, claims: dict[Key, Key]) -> list[Note]:
-    """claims: each with a workload that uses it."""
+    """Notes about volumes that cannot be used. claims: each claim with a workload that uses it."""
     names = {claim: volumes.volume_key(facts.live.get(claim) or {}) for claim in claims}
     if not any(each.name for each in names.values()):
         return []

@@ -70,7 +70,7 @@ async def _read(client: HttpClient, wanted: Iterable[tuple[Resource, Key]]) -> d
 async def _object_differences(client: HttpClient, plan: UndoPlan) -> dict[Key, str]:
     steps = {step.key: step for step in plan.steps if step.action in ("create", "update", "delete")}
     found = await _read(client, ((step.resource, key) for key, step in steps.items()))
-    warned = {each.key for each in plan.warnings}  # The plan has said how these differ.
+    warned = {each.key for each in plan.warnings}  # The plan has said how these objects differ.
     differences = {}
     for key, step in steps.items():
         live = found.get(key)

@@ -30,7 +30,7 @@ class Note:
 
     text: str
     hint: str = ""
-    key: Key | None = None  # the object that it is about
+    key: Key | None = None  # the object that the note is about
     is_firm: bool = False  # A partial undo cannot go past this refusal.
     is_for_good: bool = False  # This danger deletes data that a bin would keep if its disk were not full.
 
@@ -50,7 +50,7 @@ class Step:
     resource: Resource
     # These fields may have the values of a Secret.
     before: Object = field(default_factory=dict, repr=False)  # the object before the entry
-    after: Object = field(default_factory=dict, repr=False)  # after the entry, unless that deleted it
+    after: Object = field(default_factory=dict, repr=False)  # the object after the entry, unless the entry deleted it
     live: Object = field(default_factory=dict, repr=False)  # when the plan was made
     body: Object = field(default_factory=dict, repr=False)  # what the object is to become
     owners: tuple[Object, ...] = ()  # references with the former uids, which are set once all owners exist
@@ -97,7 +97,7 @@ class UndoPlan:
     # The uids of owners that exist, by their former uids.
     new_uids: dict[str, str] = field(default_factory=dict, repr=False)
     is_done: bool = False  # the steps were carried out
-    undo_entry: str = ""  # the id of the entry that they have made
+    undo_entry: str = ""  # the id of the entry that the steps have made
 
     def to_dict(self) -> Object:
         """The document of `knarr undo -o json`."""

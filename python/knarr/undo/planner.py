@@ -246,7 +246,7 @@ class _Planner:
         has = {(each.get("kind"), each.get("name")) for each in owners_of(live)}
         lacks = tuple(each for each in owners_of(item) if (each.get("kind"), each.get("name")) not in has)
         step = Step(action="finish", key=effect.key, resource=effect.resource, before=item, after=item, live=live)
-        self._plan.steps.append(replace(step, owners=lacks))  # `_map_owners` drops it if nothing is left.
+        self._plan.steps.append(replace(step, owners=lacks))  # `_map_owners` drops the step if nothing is left.
 
     # Refusals
 
@@ -322,7 +322,10 @@ class _Planner:
             self._plan.waits += [Wait(key, kinds.PERSISTENT_VOLUME_CLAIMS, uid_of(unused[key])) for key in unused]
 
     def _wait_for_dependents(self) -> None:
-        """The garbage collector would delete these after the undo, because their owners come back with new uids."""
+        """Wait for the dependents of deleted owners.
+
+        The garbage collector would delete them after the undo, because their owners come back with new uids.
+        """
         deleted = [each for each in self._effects if each.deleted]
         gone = {uid_of(each.deleted) for each in deleted}
         created = (step.key for step in self._plan.steps if step.action == "create")

@@ -150,7 +150,7 @@ def new_body(key: Key, item: Object) -> tuple[Object, Note | None]:
         note = _prepare_job(key, item, body)
     elif key.is_custom and item.get("status"):
         body["status"] = copy.deepcopy(item["status"])
-        metadata["generation"] = item["metadata"].get("generation")  # The status says which one it describes.
+        metadata["generation"] = item["metadata"].get("generation")  # The status says which generation it describes.
     body["metadata"] = {name: value for name, value in metadata.items() if value}
     return body, note
 
@@ -188,7 +188,7 @@ def _drop_addresses(spec: Object, message: str) -> list[str]:
 
 def _prepare_job(key: Key, item: Object, body: Object) -> Note | None:
     spec = body["spec"]
-    if not spec.get("manualSelector"):  # The server has made its selector from its uid.
+    if not spec.get("manualSelector"):  # The server has made the Job's selector from its uid.
         _drop(spec, ("selector",))
         _drop(body["metadata"]["labels"], _JOB_UID_LABELS)
         _drop(at(spec, "template", "metadata", "labels"), _JOB_UID_LABELS)

@@ -49,7 +49,7 @@ Path = tuple[str | Item, ...]
 
 
 class Reversal(NamedTuple):
-    result: Object  # Where there is a conflict, it has the value from before the edit.
+    result: Object  # Where there is a conflict, the result has the value from before the edit.
     conflicts: list[Path]
 
 
@@ -142,7 +142,7 @@ def _reverse_last_applied(before: str | None, after: str | None, live: str | Non
 
 
 def _merge(path: Path, before: Any, after: Any, live: Any, conflicts: list[Path]) -> Any:
-    """None stands for an absent value."""
+    """Reverse an edit of one value. None stands for an absent value."""
     if before in (after, live):
         return live
     if live == after:
@@ -184,7 +184,7 @@ def _merge_objects(path: Path, before: Object, after: Object, live: Object, conf
 def _merge_lists(
     path: Path, before: list[Any], after: list[Any], live: list[Any], conflicts: list[Path]
 ) -> list[Any] | None:
-    """None if the items have no identity, or were put in another order twice."""
+    """Merge lists item by item. Returns None if the items have no identity, or were put in another order twice."""
     for fields in _MERGE_KEYS.get(str(path[-1]) if path else "", (("name",),)):
         old, new, current = (_by_identity(each, fields) for each in (before, after, live))
         if old is None or new is None or current is None:
@@ -200,7 +200,7 @@ def _merge_lists(
 
 
 def _by_identity(items: Sequence[Any], fields: tuple[str, ...]) -> dict[str, Any] | None:
-    """None unless the fields tell all items apart."""
+    """The items by their identity; None unless the fields tell all items apart."""
     if not fields:
         found = {json.dumps(item, sort_keys=True): item for item in items}
     elif all(isinstance(item, dict) and fields[0] in item for item in items):

@@ -24,7 +24,10 @@ _OBSERVED_SECONDS_MAX: Final = 10.0
 
 
 async def free_stateful_sets(client: HttpClient, plan: UndoPlan) -> list[Note]:
-    """Do so for those whose template the plan has changed. Returns where that was not possible."""
+    """Delete the stuck pods of the StatefulSets whose template the plan has changed.
+
+    Returns where that was not possible.
+    """
     notes = []
     for step in plan.steps:
         is_new_template = at(step.live, "spec", "template") != at(step.body, "spec", "template")

@@ -211,7 +211,7 @@ class _Reader:
                         self._facts.owner_keys.setdefault(owner["uid"], key)
 
     async def _search_bins(self, claims: Iterable[tuple[Key, Key]], tasks: dict[str, Object]) -> None:
-        """claims: each with its former volume. tasks: the running restores."""
+        """Search the nodes' bins. claims: each claim with its former volume. tasks: the running restores."""
         facts = self._facts
         bins = Bins(self._client)
         for claim, key in claims:

@@ -27,7 +27,8 @@ pub enum Target<'a> {
     },
 }
 
-/// Why it is forbidden, in the form that `kubectl` prints after `Error from server (Forbidden): ... is forbidden: `.
+/// Why a request is forbidden, in the form that `kubectl` prints after `Error from server (Forbidden): ... is
+/// forbidden: `.
 /// Source: apiserver `pkg/endpoints/handlers/responsewriters/errors.go`.
 pub fn forbidden_message(user: &User, attributes: &Attributes<'_>) -> String {
     let name = &user.name;

@@ -32,7 +32,7 @@ pub enum Decision {
 /// Why a user may not write a role or binding.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum EscalationError {
-    /// It would grant permissions that the user does not have. Holds the message.
+    /// The write would grant permissions that the user does not have. Holds the message.
     #[error("{0}")]
     Forbidden(String),
     /// The binding refers to the named role, which does not exist.

@@ -36,7 +36,7 @@ const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
 /// Maximum number of requests on one HTTP/2 connection; then another one is opened. Servers written in Go allow 100.
 const STREAMS_MAX: usize = 100;
-/// The same if the server allows this many, as a master does for a node.
+/// The limit of streams if the server allows this many, as a master does for a node.
 const GENEROUS_STREAMS_MAX: usize = 1_000;
 /// HTTP/2: flow control window for one response. It is large, because lists are.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;

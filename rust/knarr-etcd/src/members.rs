@@ -17,9 +17,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct Member {
     /// HOST:PORT, as given.
     pub address: String,
-    /// Whether it responds and reports no problem.
+    /// Whether the member responds and reports no problem.
     pub healthy: bool,
-    /// Whether it leads etcd's Raft group.
+    /// Whether the member leads etcd's Raft group.
     pub leads: bool,
     /// Empty if the member does not respond, or reveals its version only to the role `root`.
     pub version: String,

@@ -36,7 +36,7 @@ impl RevisionProgress {
             std::mem::replace(&mut state.waiting, later)
         };
         for waiter in reached.into_values() {
-            let _ = waiter.send(()); // it may have stopped waiting
+            let _ = waiter.send(()); // the waiter may have stopped waiting
         }
     }
 

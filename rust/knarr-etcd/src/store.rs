@@ -65,7 +65,7 @@ impl EtcdThread {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
         let (handle, (running, ended)) = (runtime.handle().clone(), oneshot::channel());
         let run = move || {
-            let _ = runtime.block_on(ended); // it is never sent
+            let _ = runtime.block_on(ended); // nothing is ever sent
             runtime.shutdown_background();
         };
         std::thread::Builder::new().name("knarr-etcd".into()).spawn(run).map_err(failed)?;

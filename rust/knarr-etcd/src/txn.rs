@@ -123,7 +123,7 @@ struct TxnPlan {
     request: TxnRequest,
     /// Whether the request executes the branch `then`; false for `otherwise`.
     succeeds: bool,
-    /// Whether its success creates a revision.
+    /// Whether the transaction's success creates a revision.
     writes: bool,
     /// The revision at which the plan read the state in memory; 0 if it read nothing.
     at: Revision,

@@ -108,7 +108,7 @@ struct ForwarderState {
 enum Health {
     Ready,
     NotReady,
-    /// It did not respond in time.
+    /// The master did not respond in time.
     Silent,
     Gone,
 }

@@ -167,7 +167,7 @@ impl Metrics {
     fn write_requests(&self, out: &mut String) {
         let (total, terminations) = ("apiserver_request_total", "apiserver_request_terminations_total");
         let mut terminated = String::new();
-        let mut durations = BTreeMap::new(); // of all codes together
+        let mut durations = BTreeMap::new(); // the durations of all codes together
         write_header(out, total, "counter", "Requests by verb, resource and HTTP code.");
         for (Key { verb, group, version, resource, subresource, scope, code }, series) in self.series.read().iter() {
             let request = format!(

@@ -101,7 +101,7 @@ pub(crate) struct Block {
 }
 
 thread_local! {
-    /// One for each thread, because creating it takes as long as using it.
+    /// One decompressor for each thread, because creating it takes as long as using it.
     static DECOMPRESSOR: std::cell::RefCell<Decompressor<'static>> = std::cell::RefCell::default();
 }
 

@@ -112,7 +112,7 @@ pub struct RecordedChange {
     pub before: Option<Version>,
     pub after: Option<Version>,
     pub is_edit: bool,
-    /// Whether it is kept when the details of its time are dropped.
+    /// Whether the change is kept when the details of its time are dropped.
     pub is_lasting: bool,
     /// Whether this is a Secret whose values are missing.
     pub values_lost: bool,

@@ -32,7 +32,7 @@ pub struct Search<'a> {
     pub name: &'a str,
     pub entry: Option<u64>,
     pub user: &'a str,
-    /// It must match the object before or after the change.
+    /// This selector must match the object before or after the change.
     pub labels: LabelSelector,
     pub include: Include,
     pub after: Revision,

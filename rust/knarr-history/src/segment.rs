@@ -32,7 +32,7 @@ const FILE_OVERHEAD_BYTES: u64 = 4096;
 pub(crate) struct Head {
     /// The segment covers the revisions after this one.
     pub start: Point,
-    /// Whether it has only the lasting changes.
+    /// Whether the segment has only the lasting changes.
     pub is_thinned: bool,
     /// The namespaces whose changes were dropped to stay within the cap.
     pub dropped: BTreeSet<String>,
@@ -145,7 +145,7 @@ impl Segment {
         self.file_bytes.next_multiple_of(FILE_OVERHEAD_BYTES)
     }
 
-    /// Whether it covers any revision after `after` and up to `upto`.
+    /// Whether the segment covers any revision after `after` and up to `upto`.
     pub fn overlaps(&self, after: Revision, upto: Revision) -> bool {
         self.head.start.revision < upto && after < self.end.revision
     }

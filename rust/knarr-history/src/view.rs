@@ -41,7 +41,7 @@ impl View {
         self.segments.first().map_or(self.end, |first| first.head.start)
     }
 
-    /// After this point it also has the changes that are not lasting.
+    /// The point after which the view also has the changes that are not lasting.
     pub fn details_begin(&self) -> Point {
         let last_thinned = self.segments.iter().rfind(|segment| segment.head.is_thinned);
         last_thinned.map_or(self.begins(), |segment| segment.end)

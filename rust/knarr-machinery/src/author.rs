@@ -38,7 +38,7 @@ pub enum Class {
 pub struct Author<'a> {
     pub class: Class,
     pub time: WallTime,
-    /// The same number in all writes of one command.
+    /// A number that is the same in all writes of one command.
     pub entry: u64,
     pub user: &'a str,
     /// The User-Agent.

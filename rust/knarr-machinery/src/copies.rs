@@ -55,7 +55,7 @@ impl Machinery {
             types: Arc::clone(&self.types),
         });
         if let Some(webhooks) = self.webhooks.get() {
-            copy.set_webhooks(Arc::clone(webhooks)); // They convert custom objects.
+            copy.set_webhooks(Arc::clone(webhooks)); // The webhooks convert custom objects.
         }
         let registry = self.registry();
         let versions = registry.iter().filter(|entry| entry.prefix == request.kind.prefix);

@@ -229,7 +229,7 @@ pub fn occupied_resources(pod: &Value, defaults: (i64, i64)) -> Resources {
     let mut most = if is_infeasible { Resources::default() } else { requested };
     for path in [ALLOCATED, REQUESTS] {
         let reported = if has_pod_totals {
-            Resources::from_list(status.path(path)) // These include the overhead.
+            Resources::from_list(status.path(path)) // These totals include the overhead.
         } else {
             pod_total(spec, "requests", |container| {
                 let status = statuses.get(container.str_at(&["name"]));

@@ -93,7 +93,7 @@ pub struct OpenedGroup {
 pub struct ReplicationProgress {
     /// The last entry that the member has confirmed.
     pub matched: LogIndex,
-    /// Ticks since its last message; None: never.
+    /// Ticks since the member's last message; None: never.
     pub silent_ticks: Option<u64>,
 }
 
@@ -223,7 +223,7 @@ impl Group {
     pub fn campaign(&mut self) {
         // Only voters campaign. The Raft library would let a learner do so, and panic if it won.
         if self.node.raft.promotable() {
-            let _ = self.node.campaign(); // refused if it already leads
+            let _ = self.node.campaign(); // refused if this member already leads
         }
     }
 

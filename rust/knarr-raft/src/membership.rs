@@ -18,13 +18,13 @@ pub enum Change {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its id, which is never reused.
+    /// The member's id, which is never reused.
     pub id: MemberId,
     /// The name of the member's node.
     pub name: String,
     /// The `IP:PORT` at which other members reach it.
     pub address: String,
-    /// Whether it votes; a member without a vote is still catching up.
+    /// Whether the member votes; a member without a vote is still catching up.
     pub voter: bool,
 }
 

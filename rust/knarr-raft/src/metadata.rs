@@ -7,9 +7,9 @@ use crate::membership::Membership;
 /// The metadata of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Snapshot {
-    /// The last entry it contains.
+    /// The last entry that the snapshot contains.
     pub index: LogIndex,
-    /// That entry's term.
+    /// The term of the last included entry.
     pub term: Term,
     /// The members at that entry; empty in the old single-member format.
     pub membership: Membership,

@@ -99,7 +99,7 @@ pub struct ReplicaOutput<R> {
 pub struct MemberStatus {
     pub member: Member,
     pub leads: bool,
-    /// Whether it has been heard from recently. Followers know this only of the leader.
+    /// Whether the member has been heard from recently. Followers know this only of the leader.
     pub is_active: bool,
     /// The number of entries by which it lags behind; None if this member does not lead.
     pub lag: Option<u64>,

@@ -380,7 +380,7 @@ impl Scheduler {
         if let Some(gang_binding) = binding.and_then(|binding| binding.gang_binding) {
             self.requeue_gang(&gang_binding, now);
         } else if let Some(node) = node.filter(|_| pod.gang.is_some()) {
-            self.add_nomination(&key, node, pod); // others of its gang may be bound already
+            self.add_nomination(&key, node, pod); // other members of the gang may be bound already
         }
     }
 
@@ -476,7 +476,8 @@ impl Scheduler {
                 Err(mut why) => {
                     self.queue.record_failure(&key, now);
                     match why.nominated.clone().or(own.map(|own| own.node)) {
-                        Some(node) if node.is_empty() => self.retry_unschedulable(), // what was reserved for it is free
+                        // What was reserved for the pod is free.
+                        Some(node) if node.is_empty() => self.retry_unschedulable(),
                         Some(node) => self.add_nomination(&key, node, pod.clone()),
                         None => {}
                     }

@@ -19,7 +19,7 @@ pub trait Cluster {
     fn reserved_keys(&self, prefix: &str) -> Vec<String>;
     /// Returns this server's possibly stale copy of a cluster-scoped object of the core group.
     fn object(&self, plural: &str, name: &str) -> Option<Arc<Value>>;
-    /// Returns those labels of such an object that have one of `keys`. A server does not parse the object for this.
+    /// Returns the labels of such an object that have one of `keys`. A server does not parse the object for this.
     fn labels(&self, plural: &str, name: &str, keys: &[&str]) -> Vec<(Str, Str)> {
         let Some(object) = self.object(plural, name) else { return Vec::new() };
         let find = |key: &str| Some((key.into(), object.path(&["metadata", "labels", key])?.as_str()?.into()));
@@ -119,7 +119,8 @@ pub trait Behavior: Send + Sync {
         Vec::new()
     }
 
-    /// Those of [`Self::counters`] that can become wrong without a write of what they count. All count the same kind.
+    /// The counters among [`Self::counters`] that can become wrong without a write of what they count. All count the
+    /// same kind.
     fn drifting_counters(&self, _object: &Value) -> Vec<crate::admission::KindCounter> {
         Vec::new()
     }

@@ -159,7 +159,7 @@ impl SingleStoreSimulation {
         let recovered = machine.revision(KeySpace::Cluster);
         acknowledged::check(&self.model, recovered)?;
         self.model.truncate(recovered);
-        self.model.acknowledged = recovered; // it was returned to a client, so from now on it must stay
+        self.model.acknowledged = recovered; // this revision was returned to a client, so from now on it must stay
         self.check_against_model(&machine)?;
         self.add_to_trace(recovered.0);
         for _ in 0..5 + self.rng.below(40) {
@@ -278,7 +278,7 @@ impl SingleStoreSimulation {
     /// Flips a bit in log or snapshot: the store must refuse to start, and name the file. After flipping it back,
     /// nothing has changed.
     fn check_bit_flip_detected(&mut self) -> Result<(), String> {
-        // First let it start once, so that torn data is cleared and everything on the disk is synced.
+        // First let the store start once, so that torn data is cleared and everything on the disk is synced.
         self.disk.cancel_failure();
         let Ok(process) = self.open() else { return Err("it does not come up with its power on".to_owned()) };
         let recovered = process.replica.machine().revision(KeySpace::Cluster);

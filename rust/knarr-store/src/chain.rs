@@ -351,7 +351,7 @@ impl<'a> Compressor<'a> {
     /// Compresses `middle` with `dictionary`. Returns None if that saves no space.
     fn compress(&mut self, middle: &[u8], dictionary: &'a [u8]) -> Option<Vec<u8>> {
         if dictionary.starts_with(&MAGIC_DICTIONARY.to_le_bytes()) {
-            return None; // unpacking would take it for a dictionary in zstd's own format
+            return None; // unpacking would take the dictionary for a dictionary in zstd's own format
         }
         let mut packed = Vec::with_capacity(compress_bound(middle.len()));
         self.0.ref_prefix(dictionary).ok()?;

@@ -311,7 +311,7 @@ impl CommandBatch {
         self.data.len()
     }
 
-    /// Whether it contains no commands.
+    /// Whether the batch contains no commands.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.count == 0

@@ -101,7 +101,7 @@ impl Space {
                 Version::Live(self.bases.hold(key, record))
             }
             None => {
-                previous.as_ref()?; // it was created and deleted before this store was loaded
+                previous.as_ref()?; // the key was created and deleted before this store was loaded
                 Version::Deleted(revision)
             }
         };

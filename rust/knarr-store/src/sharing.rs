@@ -89,7 +89,7 @@ impl HeldRecord {
     }
 }
 
-/// The values that new ones are compared with: one for each family that was written lately.
+/// The values that new values are compared with: one for each family that was written lately.
 #[derive(Debug, Default)]
 pub(crate) struct Bases {
     /// Indexed by the family's hash; a family replaces another in the same place. Empty until the first one comes.

@@ -442,6 +442,7 @@ fn decode_version(reader: &mut Reader) -> Result<Version, Malformed> {
 fn compress(page: &[u8]) -> Vec<u8> {
     match zstd::bulk::compress(page, 1) {
         Ok(packed) => packed,
-        Err(error) => panic!("zstd does not compress a page: {error}"), // it can fail only if there is not enough memory
+        // Compression can fail only if there is not enough memory.
+        Err(error) => panic!("zstd does not compress a page: {error}"),
     }
 }

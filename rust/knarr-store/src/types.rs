@@ -188,7 +188,7 @@ pub struct Page {
 pub struct Lease {
     /// Time to live granted.
     pub seconds: i64,
-    /// Keys attached to it.
+    /// Keys attached to the lease.
     pub keys: BTreeSet<(KeySpace, Bytes)>,
 }
 
@@ -216,7 +216,7 @@ pub struct Standing {
     pub leads: bool,
     /// Whether this member can serve: it is in contact with a leader, or leads a majority itself.
     pub serves: bool,
-    /// Whether it is the only member. Its state is then always current.
+    /// Whether this is the only member. The store's state is then always current.
     pub alone: bool,
     /// The feature level that all members have agreed on. Features of a higher level may not be written yet.
     pub level: u32,

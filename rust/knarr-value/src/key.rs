@@ -17,7 +17,7 @@ pub(crate) fn fingerprint(key: &str) -> u64 {
     1 << bucket(key)
 }
 
-/// The same as `a == b`. It compares the two ends, which may overlap.
+/// Whether two keys are equal, like `a == b`. It compares the two ends, which may overlap.
 #[inline(always)]
 pub(crate) fn same(a: &str, b: &str) -> bool {
     #[inline(always)]

@@ -211,7 +211,7 @@ impl Watcher {
         self.last
     }
 
-    /// Whether it has events that are still being converted or encoded.
+    /// Whether the watcher has events that are still being converted or encoded.
     pub fn is_preparing_events(&self) -> bool {
         self.job.is_some() || !self.pending.is_empty()
     }

@@ -344,7 +344,7 @@ class Containerd:
             *(["  disable_apparmor = true"] if is_in_user_namespace() else []),
             '  stream_server_address = "127.0.0.1"',
             '  stream_server_port = "0"',
-            "  enable_cdi = true",  # 1.6 ignores it, and it is the default since 2.0.
+            "  enable_cdi = true",  # containerd 1.6 ignores this option, which is the default since 2.0.
             f"[{cri}.cni]",
             f"  bin_dir = {q(cni_plugins.directory(self._config))}",
             f"  conf_dir = {q(str(self.cni_conf_dir))}",

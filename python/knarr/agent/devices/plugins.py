@@ -45,7 +45,7 @@ class DevicePlugins:
     def __init__(self, node: Callable[[], Mapping[str, Any]]) -> None:
         self._node = node
         self._tasks = TaskSet("device-plugins")
-        self._connected: dict[str, list[Plugin]] = {}  # A resource has two while its DaemonSet is updated.
+        self._connected: dict[str, list[Plugin]] = {}  # A resource has two plugins while its DaemonSet is updated.
         self._stopped: dict[str, tuple[int, float]] = {}  # the capacity, and when it expires
         self.listeners: list[Callable[[], None]] = []
 

@@ -55,7 +55,8 @@ def mount_read_only(source: MountSource, target: Path) -> None:
     target.mkdir(parents=True, exist_ok=True)
     if source.kind == "bind":
         mount(source.source, str(target), flags=MS_BIND)
-        mount("none", str(target), flags=MS_PRIVATE)  # Mounts below it must not reach other users of the source.
+        # Mounts below the target must not reach other users of the source.
+        mount("none", str(target), flags=MS_PRIVATE)
         make_read_only(target, MS_NODEV)
         return
     with ExitStack() as descriptors:

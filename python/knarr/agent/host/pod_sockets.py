@@ -28,7 +28,10 @@ class Traffic(NamedTuple):
 
 
 def read_traffic(directory: Path, seconds: float) -> Traffic:
-    """seconds: how long a connection counts as used after its last data. Raises OSError, ValueError."""
+    """Read a pod's traffic.
+
+    seconds: how long a connection counts as used after its last data. Raises OSError, ValueError.
+    """
     names, values = (line.split() for line in (directory / "snmp").read_text().splitlines() if line.startswith("Tcp:"))
     with (directory.parent / "ns/net").open("rb") as namespace, inside_namespace(namespace.fileno()):
         return Traffic(int(values[names.index("PassiveOpens")]), is_serving(seconds))

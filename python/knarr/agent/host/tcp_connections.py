@@ -28,7 +28,7 @@ _PEER = struct.Struct("=i8x")  # the pid in struct ucred
 class _Socket(NamedTuple):
     state: int
     port: bytes
-    inode: int  # 0 until it is accepted
+    inode: int  # 0 until the socket is accepted
     unread_bytes: int  # The peer's FIN counts as one.
     sent_seconds_ago: float = 0
     received_seconds_ago: float = 0

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 WAIT_SECONDS: Final = 1.5
 ABANDONED_SECONDS: Final = 30.0
-NAMESPACE_PULLS_MAX: Final = 512  # Finished ones count until they are abandoned.
+NAMESPACE_PULLS_MAX: Final = 512  # Finished pulls count until they are abandoned.
 
 
 @dataclass
@@ -94,7 +94,7 @@ class EarlyPulls:
         return ImageReport(self._node, "present", id=image.id, digest=digest, config=await self._config(image.id))
 
     async def _config(self, image_id: str) -> dict[str, Any] | None:
-        with suppress(AgentError):  # Only containerd and Docker show it.
+        with suppress(AgentError):  # Only containerd and Docker show an image's configuration.
             store = self._open_store()
             try:
                 config = await store.image_config(image_id)

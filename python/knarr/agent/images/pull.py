@@ -162,7 +162,7 @@ class ImagePuller:
         if self._records is None or self._records.is_public(image):
             return True
         logins = []
-        with suppress(TooManyLogins):  # The pull reports it.
+        with suppress(TooManyLogins):  # The pull reports this error.
             logins = credentials(reference, secrets)
         return await self._records.permits(uid, reference, image, logins)
 

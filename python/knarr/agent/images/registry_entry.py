@@ -26,7 +26,7 @@ class Registry:
     key: str = ""  # a path
     insecure_skip_verify: bool = False
     identity_token: str = ""
-    rewrites: tuple[Rewrite, ...] = ()  # rules that rename the repositories that its mirrors are asked for
+    rewrites: tuple[Rewrite, ...] = ()  # rules that rename the repositories that the registry's mirrors are asked for
     is_k3s: bool = False  # Then a mirror's path replaces /v2.
 
     @property

@@ -18,7 +18,7 @@ class Rewrite:
     @staticmethod
     def parse(pattern: str, replacement: str) -> Rewrite:
         """Raises ValueError."""
-        if re.search(r"\[:\^?\w+:\]|\[\[", pattern):  # Python would give it another meaning.
+        if re.search(r"\[:\^?\w+:\]|\[\[", pattern):  # Python would give the pattern another meaning.
             raise ValueError("classes such as [[:alpha:]] are not supported; write [a-z]")
         try:
             compiled = re.compile(re.sub(r"\(\?<(?=\w)", "(?P<", pattern).replace(r"\z", r"\Z"))

@@ -104,7 +104,7 @@ class SpaceRequests:
             self._ended_revision = self._images.revision
 
     async def _request_removal(self) -> bool:
-        """Returns whether the list has changed, once this node has followed it."""
+        """Ask for loaded images to be removed. Returns whether the list has changed, once this node has followed it."""
         disk = self._measure()
         size = max(bytes_above_low_mark(disk), math.ceil(disk.capacity * REQUEST_FRACTION_MIN))
         request = SpaceRequest(size, self._images.revision)

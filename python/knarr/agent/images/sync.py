@@ -64,8 +64,8 @@ class Entry(NamedTuple):
     """An image in the list."""
 
     name: str
-    digest: str  # the digest of its manifest or index
-    size: int = 0  # the bytes of its archive
+    digest: str  # the digest of the image's manifest or index
+    size: int = 0  # the bytes of the image's archive
     nodes: tuple[str, ...] = ()  # Empty means all nodes.
 
     @property
@@ -435,7 +435,7 @@ def create_loaded_images(
         return [node_server_url(node) for node in choose_sources(others, aliases)]
 
     async def fetch(peer: str, digest: str) -> AsyncIterator[bytes]:
-        connection = load_kubeconfig(config.kubeconfig)  # Reload it, because the certificate gets renewed.
+        connection = load_kubeconfig(config.kubeconfig)  # Reload the kubeconfig, because the certificate gets renewed.
         async with HttpClient(replace(connection, servers=(peer,), server_name="", proxy="")) as client:
             async for piece in client.stream(f"/images/{digest}", accept="application/x-tar"):
                 yield piece

@@ -109,7 +109,7 @@ class LogCollector:
             return
         from .shipping import create_shippers
 
-        while self.store is None:  # noqa: ASYNC110 - `run` tries to open it at the same pace
+        while self.store is None:  # noqa: ASYNC110 - `run` tries to open the store at the same pace
             await asyncio.sleep(CHECK_SECONDS)
         self._shippers = create_shippers(self.store, settings, self._config.log_store_dir / "shipping")
         async with asyncio.TaskGroup() as group:
@@ -123,7 +123,7 @@ class LogCollector:
         stats = store.stats()
         thresholds = THRESHOLDS if config.eviction_hard is None else config.eviction_hard
         try:
-            config.log_store_dir.mkdir(0o700, exist_ok=True)  # somebody may have removed it to free space
+            config.log_store_dir.mkdir(0o700, exist_ok=True)  # somebody may have removed the directory to free space
             disk = shutil.disk_usage(config.log_store_dir)
             store.set_max_bytes(
                 budget(config.logs.max_bytes, stats["bytes"], Observation(disk.free, disk.total), thresholds)

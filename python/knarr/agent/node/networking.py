@@ -76,7 +76,7 @@ class Networking:
         return self._network.count_nodes()
 
     def local_pod(self, uid: str) -> LocalPod | None:
-        """None unless the pod has a sandbox with a network."""
+        """A pod's network identity; None unless the pod has a sandbox with a network."""
         worker = self._workers.get(uid)
         sandbox = next(iter(worker.connected_sandboxes()), None) if worker else None
         return LocalPod(_plain(worker), sandbox.id, sandbox.ips) if worker and sandbox else None

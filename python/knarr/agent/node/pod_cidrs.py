@@ -59,7 +59,7 @@ class PodCidrs:
         """Register the node, and configure the ranges that it gets."""
         await node.register()
         if self._config.own_network:
-            with suppress(NftError, OSError):  # `run` retries and reports it.
+            with suppress(NftError, OSError):  # `run` retries and reports the error.
                 self._read_link()
                 self._configure(node, None)
         if node.lacks_pod_cidr():

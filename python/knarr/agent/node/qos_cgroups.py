@@ -68,7 +68,7 @@ class QosGroups:
     async def prepare(self) -> None:
         """Create the top group before any pod: its files show what the kernel supports."""
         path = root_path(self.instance, self.driver)
-        with suppress(OSError):  # `run` retries and reports it.
+        with suppress(OSError):  # `run` retries and reports the error.
             await self._apply(path, self._desired_settings()[path])
 
     async def sync(self) -> None:

@@ -78,7 +78,7 @@ class VolumeWatch:
         while True:
             await self.check()
             report_healthy()
-            if DIRECTORIES_ANNOTATION in annotations_of(self._node()):  # A restore must end its alarm at once.
+            if DIRECTORIES_ANNOTATION in annotations_of(self._node()):  # A restore must end the volume's alarm at once.
                 await self._changed.wait(until_tick(CHECK_SECONDS))
             else:
                 await asyncio.sleep(until_tick(CHECK_SECONDS))
@@ -132,7 +132,7 @@ class VolumeWatch:
         return _Directory("absent", path, record.claim)
 
     def _judge(self, name: str, directory: _Directory) -> DirectoryReport | None:
-        """None for a healthy volume."""
+        """The report on a volume's directory; None for a healthy volume."""
         users = self._users(name, directory) if directory.since else []
         pod = next((name_of(each) for each in users if _first_start(each, directory.claim) < directory.since), "")
         if directory.state == "present":

@@ -47,7 +47,7 @@ class Rejection:
 
     reason: str
     message: str
-    grace: int | None = None  # seconds for its containers to stop; None for the pod's own grace period
+    grace: int | None = None  # seconds for the containers to stop; None for the pod's own grace period
     disruption: bool = False  # whether to set the condition DisruptionTarget
 
 
@@ -81,7 +81,7 @@ class ObservedState:
     backoff_max: float = CRASH_BACKOFF_MAX  # seconds
     hold: Hold | None = None  # why the gate of a release keeps the pod unready
     has_answered: bool = False  # The pod has passed that gate.
-    is_draining: bool = False  # A release has deleted it, and requests may still arrive.
+    is_draining: bool = False  # A release has deleted the pod, and requests may still arrive.
 
     def newest(self, name: str) -> Container | None:
         found = self.containers.get(name)

@@ -124,7 +124,10 @@ def allocated_resources(pod: v1.Pod) -> dict[str, v1.ResourceRequirements]:
 def _allocated_pod_level(
     pod: v1.Pod, own: Mapping[str, v1.ResourceRequirements], shown: Mapping[str, v1.ResourceRequirements]
 ) -> v1.ResourceRequirements:
-    """own, shown: the containers' resources, without and with the inherited limits that their statuses show."""
+    """The allocated resources of the pod as a whole.
+
+    own, shown: the containers' resources, without and with the inherited limits that their statuses show.
+    """
     wanted: v1.ResourceRequirements = pod["spec"].get("resources") or {}
     status = pod.get("status") or {}
     if not wanted or "resources" not in status:

@@ -179,5 +179,5 @@ def check_non_root(
         )
     if not image.uid:
         raise ConfigError(f"container has runAsNonRoot and image will run as root {where}")
-    if not 0 < image.uid <= UID_MAX:  # some runtimes truncate it to 32 bits, which can make it 0
+    if not 0 < image.uid <= UID_MAX:  # some runtimes truncate the id to 32 bits, which can make it 0
         raise ConfigError(f"container has runAsNonRoot and image has an invalid user id ({image.uid}) {where}")

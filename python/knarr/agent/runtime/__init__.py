@@ -184,7 +184,7 @@ class Mount:
     recursive_readonly: bool = False
     selinux_relabel: bool = False
     _: KW_ONLY
-    idmapped: bool = True  # In a user namespace, its files show the owners that they have on the host.
+    idmapped: bool = True  # In a user namespace, the mount's files show the owners that they have on the host.
 
 
 @dataclass(frozen=True)
@@ -304,7 +304,7 @@ class Container:
 class Image:
     """An image in the runtime. Its USER is in either `uid` or `username`."""
 
-    id: str  # the digest of its configuration
+    id: str  # the digest of the image's configuration
     tags: tuple[str, ...] = ()
     digests: tuple[str, ...] = ()
     size: int = 0
@@ -327,10 +327,10 @@ class ContainerStats:
 
     id: str
     at: int
-    cpu_ns: int  # the CPU time since its start
+    cpu_ns: int  # the CPU time since the container's start
     working_set: int
     rss: int
-    writable: int  # the size of its writable layer
+    writable: int  # the size of the container's writable layer
     nano_cores: int = 0  # the current CPU usage, in billionths of a core
     _: KW_ONLY
     writable_inodes: int = 0

@@ -42,10 +42,10 @@ class _Command:
     container_id: str
     id: str
     pid: int
-    seen_at: float  # monotonic; it has started no later than this
+    seen_at: float  # monotonic; the command has started no later than this
     exit_code: int | None = None
     exited_ns: int = 0
-    processes: set[Process] = field(default_factory=set)  # shortly before its timeout
+    processes: set[Process] = field(default_factory=set)  # the command's processes shortly before its timeout
 
 
 @dataclass(eq=False)
@@ -54,7 +54,7 @@ class _Call:
 
     container_id: str
     began_at: float  # monotonic
-    deadline_ns: int  # a Unix time; its command cannot time out earlier
+    deadline_ns: int  # a Unix time; the call's command cannot time out earlier
     commands: dict[str, _Command]
 
     def killed(self) -> list[_Command]:

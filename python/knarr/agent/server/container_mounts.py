@@ -58,7 +58,10 @@ class _Row(NamedTuple):
 
 
 def examine(container: RunningContainer, node_device: int) -> Iterator[Trouble]:
-    """node_device: that of the data directory, whose space the node reports itself."""
+    """Examine a container's mounts.
+
+    node_device: the device of the data directory, whose space the node reports itself.
+    """
     try:
         table = _read_table(container.processes[0])
     except OSError as error:
@@ -119,7 +122,8 @@ def _examine_mount(
     except OSError as error:
         if error.errno in _DEAD_MOUNT and source.host_path and source.host_path.is_dir():
             return "detached", str(source.host_path)
-        if error.errno in (*_DEAD_MOUNT, errno.EIO):  # For the reader, it is as unchecked as a mount that hangs.
+        # For the reader, this mount is as unchecked as a mount that hangs.
+        if error.errno in (*_DEAD_MOUNT, errno.EIO):
             return "hanging", ""
         raise
     return None

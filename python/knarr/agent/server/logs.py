@@ -230,7 +230,7 @@ async def read(
                     file = current
                     lines.rest = b""
                     rotated = _rotated_before(path, file)
-                    # The first of the new ones has just been read. A slow reader has others to catch up on.
+                    # The first of the newly rotated files has just been read. A slow reader has others to catch up on.
                     unread = [each for each in rotated if each not in known][1:]
                     known = rotated
                 idle = 0

@@ -42,7 +42,7 @@ class PodUsage:
     interfaces: Sequence[InterfaceCounters] = ()  # Pods in the host's network have none.
     volumes: Sequence[Mapping[str, Any]] = ()  # entries of the stats summary
     sandbox_image: str = ""
-    cgroup_cpu_ns: int = 0  # Unlike the sum of the containers, it does not fall when one restarts.
+    cgroup_cpu_ns: int = 0  # Unlike the sum of the containers, this counter does not fall when a container restarts.
     cgroup_read_at: int = 0
 
     @property

@@ -37,7 +37,7 @@ File = tuple[PurePosixPath, os.stat_result]
 
 
 class _Mount(NamedTuple):
-    source: str  # the path in its file system
+    source: str  # the path in the mount's file system
     point: str
     options: str
 
@@ -151,7 +151,7 @@ def _walk(
                 child = path / entry.name
                 if DISPOSABLE_NAME.fullmatch(entry.name) or is_skipped(str(child)):
                     continue
-                with suppress(FileNotFoundError, NotADirectoryError):  # The container has just changed it.
+                with suppress(FileNotFoundError, NotADirectoryError):  # The container has just changed the entry.
                     status = entry.stat(follow_symlinks=False)
                     yield child, status
                     if stat.S_ISDIR(status.st_mode) and len(child.parts) < DEPTH_MAX:

@@ -56,7 +56,10 @@ def _mapped_ids(path: Path) -> tuple[range, ...]:
 
 
 def judge_access(directory: int, users: Collection[User], started: float) -> State | None:
-    """None if the users can write there, or may be able to. started: the Unix time of the container's start."""
+    """What keeps the users from writing to a directory; None if the users can write there, or may be able to.
+
+    started: the Unix time of the container's start.
+    """
     top = os.fstat(directory)
     if any(user.may(_WRITE_AND_ENTER, top) for user in users):
         return None

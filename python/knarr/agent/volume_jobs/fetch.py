@@ -101,6 +101,6 @@ def _dig_holes(directory: Path) -> None:
             command = ["fallocate", "--dig-holes", tree.descriptor_path(descriptor)]
             # A file system without holes refuses this, and the file stays as it is.
             subprocess.run(command, pass_fds=[descriptor], capture_output=True, check=False)
-            if "security.capability" in attributes:  # The kernel removes it from a file that is changed.
+            if "security.capability" in attributes:  # The kernel removes this attribute from a file that is changed.
                 os.setxattr(descriptor, "security.capability", attributes["security.capability"])
             os.utime(descriptor, ns=(status.st_atime_ns, status.st_mtime_ns))

@@ -44,7 +44,7 @@ class Job(Generic[Request]):
         self._channel_urls = channel_urls
 
     def report(self, progress: str) -> None:
-        if self.messages.empty():  # Skip it while the master reads slowly.
+        if self.messages.empty():  # Skip the report while the master reads slowly.
             self.messages.put_nowait({"progress": progress})
 
     async def open_channel(self, key: str) -> socket.socket:

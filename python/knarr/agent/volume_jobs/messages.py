@@ -40,7 +40,7 @@ class Directory(TypedDict):
 class Entry(Directory):
     """An entry of the bin. Its `name` is its id."""
 
-    volume: str  # the name that it had; an older agent leaves this out
+    volume: str  # the name that the volume had; an older agent leaves this out
     reason: str
     time: float
     expires: float
@@ -145,7 +145,7 @@ class CopyPass(TypedDict):
 
     used: int  # 0 skips the check for room
     final: bool
-    since: NotRequired[int]  # needed unless it is `final`
+    since: NotRequired[int]  # needed unless the pass is `final`
 
 
 class ReceiveRequest(CopyPass, BackdatedTimes):

@@ -62,7 +62,7 @@ class UnreadFiles:
 
 
 def _birth_time_ns(descriptor: int) -> int:
-    """0 if the system does not know it."""
+    """A file's creation time; 0 if the system does not know it."""
     status = ctypes.create_string_buffer(_STATX.size)
     if not hasattr(_libc, "statx") or _libc.statx(descriptor, b"", _AT_EMPTY_PATH, _STATX_BTIME, status) != 0:
         return 0

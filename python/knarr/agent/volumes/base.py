@@ -124,7 +124,7 @@ class Volume:
     """One volume of one pod. Containers mount `path`."""
 
     path: Path
-    read_only: bool  # If true, it overrides the mount's setting.
+    read_only: bool  # If true, this overrides the mount's setting.
     managed: bool  # The volume's files may get the pod's SELinux label.
 
     async def fetch(self, budget: Budget) -> None:

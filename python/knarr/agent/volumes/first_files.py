@@ -55,7 +55,7 @@ async def fill_volumes(
 async def _fill(
     context: Context, volume: Claim | EmptyDir, mount_path: str, container: str, image_id: str, disk: DiskQueue
 ) -> None:
-    from . import filling  # Most nodes never need it.
+    from . import filling  # Most nodes never need this module.
 
     if isinstance(volume, Claim):
         await disk.run(volume.verify)

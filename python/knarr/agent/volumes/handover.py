@@ -55,7 +55,7 @@ def wanted_claims(pod: v1.Pod) -> dict[str, str]:
 async def hand_over(
     pod: v1.Pod, containers: Iterable[Container], pods_dir: Path, open_store: Callable[[], ImageStore]
 ) -> None:
-    """Call it once the pod's containers have stopped. It can be repeated. Raises OSError."""
+    """Hand over the files of a pod whose containers have stopped. The call can be repeated. Raises OSError."""
     claims = wanted_claims(pod)
     runs = [each for each in containers if each.name == pod["spec"]["containers"][0]["name"] and each.started_at]
     if not claims or not runs:
@@ -75,7 +75,7 @@ async def hand_over(
 
 def set_aside(source: Path, entry: Path) -> None:
     """An entry appears with all of its files, or not at all. Blocks. Raises OSError."""
-    from . import filling  # Most nodes never need it.
+    from . import filling  # Most nodes never need this module.
 
     partial_entry = entry.with_suffix(".new")
     make_directory(entry.parent.parent, 0o700)

@@ -77,7 +77,7 @@ class Backend:
             is_last_try = self._stopping.is_set()
             try:
                 lines = lines[self._write(lines) :]
-            except Exception as error:  # noqa: BLE001 - whatever it is, the thread must go on and report it
+            except Exception as error:  # noqa: BLE001 - whatever the error is, the thread must go on and report it
                 self._set_error(getattr(error, "strerror", None) or str(error) or repr(error))
                 if is_last_try or isinstance(error, EventsRejected):
                     self.queue.lose(lines.count(b"\n"))

@@ -43,7 +43,7 @@ class Webhook:
         try:
             kubeconfig = read_webhook(self._file) if self._file else self._kubeconfig
         except ValueError:
-            return  # `knarr status` reports it
+            return  # `knarr status` reports the broken file
         if kubeconfig != self._kubeconfig:
             transport, destination = webhook_client(kubeconfig)
             if destination == self.destination:

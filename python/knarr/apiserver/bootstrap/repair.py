@@ -49,7 +49,8 @@ class Repairer:
         self._creators = creators
         # As text, the hundreds of roles take a tenth of the memory.
         self._wanted = {_Address(*local.of(each), each["metadata"]["name"]): json.dumps(each) for each in objects}
-        self._missing: dict[_Address, str | None] = {}  # Each has the error of its last attempt, or None before one.
+        # Each missing object has the error of its last attempt, or None before one.
+        self._missing: dict[_Address, str | None] = {}
 
     @property
     def is_urgent(self) -> bool:

@@ -251,7 +251,7 @@ class EncryptionManager:
 
     def _advance_key_change(self) -> tuple[bool, str]:
         """Take this master's next step. Returns whether work remains, and an error message or ""."""
-        for secret in self._shared_keys():  # Reload them, because a rotation can replace them at runtime.
+        for secret in self._shared_keys():  # Reload the keys, because a rotation can replace them at runtime.
             self._core.add_key(secret)
         if not self._state().key:
             return False, ""

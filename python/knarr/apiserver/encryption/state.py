@@ -37,10 +37,10 @@ class MasterProgress:
     """One master's progress in a change of the encryption key."""
 
     member: int = 0  # Distinguishes masters that had the same name.
-    key: str = ""  # The current key in its key file.
-    purged: str = ""  # The keyring for which it has purged old values.
+    key: str = ""  # The current key in the master's key file.
+    purged: str = ""  # The keyring for which the master has purged old values.
     problem: str = ""
-    clean_since: float = 0.0  # The time of its first purge of unencrypted Secrets.
+    clean_since: float = 0.0  # The time of the master's first purge of unencrypted Secrets.
     plain_copies: list[str] = field(default_factory=list)  # The master's copies of the store from before that time.
 
 

@@ -17,7 +17,8 @@ from knarr.kits.objects import Object, annotations_of
 Subject = tuple[str, str]  # `users` or `groups`, and a name
 
 _ANYBODY: Final = ("", "")  # Every tenant's Namespace has this subject, also when it names nobody.
-_ACCOUNTS: Final = "system:serviceaccount"  # A later tenant can act as any of them, so they get no earlier start.
+# A later tenant can act as any ServiceAccount, so these get no earlier start.
+_ACCOUNTS: Final = "system:serviceaccount"
 
 
 def find_handover(versions: Iterable[tuple[Start, Object]], user: str, groups: Iterable[str]) -> Start | None:

@@ -31,7 +31,7 @@ _COPIED: Final = (
 
 @dataclass(slots=True)
 class Page:
-    changes: list[Object] = field(default_factory=list)  # As the core gives them.
+    changes: list[Object] = field(default_factory=list)  # The changes, as the core gives them.
     next: int = 0
     hidden: bool = False
 

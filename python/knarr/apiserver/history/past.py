@@ -51,7 +51,7 @@ def no_watches() -> StatusError:
 
 
 def parse_target(path: str) -> Target | None:
-    """None if the path names no resource, as those of discovery. Raises StatusError."""
+    """The target of a path; None if it names no resource, like discovery's paths. Raises StatusError."""
     match path.split("/"):
         case ["api", version, first, *rest]:
             group = ""

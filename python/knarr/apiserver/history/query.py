@@ -16,7 +16,7 @@ LIMIT_MAX: Final = 1000
 TEXT_LENGTH_MAX: Final = 4096
 OBJECT_PARAMETERS: Final = ("group", "resource", "namespace", "name")
 _FILTERS: Final = ("entry", "user", "labelSelector", "include", "since", "until", "after", "before", "limit", "secrets")
-_GENERAL: Final = ("timeout", "pretty")  # Clients add these to any request.
+_GENERAL: Final = ("timeout", "pretty")  # Clients add these parameters to any request.
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -88,7 +88,7 @@ def is_whole_number(text: str) -> bool:
 
 
 def whole_number(given: Mapping[str, str], name: str) -> int:
-    """0 if the parameter is missing."""
+    """A parameter's value as a number; 0 if the parameter is missing."""
     text = given.get(name) or "0"
     if not is_whole_number(text):
         raise StatusError.bad_request(f"{name} must be a whole number, not {text!r}")

@@ -16,7 +16,7 @@ from knarr.kits.objects import Object
 META: Final = "io.k8s.apimachinery.pkg.apis.meta.v1."
 _COMBINATORS: Final = ("allOf", "anyOf", "oneOf", "not")
 _OMITTED_KEYS: Final = ("id", "$schema", "$ref", "additionalItems", "definitions", "dependencies", "patternProperties")
-"""Validation accepts most of them only while they are empty."""
+"""Validation accepts most of these keys only while they are empty."""
 _BUILT_IN_PREFIXES: Final = tuple(
     f"io.k8s.{module}." for module in ("api", "apiextensions-apiserver", "apimachinery", "kube-aggregator", "metrics")
 )

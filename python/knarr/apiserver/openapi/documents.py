@@ -318,7 +318,7 @@ def _swagger_part(part: Object) -> _SwaggerPart:
 
 
 def _v3_part(part: Object) -> Object:
-    encode(part)  # This raises if it has no JSON form.
+    encode(part)  # Encoding raises if the part has no JSON form.
     return part
 
 

@@ -92,7 +92,7 @@ def _admit(local: Local, request: Request, namespace: str, pod: Object) -> Objec
     account = _find(local, "serviceaccounts", namespace, spec.get("serviceAccountName") or "default")
     if account is None:
         spec |= {"serviceAccountName": "default", "serviceAccount": "default"}
-        for seconds in _ACCOUNT_WAITS:  # A new namespace gets it after a moment.
+        for seconds in _ACCOUNT_WAITS:  # A new namespace gets its default ServiceAccount after a moment.
             if _find(local, "serviceaccounts", namespace, "default") is not None:
                 break
             time.sleep(seconds)

@@ -380,7 +380,7 @@ def claim_name(context: RouteContext, name: str, address: str, may_replace: bool
         metadata["annotations"] = metadata.get("annotations", {}) | {ADDRESS_ANNOTATION: address}
         context.local.update(found | {"spec": wanted["spec"]})
     except StatusError as error:
-        if error.code == 409 and "name" in (error.details or {}):  # somebody else has written it since
+        if error.code == 409 and "name" in (error.details or {}):  # somebody else has written the Lease since
             raise Conflict(f"another host is joining as {name}") from None
         raise
 

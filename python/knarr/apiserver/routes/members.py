@@ -74,7 +74,7 @@ def remove_member(context: RouteContext, request: Request) -> Response:
     found = require_removable(context, name)
     revokes = leaving == "false" and not is_on_etcd(context)
     has_others = any(each["voter"] and each["name"] != name for each in context.store.members()[1])
-    if revokes and has_others and is_this_member(context, found):  # Revoke while it can still write.
+    if revokes and has_others and is_this_member(context, found):  # Revoke while this member can still write.
         hosts.revoke_certificates(context.local, name, is_master=True)
     try:
         context.store.remove_member(found["id"])

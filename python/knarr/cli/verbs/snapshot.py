@@ -155,7 +155,8 @@ def list_backups(data_dir: str | None, location: str | None, **given: Any) -> No
     """List the files in a directory or in s3://BUCKET/PREFIX, oldest first. The default is --snapshot-dir."""
     values = host_settings(data_dir, given) if not location or is_url(location) else {}
     place = location or values.get("snapshot_dir") or str(Paths(Path(values["data_dir"])).backups)
-    is_unused = location is None and not is_url(place) and not Path(place).exists()  # the first backup creates it
+    # The first backup creates the directory.
+    is_unused = location is None and not is_url(place) and not Path(place).exists()
     found = [] if is_unused else backup_locations.list_backups(place, values)
     if not found:
         lifecycle.say_on_stderr(f"no backups in {place}")

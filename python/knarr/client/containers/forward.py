@@ -27,7 +27,7 @@ RESPONSE_SECONDS: Final = 10.0
 WAITING_MAX: Final = 16
 """How many connections may wait that long. Each counts against its namespace's sessions on the node."""
 CROWDED_RESPONSE_SECONDS: Final = 1.0
-"""The time for further ones. It is what containerd allows for kubectl's connections."""
+"""The time for further connections. It is what containerd allows for kubectl's connections."""
 
 
 @dataclass(slots=True)

@@ -69,7 +69,7 @@ class LogFollower:
         self._name: str = pod["metadata"]["name"]
         self._request = request
         self._called_at = time.monotonic()
-        self._tail = None if request.tail is None else int(request.tail)  # None once it has been applied
+        self._tail = None if request.tail is None else int(request.tail)  # None once the tail has been applied
         self._run = ""  # the id of the followed container
         self._position = LogPosition()
         self._outage = Outage(http.wire)

@@ -11,8 +11,8 @@ class Member(TypedDict):
     voter: bool
     leads: bool
     heard: bool
-    lag: int | None  # Only the leader knows it.
-    level: NotRequired[int | None]  # the highest feature level that it supports; None while it is not connected
+    lag: int | None  # Only the leader knows the lag.
+    level: NotRequired[int | None]  # the highest feature level that the member supports; None while it is not connected
 
 class Standing(TypedDict):
     """The state of the master that responds."""

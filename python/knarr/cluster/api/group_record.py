@@ -31,7 +31,7 @@ class Group:
     """A group of masters. Groups are ordered by `founded`, because an old snapshot cannot count later recoveries."""
 
     id: str
-    recoveries: int = 0  # How many recoveries and restores led to it.
+    recoveries: int = 0  # How many recoveries and restores led to this group.
     founded: int = 0  # The group's creation in Unix time, always after its predecessors'; 0 for the first group.
 
     def succeeds(self, other: Group) -> bool:

@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from knarr.client import Client
 
 GROUP_POLL_SECONDS = 1.0
-MEMBERS_ANNOTATION = "knarr.dev/masters"  # On the EndpointSlice, it lists all members, even stopped ones.
+MEMBERS_ANNOTATION = "knarr.dev/masters"  # On the EndpointSlice, this annotation lists all members, even stopped ones.
 ADDRESSES_MAX = 16  # maximum number of remembered masters; a cluster has 3 or 5
 log = logging.getLogger(__name__)
 

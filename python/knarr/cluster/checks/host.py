@@ -16,7 +16,7 @@ RPM_PACKAGES = {
     "libnftables1": "nftables",
     "docker.io": "moby-engine",
 }
-# RHEL and its rebuilds get these from Docker's repository
+# RHEL and its rebuilds get these packages from Docker's repository
 DOCKER_PACKAGES = {"containerd": "containerd.io", "runc": "containerd.io", "docker.io": "docker-ce"}
 DOCKER_REPOSITORY = "https://download.docker.com/linux/rhel/docker-ce.repo"
 

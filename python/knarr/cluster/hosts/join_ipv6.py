@@ -37,7 +37,7 @@ def check_ipv6(own: Config, inherited: Config, cluster: JoinReply, say: Say) -> 
     for result in results:
         if result.status == "error":
             raise Refusal(result.message, result.fix)
-        if result.status == "warning" and not inherited.ipv6_cluster_cidr:  # Otherwise the start shows it.
+        if result.status == "warning" and not inherited.ipv6_cluster_cidr:  # Otherwise the start shows the warning.
             say(f"warning: {result.message}\n  fix: {result.fix}")
 
 

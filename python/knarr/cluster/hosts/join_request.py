@@ -288,7 +288,7 @@ def inherit_settings(settings: dict[str, Any], given: Mapping[str, Any]) -> dict
     if given.get("node_cidr_mask_size_ipv4") is not None:
         given["node_cidr_mask_size"] = given["node_cidr_mask_size_ipv4"]
     for name, value in settings.items():
-        if name in dual_stack.SEED_FIELDS:  # `check_ipv6` compares them with the ranges in effect.
+        if name in dual_stack.SEED_FIELDS:  # `check_ipv6` compares these fields with the ranges in effect.
             continue
         if given.get(name) not in (None, tuple(value) if isinstance(value, list) else value):
             raise Refusal(f"{flag_of(name)} is {describe_value(value)} in this cluster", "leave it out")

@@ -40,8 +40,8 @@ class LostHost(NamedTuple):
     label: str  # the host name by which volumes refer to this host
     address: str = ""
     port: int = 0  # the port of the host's agent
-    heartbeat: float = 0.0  # the Unix time of its last one, by its own clock; 0 if that is unknown
-    interval: int = node_leases.USUAL_INTERVAL_SECONDS  # between its heartbeats
+    heartbeat: float = 0.0  # the Unix time of the host's last heartbeat, by its own clock; 0 if that is unknown
+    interval: int = node_leases.USUAL_INTERVAL_SECONDS  # the seconds between the host's heartbeats
 
     @classmethod
     def of(cls, node: Object, lease: Object | None) -> LostHost:

@@ -277,7 +277,7 @@ def update_master_addresses(config: Config, moved: Mapping[str, str], say: Say) 
         config = dataclasses.replace(config, node_ip=own)
     config = startup.with_current_address(config, say) if config.master else config
     lifecycle.stop_servers(config, say)
-    record = group_record.read(config)  # Read it again, because the server writes it when it stops.
+    record = group_record.read(config)  # Read the record again, because the server writes it when it stops.
     if config.master:
         ports = {name: each.rpartition(":")[2] for name, each in (record.masters if record else {}).items()}
         by_name = {name: f"{bracket_ipv6(ip)}:{ports.get(name, config.port)}" for name, ip in moved.items()}

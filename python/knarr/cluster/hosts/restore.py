@@ -90,7 +90,7 @@ def restore_snapshot(
     existed = paths.data_dir.exists()
     make_data_dir(paths)
     was_empty = not any(paths.data_dir.iterdir())
-    make_directory(paths.pki, 0o700)  # Create it first, because it marks the data directory as knarr's.
+    make_directory(paths.pki, 0o700)  # Create `pki` first, because it marks the data directory as knarr's.
     lock = try_lock(config)
     scratch = paths.run / "restored"
     try:

@@ -20,7 +20,8 @@ from knarr.cluster.settings.setting import describe_value, flag_of
 from knarr.cluster.waiting import Say
 from knarr.errors import NotFound
 
-# With these, a copy would take the original's addresses, send its own clients there, or mix its logs with theirs.
+# With these settings, a copy would take the original's addresses, send its own clients there, or mix its logs with
+# theirs.
 ORIGINALS_FIELDS: Final = ("api_address", "load_balancer_pool", "control_plane_endpoint", "logs_store", "logs_forward")
 # A snapshot lacks these, but the original's configuration file has them. A copy would write to its bucket, report to
 # its receivers, and keep its heartbeat alive.

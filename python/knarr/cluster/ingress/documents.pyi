@@ -5,10 +5,10 @@ from typing import Any, TypedDict
 class Outdated(TypedDict):
     message: str
     hint: str
-    isPinned: bool  # by --image
+    isPinned: bool  # whether --image has pinned the image
 
 class IngressStatus(TypedDict, total=False):
-    """Empty if ingress is off. If its settings are gone, it has only `problem` and `hint`."""
+    """The state of ingress; empty if ingress is off. If its settings are gone, it has only `problem` and `hint`."""
 
     addresses: list[str]
     readyNodes: int

@@ -73,7 +73,7 @@ class FaultEvents:
 
     async def _write(self, namespace: str, name: str, content: tuple[Object, Fault] | None) -> None:
         try:
-            if content:  # An update also creates it, and restores a label that somebody has removed.
+            if content:  # An update also creates the Event, and restores a label that somebody has removed.
                 await self._client.update(EVENTS, name, _event(name, *content), namespace)
             else:
                 with suppress(NotFound):

@@ -90,7 +90,7 @@ def _release_of(crd: Object) -> tuple[int, ...]:
 
 
 def _parse_release(text: object) -> tuple[int, ...]:
-    """Empty if the text names no release."""
+    """The three numbers of a release; empty if the text names no release."""
     found = re.match(r"v(\d+)\.(\d+)\.(\d+)", str(text))
     return tuple(map(int, found.groups())) if found else ()
 

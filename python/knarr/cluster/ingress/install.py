@@ -161,7 +161,7 @@ async def _delete(client: HttpClient, doomed: Iterable[Object]) -> None:
 
 
 async def _clear_addresses(client: HttpClient, classes: tuple[str, ...]) -> None:
-    """Traefik leaves its addresses in the status of Ingresses, which would then look as if they were served."""
+    """Remove Traefik's addresses from the status of Ingresses. They would otherwise look served."""
     async for ingress in list_objects(client, INGRESSES):
         if names.class_of(ingress) in classes and health.addresses_of(ingress):
             metadata, patch = ingress["metadata"], {"status": {"loadBalancer": {"ingress": None}}}

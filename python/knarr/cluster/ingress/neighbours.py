@@ -80,7 +80,7 @@ async def _port_conflict(client: Client) -> str:
         if taken := [port for port in PORTS if f"TCP/{port}" in listening]:
             return f"port {taken[0]} is taken on node {node['metadata']['name']}"
     async for service in list_objects(client, SERVICES):
-        held = recorded_ports(service.get("status", {}).get("conditions"))  # also while it has no address
+        held = recorded_ports(service.get("status", {}).get("conditions"))  # also while the Service has no address
         if node_addresses.intersection(addresses_of(service)):
             held.update((each["protocol"], each["port"]) for each in service["spec"].get("ports") or ())
         if not is_own(service) and (taken := [port for port in PORTS if ("TCP", port) in held]):

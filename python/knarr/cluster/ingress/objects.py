@@ -50,7 +50,7 @@ def base_objects() -> list[Object]:
 
 
 def traefik_objects(settings: IngressSettings, scope: Scope, thumbprint: str) -> list[Object]:
-    """thumbprint: that of the ACME account's key; empty if ACME is off."""
+    """Traefik's objects. thumbprint: the thumbprint of the ACME account's key; empty if ACME is off."""
     found = [each for each in base_objects() if settings.gateway_api or each["kind"] != "GatewayClass"]
     by_kind = {each["kind"]: each for each in found if each["metadata"]["name"] == NAME}
     if scope.is_default_class:
@@ -80,7 +80,7 @@ def traefik_objects(settings: IngressSettings, scope: Scope, thumbprint: str) ->
 
 def _provider_arguments(settings: IngressSettings, scope: Scope) -> list[str]:
     options = [f"kubernetesingress.ingressendpoint.publishedservice={NAMESPACE}/{NAME}"]
-    if not scope.is_default_class:  # Without this, it also serves Ingresses that have no class.
+    if not scope.is_default_class:  # Without this option, Traefik also serves Ingresses that have no class.
         options.append(f"kubernetesingress.ingressclass={NAME}")
     if settings.gateway_api:
         options += [

@@ -157,7 +157,7 @@ async def _save(client: HttpClient, secret: Object | None, copies: dict[str, Obj
 
 
 async def _create(client: HttpClient, resource: Resource, copy: Object) -> None:
-    """Apply it as `knarr ingress enable` does, which can then remove its fields."""
+    """Apply a saved object as `knarr ingress enable` does, which can then remove its fields."""
     name = copy["metadata"]["name"]
     where = "/".join(filter(None, (resource.plural, copy["metadata"].get("namespace"), name)))
     try:

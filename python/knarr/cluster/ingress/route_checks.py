@@ -81,7 +81,7 @@ class _Checker:
             if self._is_own_gateway(each)
         }
         self._rivals = Listeners(self._parents[each] for each in self._listeners)
-        self._services: dict[Key, tuple[PortsByKey, list[Fault]]] = {}  # the ports and faults of those in use
+        self._services: dict[Key, tuple[PortsByKey, list[Fault]]] = {}  # the ports and faults of the Services in use
 
     def _is_own_gateway(self, item: Object) -> bool:
         """Whether Traefik serves this Gateway or ListenerSet."""
@@ -123,7 +123,10 @@ class _Checker:
             yield from traefik_rules.gateway_route_faults(item)
 
     def _class_faults(self, ingress: Object) -> Iterator[Fault]:
-        """Traefik leaves its addresses in an Ingress that it no longer serves. Other addresses prove a controller."""
+        """The faults of an Ingress's class.
+
+        Traefik leaves its addresses in an Ingress that it no longer serves. Other addresses prove a controller.
+        """
         name, addresses = class_of(ingress), set(addresses_of(ingress))
         if name in self._facts.ingress_classes or not addresses <= self._facts.addresses:
             return
@@ -142,7 +145,7 @@ class _Checker:
         yield from self._backend_faults(ingress)
         yield from traefik_rules.ingress_faults(ingress)
         yield from route_faults.tls_host_faults(ingress)
-        if not self._facts.has_acme:  # Otherwise the issuer reports it.
+        if not self._facts.has_acme:  # Otherwise the issuer reports these faults.
             yield from route_faults.acme_faults(ingress)
 
     def _secret_faults(self, ingress: Object) -> Iterator[Fault]:

@@ -55,5 +55,5 @@ class TraefikOptions:
 def _parse(text: str) -> list[object]:
     try:
         return list(documents(text))
-    except YamlError:  # Traefik cannot read it either.
+    except YamlError:  # Traefik cannot read the file either.
         return []

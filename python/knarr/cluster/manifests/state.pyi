@@ -5,7 +5,7 @@ from typing import NotRequired, TypedDict
 class ManifestError(TypedDict):
     line: int  # 0 stands for the whole file.
     message: str
-    deleted: NotRequired[bool]  # Only `knarr status` finds these.
+    deleted: NotRequired[bool]  # Only `knarr status` finds these errors.
 
 class FileState(TypedDict):
     stamp: str

@@ -49,7 +49,7 @@ FAILED_WRITES: Final = frozenset({"AuditFailing", "ClusterBackupFailing", "Histo
 FAILED_BACKUPS: Final = frozenset({"BackupFailing", "ClusterBackupFailing"})
 #: These fields tell apart the faults of one host that have the same reason.
 PART_FIELDS: Final = ("address", "backend", "issuer", "path", "setting")
-#: A workload can have these because one of its nodes is gone.
+#: A workload can have these faults because one of its nodes is gone.
 DISPLACEMENTS: Final = frozenset(
     {
         "InsufficientResources",

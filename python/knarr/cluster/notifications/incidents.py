@@ -14,7 +14,7 @@ from knarr.kits.text.wording import format_count, format_names
 
 REMINDER_SECONDS: Final = 24 * 3600.0
 ONSET_SECONDS: Final = 300.0  # The consequences of one cause show within this time.
-END_DELAY_SECONDS_MAX: Final = 35.0  # An end waits this long for others, to share their message.
+END_DELAY_SECONDS_MAX: Final = 35.0  # An end waits this long for other ends, so that they share one message.
 ENTRIES_MAX: Final = 30  # No service has room for more.
 WORKLOADS_MAX: Final = 100  # the most workloads per fault
 

@@ -28,7 +28,10 @@ class Peer(NamedTuple):
 
 
 class Exchange(NamedTuple):
-    """is_reachable: whether the others can read this master's state, which needs its server."""
+    """What this master has fetched from the others.
+
+    is_reachable: whether they can read this master's state, which needs its server.
+    """
 
     peers: Sequence[Peer] = ()
     ledgers: Sequence[Ledger] = ()

@@ -86,7 +86,7 @@ def _judge(config: Config) -> Sighting:
     except TimeoutError:
         log.warning("the check for faults did not finish", extra={"seconds": VERDICT_SECONDS_MAX})
         sighting = UNFINISHED
-    except Exception:  # The owner must hear of it.
+    except Exception:  # The owner must hear of the failure.
         log.exception("the check for faults did not finish")
         sighting = UNFINISHED
     if os.getppid() != supervisor:

@@ -36,7 +36,7 @@ class UrlReceiver:
 
     def send(self, message: Message) -> None:
         url = self._url
-        if self._service == "discord":  # Without `wait`, it does not say that it has dropped a message.
+        if self._service == "discord":  # Without `wait`, Discord does not say that it has dropped a message.
             others = [each for each in url.query.split("&") if each and not each.startswith("wait=")]
             url = url._replace(query="&".join([*others, "wait=true"]))
         _require_success(transport.request("POST", url, formats.encode(message, self._service)))

@@ -22,7 +22,7 @@ log = logging.getLogger("knarr.notifier")
 
 @dataclass(slots=True)
 class State:
-    """Times are those of this host's monotonic clock.
+    """The notifier's state. Times are on this host's monotonic clock.
 
     author: names the ledger's entries that this run of the supervisor makes.
     handicap: None if this host has no receiver of messages. Of those that have one, the lowest sends.

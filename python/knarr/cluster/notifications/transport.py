@@ -44,7 +44,7 @@ def within(seconds: float, work: Callable[[], T]) -> T:
     def run() -> None:
         try:
             result.set_result(work())
-        except BaseException as error:  # noqa: BLE001 - the caller gets it
+        except BaseException as error:  # noqa: BLE001 - the caller gets the error
             result.set_exception(error)
 
     threading.Thread(target=run, daemon=True).start()

@@ -26,7 +26,7 @@ def extend_authority(pki: Path) -> None:
     if (longer := extend_validity(authority, key)) != authority:
         trusted = x509.load_pem_x509_certificates(credentials.read_ca_bundle(pki).encode())
         text = "".join(pem_of(longer if each == authority else each) for each in trusted)
-        write_private(pki / EXTENDED_MARK, b"")  # Write it first, so that a crash cannot lose it.
+        write_private(pki / EXTENDED_MARK, b"")  # Write the mark first, so that a crash cannot lose it.
         write_private(pki / "ca.crt", text.encode())
 
 

@@ -38,7 +38,7 @@ def is_migrating(config: Config) -> bool:
 
 def require_raft_ca(config: Config) -> None:
     """Accept only the Raft CA from now on. Raises OSError."""
-    write_private(config.paths.pki / REQUIRED, b"")  # Write it first, so the next start can finish after a crash.
+    write_private(config.paths.pki / REQUIRED, b"")  # Write the mark first, so the next start can finish after a crash.
     remove_legacy_certificate(config)
 
 

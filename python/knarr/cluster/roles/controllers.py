@@ -24,7 +24,8 @@ def run_for_cluster(config: Config) -> None:
 
     def configure() -> tuple[RunConfig, Coroutine[Any, Any, None]]:
         nonlocal config
-        serial = key_followers.loaded_serial(config, "server")  # Read it first, so that the files are at least as new.
+        # Read the serial first, so that the files are at least as new.
+        serial = key_followers.loaded_serial(config, "server")
         config = settings_followers.with_changes(config, synced.read_copy(config.paths))
         return _run_config(config, serial), admin_tasks.run_until(config, lambda: _await_change(config, serial))
 
@@ -53,7 +54,7 @@ def _run_config(config: Config, serial: int) -> RunConfig:
             "server_url": config.external_url,
             "old_token_keys": rotation.old_token_keys if rotation else [],
             "restored_group": record.group.id if record and record.group.recoveries else "",
-            "is_on_etcd": bool(config.store),  # etcd's own tools can restore it, which leaves no record.
+            "is_on_etcd": bool(config.store),  # etcd's own tools can restore the store, which leaves no record.
         },
     )
 

@@ -44,7 +44,7 @@ def read_controller_metrics(path: Path) -> str | None:
 def store_disk_metrics(directory: Path) -> list[Family]:
     used = 0
     for file in directory.iterdir():
-        with suppress(FileNotFoundError):  # a snapshot has replaced it
+        with suppress(FileNotFoundError):  # a snapshot has replaced the file
             used += file.stat().st_blocks * 512
     disk = os.statvfs(directory)
     size, available = disk.f_blocks * disk.f_frsize, disk.f_bavail * disk.f_frsize

@@ -74,7 +74,7 @@ def read(path: str, only: Setting | None = None) -> ConfigFile:
 
 
 def refuse_k3s_keys(path: str, keys: list[YamlNode]) -> None:
-    """Name all of them at once, because a file from k3s has many."""
+    """Refuse the keys that are settings of k3s. Name all of them at once, because a file from k3s has many."""
     hints = [(key, hint) for key in keys if (hint := k3s_settings.hint_for(key.text))]
     if hints:
         messages = [f"{path}, line {key.line}: unknown key {key.text!r}, which is a setting of k3s" for key, _ in hints]

@@ -21,7 +21,7 @@ POD_EXAMPLE: Final = "fd00:10:244::/56"
 SERVICE_EXAMPLE: Final = "fd00:10:96::/112"
 MASK_FLAG: Final = "--node-cidr-mask-size-ipv6"
 SEED_FIELDS: Final = ("ipv6_cluster_cidr", "ipv6_service_cidr", "node_cidr_mask_size_ipv6")
-"""Hosts need not agree on these, because they follow the store."""
+"""Hosts need not agree on these fields, because they follow the store."""
 _EXAMPLES: Final = {
     "cluster_cidr": f"10.244.0.0/16,{POD_EXAMPLE}",
     "service_cidr": f"10.96.0.0/16,{SERVICE_EXAMPLE}",

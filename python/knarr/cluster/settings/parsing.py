@@ -172,7 +172,7 @@ def parse_port_range(text: str) -> tuple[int, int]:
 
 
 def check_endpoint(text: str) -> None:
-    """Raises Refusal if it is not HOST:PORT."""
+    """Raises Refusal if the text is not HOST:PORT."""
     host, _, port = text.rpartition(":")
     if not DNS_1123_SUBDOMAIN.fullmatch(host.lower()) or not port.isdigit() or not 1 <= int(port) <= 65535:
         raise Refusal(f"--control-plane-endpoint {text!r} is not HOST:PORT", "use one such as api.example.com:6443")

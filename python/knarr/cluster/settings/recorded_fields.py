@@ -20,7 +20,7 @@ class RecordedFields:
     # Each item is the JSON of [field, path, content], as read at the last start.
     security_files: tuple[str, ...] = field(default=(), compare=False, repr=False)
     config_file: str = field(default="", compare=False, repr=False)  # The file of the last start.
-    file_fields: tuple[str, ...] = field(default=(), compare=False, repr=False)  # The fields that it set.
+    file_fields: tuple[str, ...] = field(default=(), compare=False, repr=False)  # The fields that the file has set.
     # The file's values that a flag overrides, as FIELD=JSON.
     overridden: tuple[str, ...] = field(default=(), compare=False, repr=False)
     # When each synced setting was changed, as FIELD=MILLISECONDS.

@@ -17,7 +17,7 @@ from knarr.cluster.paths import Paths, write_private
 from knarr.cluster.settings.declarations import DEFAULTS, FOLLOWED, SYNCED, Config
 from knarr.kits.system.paths import read_if_present, short_id
 
-MASTER_PARTS: Final = ("local-path", "metrics", "history")  # Agents work the same without these.
+MASTER_PARTS: Final = ("local-path", "metrics", "history")  # Agents work the same without these parts.
 LABEL: Final = "knarr.dev/settings"
 """A Node's label with the `fingerprint` of the values that its agent runs with."""
 _POOL: Final = "load_balancer_pool"
@@ -72,7 +72,8 @@ def decode(document: str | bytes) -> Changes:
     except (ValueError, TypeError, KeyError, AttributeError, OverflowError):
         return {}
     whole = changes.pop(_POOL_WITH_IPV6, None)
-    if whole and _POOL in changes and whole.time_ms == changes[_POOL].time_ms:  # Else release 0.4 has changed it since.
+    # Else release 0.4 has changed the pool since.
+    if whole and _POOL in changes and whole.time_ms == changes[_POOL].time_ms:
         changes[_POOL] = whole
     return changes
 

@@ -38,7 +38,7 @@ def same_host(survey: Survey) -> list[Finding]:
     """Raises ApiError, Refusal."""
     if not survey.is_ready_master or not survey.volumes.volumes:
         return []
-    from knarr.cluster.volumes import masters, tasks  # `knarr status` starts faster without them
+    from knarr.cluster.volumes import masters, tasks  # `knarr status` starts faster without these imports
 
     listing = find(survey.config, CONFIG_MAPS.path(tasks.NAMESPACE, masters.CONFIG_MAP)) or {}
     return masters.same_host_warnings(listing.get("data") or {}, survey.volumes.nodes, survey.volumes.volumes)
@@ -108,7 +108,7 @@ def _password_findings(config: Config, location: str) -> Iterator[Finding]:
         return
     note, own = password.read_note(storage), identity.cluster_id(config)
     if own.startswith(identity.COPY_PREFIX) and note.cluster != own:
-        return  # The original reports it, and only that can move it.
+        return  # Only the original cluster can move the password, so it reports the finding.
     hint = (
         f"on {config.node_name}, print it with `knarr volume password`, save it away from the cluster, and then enter"
         " your copy with `knarr volume password --saved`"

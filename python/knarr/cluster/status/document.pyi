@@ -36,7 +36,7 @@ class Role(TypedDict):
     restarts: int
     version: NotRequired[str]  # "" for release 0.3 and earlier ones
     stopping: NotRequired[bool]
-    starting: NotRequired[str]  # the last line of its log
+    starting: NotRequired[str]  # the last line of the role's log
 
 class Count(TypedDict):
     total: int
@@ -86,7 +86,7 @@ class ManifestFile(TypedDict):
     errors: list[ManifestError]
 
 class Manifests(TypedDict, total=False):
-    """Empty without a manifests directory."""
+    """The state of the manifests; empty without a manifests directory."""
 
     directory: str
     exists: bool
@@ -125,7 +125,7 @@ class VolumeBackup(TypedDict):
     hint: str
 
 class VolumeBackups(TypedDict, total=False):
-    """Empty without local volumes. If they cannot be read, it has only `problem`."""
+    """The state of the volumes' backups; empty without local volumes. If they cannot be read, it has only `problem`."""
 
     masters: list[str]
     stalled: str
@@ -155,7 +155,7 @@ VirtualAddress = TypedDict(
 class Ipv6(TypedDict):
     podRanges: list[str]
     serviceRanges: list[str]
-    address: str  # This host's, if it has one.
+    address: str  # This host's IPv6 address, if it has one.
     server: str  # The URL at which this master serves on IPv6, if it does.
     serverFailure: NotRequired[str]
     nodeRangesTaken: int
@@ -185,7 +185,7 @@ class HistoryStatus(TypedDict, total=False):
     problem: str
     bytes: int
     bytesMax: int
-    copying: bool  # from other masters
+    copying: bool  # whether the history is being copied from other masters
     begins: str
     detailsSince: str
     gaps: list[HistoryGap]

@@ -18,7 +18,7 @@ HISTORY_LEFT_OVER: Final = FaultType("HistoryLeftOver")
 
 
 def status(config: Config) -> HistoryStatus:
-    """Empty if the server is of an earlier release."""
+    """The history's status; empty if the server is of an earlier release."""
     return cast("HistoryStatus", find(config, PATH))
 
 

@@ -31,7 +31,7 @@ INGRESS_WARNING: Final = FaultType("IngressWarning", "warning")
 
 
 def status(config: Config) -> IngressStatus:
-    """Empty if ingress is off. Raises ApiError, Refusal."""
+    """The status of ingress; empty if ingress is off. Raises ApiError, Refusal."""
 
     async def inspect(client: Client) -> IngressStatus:
         settings = await health.load_settings(client)

@@ -26,7 +26,10 @@ IPV6_FAILING: Final = FaultType("IPv6Failing")
 
 
 def status(config: Config, own: Object) -> Ipv6 | None:
-    """None for a cluster without IPv6. A master reports on all Nodes, and a node only on its `own`."""
+    """The status of IPv6; None for a cluster without IPv6.
+
+    A master reports on all Nodes, and a node only on its `own`.
+    """
     stored = read_ranges(config)
     wanted = configured_ranges(config) if config.master else Ipv6Ranges()
     if not (stored.pods or stored.services or wanted.pods or config.ipv6_node_ip or ipv6.node_ranges(own)):

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from knarr.cluster.manifests.state import FileState, ManifestError
     from knarr.cluster.status.document import ManifestFile, Manifests
 
-ERRORS_SHOWN_MAX: Final = 5  # for each file
+ERRORS_SHOWN_MAX: Final = 5  # the most errors shown per file
 MANIFEST_FAILING: Final = FaultType("ManifestFailing")
 MANIFEST_PENDING: Final = FaultType("ManifestPending", "progressing")
 _METADATA: Final = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json"

@@ -71,7 +71,7 @@ def faults(probed: Sequence[Master], has_volumes: Callable[[str], bool] = lambda
 def is_joining(config: Config, name: str, node: Object, now: float) -> bool:
     """Whether a master has just joined, and has not started yet. Its agent starts only once its server is ready.
     node: empty if there is none. Raises ApiError, Refusal, ValueError."""
-    from knarr.apiserver import hosts  # `knarr status` starts faster without it
+    from knarr.apiserver import hosts  # `knarr status` starts faster without this import
 
     record = find(config, SECRETS.path(hosts.NAMESPACE, hosts.SECRET_PREFIX + name))
     joined = int(base64.b64decode(at(record, "data", "valid-from") or "") or 0)

@@ -13,7 +13,7 @@ from knarr.cluster.supervision.processes import role_process
 from knarr.conventions.volume_directories import directory_reports
 from knarr.kits.text.wording import format_names, printable
 
-_SECONDS_MAX: Final = 1.0  # for each master
+_SECONDS_MAX: Final = 1.0  # the timeout for each master
 
 
 def require_no_last_copies(config: Config) -> None:

@@ -99,7 +99,7 @@ def _objects(survey: Survey) -> Iterator[Finding]:
     """All that `knarr why -A` finds."""
     if not survey.is_ready_master:
         return
-    from knarr.diagnosis import diagnose_all  # `knarr status` starts faster without it
+    from knarr.diagnosis import diagnose_all  # `knarr status` starts faster without this import
 
     gc.set_threshold(_ALLOCATIONS_BETWEEN_COLLECTIONS)  # Each whole verdict has a process of its own.
     diagnosis = send_to_master(survey.config, diagnose_all, seconds=_LIST_SECONDS_MAX)

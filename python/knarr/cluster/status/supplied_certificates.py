@@ -43,7 +43,7 @@ def supplied_certificates(config: Config) -> Iterator[Supplied]:
 
 
 def parse_certificates(pem: bytes) -> list[x509.Certificate]:
-    """Empty if the text is damaged."""
+    """The certificates in a PEM text; empty if the text is damaged."""
     with suppress(ValueError, x509.InvalidVersion), warnings.catch_warnings():
         warnings.simplefilter("ignore")  # The library complains about some of the CAs that distributions ship.
         found = x509.load_pem_x509_certificates(pem)
@@ -52,7 +52,7 @@ def parse_certificates(pem: bytes) -> list[x509.Certificate]:
 
 
 def read_certificates(path: Path) -> list[x509.Certificate]:
-    """Empty if the file is missing, unreadable or damaged."""
+    """The certificates in a file; empty if the file is missing, unreadable or damaged."""
     with suppress(OSError):
         if path.is_file():
             return parse_certificates(path.read_bytes())
@@ -79,7 +79,7 @@ def _registry_files(config: Config) -> Iterator[_Source]:
     from knarr.agent import AgentError  # `knarr status` starts faster without the agent
     from knarr.agent.images import registries
 
-    with suppress(AgentError):  # The agent reports it as a failing task.
+    with suppress(AgentError):  # The agent reports the error as a failing task.
         for name, registry in registries.read(path).items():
             yield _file(registry.ca, f"for {name}", is_ca=True)
             yield _file(registry.cert, f"for {name}", is_ca=False)

@@ -49,7 +49,7 @@ class VolumeSurvey:
         }
         if not any(lists.values()) and not any(unconfirmed_volumes("", annotations_of(each)) for each in self.nodes):
             return []
-        from knarr.diagnosis.volume_faults import find_volume_faults  # `knarr status` starts faster without it
+        from knarr.diagnosis.volume_faults import find_volume_faults  # `knarr status` starts faster without this import
 
         lists[NODES] = self.nodes
         found = send_to_master(

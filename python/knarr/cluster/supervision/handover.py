@@ -25,7 +25,7 @@ PROGRESS_POLL_SECONDS = 0.2
 def request_handover(server: Process, marker: Path) -> None:
     """Let the server pass its leadership and its nodes to other masters, and wait for that."""
     try:
-        if marker.read_bytes().partition(b"\n")[0] != b"%d" % server.pid:  # The signal would kill it.
+        if marker.read_bytes().partition(b"\n")[0] != b"%d" % server.pid:  # The signal would kill the server.
             return
         server.signal(SIGNAL)
         silence, end = Deadline(SILENCE_SECONDS_MAX), time.monotonic() + SECONDS_MAX

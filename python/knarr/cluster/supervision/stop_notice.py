@@ -11,7 +11,7 @@ from knarr.cluster.child import run_in_child
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 
-_SECONDS_MAX: Final = 1.0  # for each master
+_SECONDS_MAX: Final = 1.0  # the timeout for each master
 log = logging.getLogger(__name__)
 
 

@@ -77,12 +77,12 @@ class Role:
     name: str
     process: Process | None = None
     pidfd: int | None = None
-    notify: int | None = None  # The read end of its pipe, while it starts.
-    hold: int | None = None  # The write end of its standard input, while it waits for the server.
+    notify: int | None = None  # The read end of the role's pipe, while it starts.
+    hold: int | None = None  # The write end of the role's standard input, while it waits for the server.
     child: subprocess.Popen[bytes] | ForkedChild | None = None
     ready: bool = False
     refused: bool = False
-    deadline: Deadline | None = None  # The deadline of its start.
+    deadline: Deadline | None = None  # The deadline of the role's start.
     started_at: float = 0.0
     restart_at: float = 0.0
     backoff: float = BACKOFF_SECONDS_MIN
@@ -145,7 +145,7 @@ class Supervisor:
             self.stop()
 
     def warn_of_lost_majority(self) -> None:
-        """systemd cannot ask, so its journal gets the warning of `knarr down`."""
+        """Write the warning of `knarr down` to the journal, because systemd cannot ask the user."""
 
         def check() -> None:
             from knarr.cluster.api import majority

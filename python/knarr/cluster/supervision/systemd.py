@@ -21,7 +21,7 @@ UNIT_NAME = "knarr.service"
 RUNTIME_UNITS = Path("/run/systemd/system")  # exists if systemd is the init system: sd_booted(3)
 ENABLED_UNITS = Path("/etc/systemd/system/multi-user.target.wants")
 CGROUP_ROOTS = (Path("/sys/fs/cgroup"), Path("/sys/fs/cgroup/unified"), Path("/sys/fs/cgroup/systemd"))
-CONTAINER_SCOPES = ("cri-containerd-.scope", "crio-.scope", "docker-.scope")  # systemd matches them as prefixes
+CONTAINER_SCOPES = ("cri-containerd-.scope", "crio-.scope", "docker-.scope")  # systemd matches these names as prefixes
 SYSTEMCTL_SECONDS_MAX = 900.0  # a job may take as long as the unit's TimeoutStopSec
 
 

@@ -134,7 +134,7 @@ def _apply_guards(client: HttpClient, tenant: Tenant) -> None:
 
 
 def _remove_guards(client: HttpClient, tenant: Tenant, before: Object) -> None:
-    """before: the Namespace as it was without them."""
+    """Remove a tenant's quotas, role and policies. before: the Namespace as it was without them."""
     for each in (*objects.quotas(tenant), objects.routes_role(tenant), *reversed(objects.policies(tenant))):
         metadata = each["metadata"]
         with suppress(NotFound):
@@ -164,7 +164,8 @@ def _without_new_subjects(client: HttpClient, bindings: list[Object]) -> Iterato
     for binding in bindings:
         name, namespace = binding["metadata"]["name"], binding["metadata"]["namespace"]
         present = _find(client, ROLE_BINDINGS, name, namespace)
-        if present and present["roleRef"] != binding["roleRef"]:  # The tenant can replace it, and no update can.
+        # The tenant can replace the binding, and no update can change its role.
+        if present and present["roleRef"] != binding["roleRef"]:
             finish(client.delete(ROLE_BINDINGS, name, namespace))
         elif present:
             kept = [each for each in binding["subjects"] if each in (present.get("subjects") or ())]

@@ -68,7 +68,7 @@ _POD_RULES: Final = {
         " && term.?namespaces.orValue([]).all(name, name == request.namespace))"
     ),
 }
-# Without it, a claim could vanish while its pod runs, and the device would be given to somebody else.
+# Without the finalizer, a claim could vanish while its pod runs, and the device would be given to somebody else.
 _CLAIM_RULES: Final = {
     "an allocated ResourceClaim keeps its finalizer; delete its pods instead": (
         "oldObject == null || !oldObject.?status.?allocation.hasValue()"
@@ -110,7 +110,7 @@ def policies(tenant: Tenant) -> list[Object]:
 
 
 def _policy(name: str, tenant: Tenant, resource: Resource, rules: Mapping[str, str]) -> list[Object]:
-    """rules: the expressions, by their messages."""
+    """An admission policy and its binding. rules: the expressions, by their messages."""
     matched = {
         "apiGroups": [resource.group],
         "apiVersions": [resource.version],

@@ -16,7 +16,7 @@ _PROTECTED: Final = {
     "": ("namespaces", "resourcequotas", "limitranges", "endpoints", "bindings", "pods/binding"),
     "discovery.k8s.io": ("endpointslices",),
     GATEWAYS.group: ("gateways", "listenersets", "grpcroutes", "tlsroutes", "referencegrants", "backendtlspolicies"),
-    # Only a ClusterRoleBinding can grant these.
+    # Only a ClusterRoleBinding can grant the following resources.
     "admissionregistration.k8s.io": ("validatingadmissionpolicies", "validatingadmissionpolicybindings"),
     "resource.k8s.io": ("deviceclasses", "devicetaintrules", "resourceslices"),
 }

@@ -33,7 +33,7 @@ class Placements:
     _running: dict[str, Object] = field(default_factory=dict)  # the templates whose placement may stay, by title
 
     def record(self, stored: Stored) -> None:
-        """Give their node to the claims that exist and have no volume yet. Raises ApiError."""
+        """Record the node on each existing claim that has no volume yet. Raises ApiError."""
         for claim, node in self._unbound:
             stored.patch(claim, {"metadata": {"annotations": {SELECTED_NODE: node}}})
 

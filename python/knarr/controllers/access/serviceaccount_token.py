@@ -53,7 +53,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             _sync_secret(views, plan, secret)
         except Unanswered as unanswered:
             questions += unanswered.questions
-    views.ask(*dict.fromkeys(questions))  # Send them all at once, because each round repeats the reconcile.
+    views.ask(*dict.fromkeys(questions))  # Ask all questions at once, because each round repeats the reconcile.
     existing = {secret.name: secret.account for secret in secrets}
     gone = {name: owner for name, owner in views.memory.get(key, {}).items() if name not in existing}
     # Remember a deleted Secret until its ServiceAccount stops listing it, because the write may fail.

@@ -33,7 +33,7 @@ _MESSAGE: Final = "Device Taint manager: deleting due to NoExecute taint"
 class Eviction:
     pod_uid: str
     deadline: float  # A POSIX time.
-    rules: dict[str, str]  # The uids of the rules that cause it, by their keys.
+    rules: dict[str, str]  # The uids of the rules that cause the eviction, by their keys.
 
 
 @dataclass(slots=True)
@@ -69,7 +69,7 @@ def _progress(views: Views) -> Progress:
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is that of a pod, or `/name` for the status of a rule."""
+    """The key names a pod, or is `/name` for the status of a rule."""
     namespace, name = split(key)
     if namespace:
         return _reconcile_pod(views, key, now)

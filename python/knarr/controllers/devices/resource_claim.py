@@ -44,7 +44,7 @@ class Namespace(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is that of a claim. The memory has the uids of the claims that were just deallocated."""
+    """The key names a claim. The memory has the uids of the claims that were just deallocated."""
     plan = Plan()
     claim = views[Claim].get(*split(key))
     deallocated = views.memory.pop(key, None)

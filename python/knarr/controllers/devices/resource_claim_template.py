@@ -41,7 +41,7 @@ class Template(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is that of a pod. A plan creates at most one claim, because a large template may be named many times."""
+    """The key names a pod. A plan creates at most one claim, because a large template may be named many times."""
     plan = Plan()
     pod = views[Pod].get(*split(key))
     if pod is None or not pod.is_active:

@@ -97,14 +97,14 @@ class Controller:
     """
 
     name: str  # The controller's name in logs and metrics, and the field manager of its applies.
-    account: str  # The name of its ServiceAccount.
+    account: str  # The name of the controller's ServiceAccount.
     watches: tuple[Watch, ...]
     writes: tuple[Writes, ...]
     # A pure function, or a coroutine function if it has effects outside the cluster.
     reconcile: Callable[[Views, str, datetime], Plan | Awaitable[Plan]]
     workers: int = 5  # How many keys are processed at once.
     catalog: bool = False  # Whether the controller reads the metadata of every resource, and may write any of them.
-    source: str = ""  # The source of its Events; by default its account.
+    source: str = ""  # The source of the controller's Events; by default its account.
     # Whether the controller's keys are the uids of owners and dependents that need garbage collection.
     ownership: bool = False
     initial: tuple[str, ...] = ()  # The keys that are queued at the start, for work that no change causes.

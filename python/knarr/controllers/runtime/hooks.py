@@ -23,7 +23,7 @@ class Hooks:
         self.metrics = Metrics()
         self.election: Election | None = None
         self.sources: dict[Resource, Source] = {}
-        self.queues: dict[str, WorkQueue] = {}  # By controller, once they work.
+        self.queues: dict[str, WorkQueue] = {}  # The queue of each controller, once the controllers work.
 
     def create_election(self, client: HttpClient, lease: str, identity: str) -> Election:
         return Election(client, lease, identity, self.namespace)

@@ -168,7 +168,7 @@ class Election:
             # A rule with resourceNames never allows a POST, whose path has no name. A PUT creates a Lease too.
             try:
                 await self._client.update(LEASES, self._name, lease, self._namespace)
-            except Invalid:  # Another candidate has created it, so the PUT needs a resourceVersion.
+            except Invalid:  # Another candidate has created the Lease, so the PUT needs a resourceVersion.
                 return False
         return True
 

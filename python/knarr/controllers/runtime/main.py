@@ -58,7 +58,7 @@ class RunConfig:
     on_ready: Callable[[], None] | None = None  # Called once, when all kinds but the deferred ones have been listed.
     own_accounts: bool = True  # Whether each controller uses its ServiceAccount instead of the process's user.
     metrics_port: int = 0  # The loopback port for /metrics; 0 for none.
-    settings: dict[str, Any] = field(default_factory=dict)  # Controllers read these as `views.settings`.
+    settings: dict[str, Any] = field(default_factory=dict)  # Controllers read these settings as `views.settings`.
     metrics_socket: Path | None = None  # The socket at which the local API server reads the metrics.
 
 
@@ -217,7 +217,7 @@ async def _run_controllers(
                     group.create_task(runner.run())
             group.create_task(work_off([runner.backlog for runner in runners]))
             _log.info("controllers work", extra={"controllers": [controller.name for controller in controllers]})
-            if readers:  # Start these last, because their catalog must first list some 50 more kinds.
+            if readers:  # Start these controllers last, because their catalog must first list some 50 more kinds.
                 catalog = _start_catalog(client, sources, readers, group)
                 await catalog.synced.wait()
                 for runner in readers:

@@ -20,8 +20,8 @@ Verb = Literal["create", "update", "patch", "apply", "delete", "deletecollection
 
 
 class PermanentError(Exception):
-    """Raise it from a reconcile if a retry cannot help. The key's object gets a Warning Event `ReconcileFailed` with
-    the message, and is reconciled again when something that it depends on changes."""
+    """Raise this error from a reconcile if a retry cannot help. The key's object gets a Warning Event `ReconcileFailed`
+    with the message, and is reconciled again when something that it depends on changes."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -361,7 +361,7 @@ class Runner:
 
     async def _wait_for_lease(self) -> None:
         """Block while the Lease is not held. After a stalled event loop, workers may run before they are cancelled."""
-        while not self._may_act():  # noqa: ASYNC110 - another thread renews it
+        while not self._may_act():  # noqa: ASYNC110 - another thread renews the Lease
             await asyncio.sleep(_LEASE_POLL)
 
     async def _reconcile(self, key: str, answers: dict[Question, Object | ApiError]) -> Plan | tuple[Question, ...]:

@@ -31,7 +31,7 @@ class UnsafeHintsError(Exception):
 
 
 def zone_and_millicores(node: Node) -> tuple[str | None, int] | None:
-    """None for a master, or a node that is not ready."""
+    """A node's zone and CPU; None for a master, or a node that is not ready."""
     counts = node.ready == "True" and node.control_plane is None and node.master is None
     return (node.zone, Quantity(node.cpu or "0").milli) if counts else None
 

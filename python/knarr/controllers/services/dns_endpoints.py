@@ -32,7 +32,8 @@ class Node(ObjectRow):
     """A Node that may serve DNS."""
 
     master: Annotated[str | None, _MASTER]
-    listening: Annotated[str | None, "metadata.annotations['knarr.dev/listening']"]  # only knarr's agent sets it
+    # Only knarr's agent sets this annotation.
+    listening: Annotated[str | None, "metadata.annotations['knarr.dev/listening']"]
     pod_cidr: Annotated[str | None, "spec.podCIDR"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
     ready_reason: Annotated[str | None, "status.conditions[type=Ready].reason"]

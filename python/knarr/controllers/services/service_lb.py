@@ -167,7 +167,7 @@ def _lacks_ipv6_nodes(service: Service, nodes: BalancerNodes, addresses: list[st
 def _grant_pool(
     views: Views, service: Service, family: Family, nodes: BalancerNodes, local: set[str] | None, now: datetime
 ) -> PoolGrant:
-    """local: the only nodes that can serve it."""
+    """Grant a Service an address from the pool. local: the only nodes that can serve the Service."""
     uses_nodes = service.uses_nodes(current_pool(views))
     request = service.request(family)
 

@@ -40,7 +40,7 @@ class _Report(NamedTuple):
     node: str
     request: str  # "GROUP TIME", with the group of masters that the restore has founded
     is_answered: bool
-    ready_since: float  # infinite while it is not ready
+    ready_since: float  # infinite while the node is not ready
 
 
 def find_forgotten(views: Views, claim: Claim, chosen_node: str) -> UnconfirmedVolume | None:

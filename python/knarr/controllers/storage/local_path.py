@@ -262,7 +262,7 @@ def _remove_released_volume(views: Views, plan: Plan, volume: Volume) -> None:
     if volume.phase != "Released" or volume.get("persistentVolumeReclaimPolicy") != "Delete":
         return
     if not volume.claim_uid:
-        return  # an administrator has freed it for another claim, and the phase will follow
+        return  # an administrator has freed the volume for another claim, and the phase will follow
     has_finalizer = FINALIZER in (volume.finalizers or ())
     if volume.deleted is not None and not has_finalizer:
         return  # The volume's folder is removed already, or the volume was deleted in a way that keeps the folder.

@@ -64,7 +64,7 @@ class _Progress:
     identity: tuple[object, ...]
     resource: Resource
     resume_at: datetime
-    token: str | None = ""  # continues the list; None once it is complete
+    token: str | None = ""  # the token that continues the list; None once the list is complete
     listed_at: str = ""
     remaining: list[tuple[str, str]] = field(default_factory=list)  # namespaces and names
     total: int = 0
@@ -120,7 +120,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         views.memory.pop(key, None)
         return _release_definition(views, split(key)[1], now)
     state = _ReconcileState(views, migration, views[Definition].get("", f"{migration.plural}.{migration.group}"), now)
-    if migration.is_true("Succeeded", "Failed"):  # A user has ended it, so objects may be left in old versions.
+    # A user has ended the migration, so objects may be left in old versions.
+    if migration.is_true("Succeeded", "Failed"):
         return _abort(state)
     if not _has_turn(views, migration):
         return Plan(requeue_after=_POLL_SECONDS, report=["waiting for another migration of the resource"])

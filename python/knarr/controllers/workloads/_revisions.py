@@ -72,7 +72,7 @@ class LatestRevision:
     """The ControllerRevision of a StatefulSet's or DaemonSet's current template."""
 
     name: str
-    hash: str  # The suffix of its name.
+    hash: str  # The suffix of the revision's name.
     collisions: int  # the number of name collisions
     duplicates: tuple[Revision, ...] = ()  # older revisions of the same template
 

@@ -385,7 +385,7 @@ def _patch_writes(state: _ReconcileState) -> list[Write]:
 
 def _prune_old_sets(state: _ReconcileState) -> None:
     for row in rollout.sets_to_prune(state.deployment, state.old):
-        if row.uid in state.patches:  # a paused Deployment is scaling it up
+        if row.uid in state.patches:  # a paused Deployment is scaling this set up
             continue
         state.plan.writes.append(
             delete_object(REPLICA_SETS, row, revision=row.revision, propagation="Background", group=1)

@@ -53,7 +53,7 @@ class _JobMemory:
     throttled_until: datetime | None = None  # the earliest next reconcile of a large Job
     streak: backoff.FailureStreak = field(default_factory=backoff.FailureStreak)
     restarts: RestartCountCache = field(default_factory=RestartCountCache)
-    pods: RowSummaries[Pod] = field(default_factory=RowSummaries)  # Without those that were counted as succeeded.
+    pods: RowSummaries[Pod] = field(default_factory=RowSummaries)  # Without the pods that were counted as succeeded.
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:

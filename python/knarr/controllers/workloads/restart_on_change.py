@@ -41,10 +41,11 @@ from knarr.controllers.workloads._restart.workload import (
 from knarr.conventions.rollouts import INVALID_VALUE, RESTART_MANAGER, RESTART_ON_CHANGE, RESTARTED, is_invalid
 from knarr.kits.text.timestamps import format_time
 
-QUIET_SECONDS: Final = 5.0  # A restart waits until nothing has changed for this long, so that one apply gives one.
+# A restart waits until nothing has changed for this long, so that one apply causes one restart.
+QUIET_SECONDS: Final = 5.0
 WAIT_SECONDS_MAX: Final = 60.0  # Values that never rest cause a restart after this long.
 SOURCES_MAX: Final = 256  # ConfigMaps and Secrets of one workload
-_NAMES_MAX: Final = 3  # in a message
+_NAMES_MAX: Final = 3  # the most names in a message
 
 
 class Workload(ObjectRow):
@@ -113,7 +114,10 @@ def _outdated_workloads(views: Views, key: str) -> list[str]:
 
 
 def _track(views: Views, plan: Plan, resource: Resource, workload: Workload) -> Tracked | None:
-    """None if the workload is not to be restarted. From now on, changes in its namespace wake this controller."""
+    """Track a workload.
+
+    Returns None if the workload is not to be restarted. From now on, changes in its namespace wake this controller.
+    """
 
     def reject(problem: str) -> None:
         message = f"The annotation {RESTART_ON_CHANGE} {problem}"

@@ -42,7 +42,7 @@ class TargetPorts:
         self._numbers: dict[str, dict[tuple[str, str], int]] = {}  # by uid, then by name and protocol
 
     def number(self, port: Object, pod: Pod) -> int:
-        """0 if the pod lacks a port of that name."""
+        """The number of a target port in a pod; 0 if the pod lacks a port of that name."""
         if isinstance(target := port["targetPort"], int):
             return target
         if pod.uid not in self._numbers:

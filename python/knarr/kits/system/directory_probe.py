@@ -138,7 +138,7 @@ class DirectoryProbe:
             return Trouble("read-only", directories)
         has_reserve = os.geteuid() == 0 and not any(each.for_pods for each in directories)
         free = usage.f_frsize * (usage.f_bfree if has_reserve else usage.f_bavail)
-        size = usage.f_frsize * usage.f_blocks  # Like the number of inodes, it is 0 if there is no limit.
+        size = usage.f_frsize * usage.f_blocks  # Like the number of inodes, the size is 0 if there is no limit.
         is_short = free < size * NEARLY_FULL_FRACTION
         if is_short and free < FULL_BYTES:
             return Trouble("full", directories)

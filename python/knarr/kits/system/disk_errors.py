@@ -29,7 +29,7 @@ _MOUNT: Final = re.compile(r"(?:EXT4-fs|XFS) \(([^\s)]+)\): (?:mounted filesyste
 
 class DiskError(NamedTuple):
     logged: float  # by the clock of the kernel's log
-    seen: float  # monotonic; -inf if it was there before the first look
+    seen: float  # monotonic; -inf if the error was there before the first look
     device: str
 
 

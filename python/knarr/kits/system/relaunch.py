@@ -32,7 +32,7 @@ class ForkedChild:
     pid: int
 
     def wait(self) -> int:
-        """Call it once. Returns the exit status, or the negated signal."""
+        """Wait for the child; call this only once. Returns the exit status, or the negated signal."""
         try:
             return os.waitstatus_to_exitcode(os.waitpid(self.pid, 0)[1])
         except ChildProcessError:  # SIGCHLD is ignored, so the kernel has dropped the status.
@@ -112,7 +112,8 @@ def _set_command_line(words: Sequence[str]) -> bool:
     libc.malloc.restype = libc.sbrk.restype = ctypes.c_size_t
     libc.malloc.argtypes = libc.sbrk.argtypes = [ctypes.c_size_t]
     libc.prctl.argtypes = [ctypes.c_int, ctypes.c_ulong, ctypes.c_char_p, ctypes.c_ulong, ctypes.c_ulong]
-    fields, start = stat_fields("/proc/self/stat"), libc.malloc(len(text))  # The kernel reads it until the end.
+    # The kernel reads this buffer until the end.
+    fields, start = stat_fields("/proc/self/stat"), libc.malloc(len(text))
     if not start or len(fields) <= max(_LAYOUT_FIELDS) - _FIRST_FIELD:
         return False
     ctypes.memmove(start, text, len(text))

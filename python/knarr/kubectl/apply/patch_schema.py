@@ -13,7 +13,7 @@ from typing import Any
 
 from knarr.kubectl.errors import CommandError
 
-# Found by its path, because importing knarr.api would add a quarter to the time of `apply`.
+# The table is found by its path, because importing knarr.api would add a quarter to the time of `apply`.
 _TABLE = Path(__file__).parents[2] / "api" / "_tables" / "types.json.zz"
 
 

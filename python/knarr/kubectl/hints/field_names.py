@@ -107,7 +107,7 @@ def explain_unknown(name: str, value: Any, above: Ancestry) -> str:
     if near := _CONFUSED.get((schema.name, name)) or same_name(name, fields):
         return f"did you mean {near}?"
     cure = _COMPOSE_KEYS_BY_TYPE.get(schema.name, {}).get(name)
-    if cure and not (name == "volumes" and _has_named_items(value)):  # In Compose, they have no `name`.
+    if cure and not (name == "volumes" and _has_named_items(value)):  # In Compose, volumes have no `name`.
         return f"it is a key of Compose: {cure}"
     if schema.name == "LabelSelector" and not get_close_matches(name, fields):
         return "put the labels below matchLabels"

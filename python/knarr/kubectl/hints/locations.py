@@ -20,7 +20,7 @@ class Location:
     value: Any
     root: YamlNode  # the root node of the document
     path: FieldPath  # from there to the object, which may be an item of a List
-    lines_before: int  # before its document
+    lines_before: int  # the lines of the file before this document
 
     def line_of(self, path: FieldPath) -> int:
         return self.lines_before + self.root.line_of([*self.path, *path])

@@ -51,7 +51,7 @@ class Item(NamedTuple):
 
     place: Place
     object: Object
-    source: str = ""  # the file that it is from, or "" for one from the server
+    source: str = ""  # the file that the object is from, or "" for one from the server
 
 
 # ---- named on the command line ----

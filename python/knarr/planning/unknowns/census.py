@@ -39,7 +39,7 @@ class Pods:
     owner: Ref
     owner_uid: str
     labels: dict[str, str]
-    account: str  # "" if it has no token.
+    account: str  # "" if the pod has no token.
     live_uses: tuple[Use, ...]
     path_uses: tuple[Use, ...]
     has_data: bool
@@ -59,7 +59,7 @@ def custom_owner(item: Object | None) -> str:
 
 class Census:
     def __init__(self) -> None:
-        self.budget_owners: dict[Ref, str] = {}  # Only the custom ones.
+        self.budget_owners: dict[Ref, str] = {}  # Only owners of custom kinds.
         self.claims: defaultdict[str, set[str]] = defaultdict(set)  # By namespace.
         self._pods: defaultdict[str, dict[str, Pods]] = defaultdict(dict)  # By namespace, and the owner's uid.
         self._owned: defaultdict[str, Counter[str]] = defaultdict(Counter)  # Nouns, by the owner's uid.

@@ -61,7 +61,7 @@ def _identities(pods: Pods) -> Iterator[_Subject]:
 def _is_narrowed(old: Object, new: Object) -> bool:
     if _aggregating_labels(old) - _aggregating_labels(new):
         return True
-    if old.get("aggregationRule"):  # A controller writes its rules.
+    if old.get("aggregationRule"):  # A controller writes an aggregated role's rules.
         return bool(old["aggregationRule"] != new.get("aggregationRule"))
     for rule in old.get("rules") or ():
         for right in product(*(rule.get(field) or ["*"] for field in _RULE_FIELDS)):

@@ -168,7 +168,7 @@ def has_gate(container: Object) -> bool:
 
 
 def port_number(container: Object, port: int | str) -> int | None:
-    """None for a name that the container lacks."""
+    """The number of a port; None for a name that the container lacks."""
     if isinstance(port, int):
         return port
     return next((each["containerPort"] for each in container.get("ports") or () if each.get("name") == port), None)

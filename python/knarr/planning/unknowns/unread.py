@@ -23,7 +23,7 @@ _NEEDED: Final = {
 
 
 def find(change: Change) -> Iterator[Unknown]:
-    """Call it last, because it reports the reads of the others."""
+    """Find the unknowns about unread objects. Call this last, because it reports the reads of the other modules."""
     for write in change.writes:
         if message := _about_write(change, write):
             yield unknown("not-read", ref_of(write), message)

@@ -52,7 +52,7 @@ class _Program:
         is_from_keyboard = number in (signal.SIGINT, signal.SIGQUIT) and _foreground_group() == os.getpgrp()
         if not self._target:
             self._early_signal = number
-        elif not is_from_keyboard:  # The terminal sends those to the program too.
+        elif not is_from_keyboard:  # The terminal sends keyboard signals to the program too.
             with suppress(ProcessLookupError, PermissionError):
                 os.kill(self._target, number)
 

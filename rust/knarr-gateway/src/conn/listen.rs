@@ -33,7 +33,8 @@ use crate::wire::reply::Reply;
 /// Maximum number of concurrent streams on one HTTP/2 connection. client-go expects this many, and it limits what one
 /// client can keep open.
 const STREAMS_MAX: u32 = 250;
-/// The same for a node. Its agent has all its watches on one connection, with one for each ConfigMap and Secret.
+/// The limit of streams for a node. Its agent has all its watches on one connection, with one for each ConfigMap and
+/// Secret.
 const NODE_STREAMS_MAX: u32 = 1_000;
 /// Bytes that a peer may send before they are read, per stream and per connection. Uploads are small, and there are
 /// many connections.

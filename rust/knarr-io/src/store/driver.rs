@@ -31,8 +31,8 @@ const ADDRESS_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Once this many deferrable commands are queued, they are written without further delay.
 const DEFERRABLE_MAX: usize = 32;
-/// The same in a group, where each entry costs a sync and messages on every member. Two such batches fit into the seats
-/// that flow control gives to nodes.
+/// The limit of deferrable writes in a group, where each entry costs a sync and messages on every member. Two such
+/// batches fit into the seats that flow control gives to nodes.
 const GROUP_DEFERRABLE_MAX: usize = 128;
 
 /// A command on its way to the log.

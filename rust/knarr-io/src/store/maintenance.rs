@@ -19,7 +19,7 @@ const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
 const COMPACTION_PAUSE: Duration = Duration::from_millis(20);
 /// A compaction is a write to the log. One that would remove fewer revisions than this waits for more.
 const COMPACTION_REVISIONS_MIN: u64 = 1_000;
-/// It waits at most for the length of the history divided by this: one minute by default.
+/// A compaction waits at most for the length of the history divided by this: one minute by default.
 const COMPACTIONS_PER_HISTORY: u32 = 5;
 
 /// When each revision of a key space was current, oldest first.

@@ -68,7 +68,7 @@ impl EventLoop {
     pub fn run_ready_tasks(&self) {
         self.runtime.get().block_on(async {
             yield_now().await; // polls the sockets
-            yield_now().await; // runs their tasks
+            yield_now().await; // runs the sockets' tasks
         });
     }
 

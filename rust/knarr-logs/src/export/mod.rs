@@ -145,7 +145,7 @@ struct Entry {
     line: Line<'static>,
     /// The range of its text in the batch's `texts`.
     text: Range<usize>,
-    /// Its approximate encoded size.
+    /// The entry's approximate encoded size.
     bytes: usize,
 }
 

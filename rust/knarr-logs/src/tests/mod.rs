@@ -25,7 +25,7 @@ const DAY: i64 = 86_400 * NANOS_PER_SECOND;
 struct Node {
     root: PathBuf,
     store: Arc<Store>,
-    /// Of the last record.
+    /// The time of the last record.
     time: i64,
 }
 

@@ -55,7 +55,7 @@ pub(crate) struct ReplicaTemplate {
     /// The pod as a value, for quotas.
     pub pod: Value,
     pub stored: Bytes,
-    /// Each with its offset in `stored`.
+    /// Each hole with its offset in `stored`.
     pub holes: Vec<(Hole, usize)>,
     /// The keys and ranges that admission has read, as in a `ReadSet`.
     pub read_keys: Vec<(Bytes, Revision)>,
@@ -64,9 +64,9 @@ pub(crate) struct ReplicaTemplate {
 
 /// What the cache knows about a request.
 pub(crate) enum Lookup {
-    /// It is the first of its kind in this second. Most pods that are no replicas end here.
+    /// The pod is the first of its kind in this second. Most pods that are no replicas end here.
     First,
-    /// It has come before, so a template is worth making.
+    /// Such a pod has come before, so a template is worth making.
     Repeated,
     Found(Arc<ReplicaTemplate>),
 }

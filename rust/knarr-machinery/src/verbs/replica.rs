@@ -210,7 +210,7 @@ fn find_first_name(json: &[u8]) -> Option<std::ops::Range<usize>> {
     Some(start..start + memchr(b'"', text)?)
 }
 
-/// None if one of the random texts also occurs elsewhere.
+/// Finds the random texts in a stored pod. Returns None if one of the random texts also occurs elsewhere.
 fn find_holes(stored: &[u8], name: &str, identity: &NewIdentity) -> Option<Vec<(Hole, usize)>> {
     let mut holes = vec![
         (Hole::Name, only_offset(stored, name.as_bytes())?),

@@ -32,7 +32,7 @@ impl NewIdentity {
         self.name.as_deref() == Some(name)
     }
 
-    /// Call it when another object has the generated name.
+    /// Forgets the generated name, for when another object has it.
     pub fn forget_name(&mut self) {
         self.name = None;
     }

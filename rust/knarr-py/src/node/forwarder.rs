@@ -28,7 +28,8 @@ fn parse_addresses(texts: &[String]) -> PyResult<Vec<SocketAddr>> {
     texts.iter().map(|text| text.parse().map_err(value_error)).collect()
 }
 
-/// It has no timeout, because the forwarder must tell a silent master from a failed connection.
+/// The request that probes a master's readiness. It has no timeout, because the forwarder must tell a silent master
+/// from a failed connection.
 fn readiness_request() -> ApiRequest {
     let any = HeaderValue::from_static("*/*");
     ApiRequest {

@@ -178,7 +178,7 @@ impl NodeServer {
         Ok(port)
     }
 
-    /// The port it listens on; 0 before `start`.
+    /// The port the server listens on; 0 before `start`.
     #[getter]
     fn port(&self) -> u16 {
         self.serving.lock().as_ref().map_or(0, |(port, _)| *port)

@@ -38,7 +38,7 @@ pub struct DeviceRequest {
 pub(super) struct AllocatedClaim {
     pub key: ClaimName,
     pub allocation: Arc<Allocation>,
-    /// False if its binding conditions have failed or timed out, or if it is being deallocated.
+    /// False if the claim's binding conditions have failed or timed out, or if it is being deallocated.
     is_usable: bool,
 }
 
@@ -136,7 +136,8 @@ impl Devices {
 
     fn served_resources(&self, pod: &Pod) -> Result<Vec<ServedResource>, String> {
         if !self.generated_claims(pod).is_empty() {
-            return Err("cannot schedule extended resource claim".into()); // it was made for another attempt's node
+            // The claim was made for another attempt's node.
+            return Err("cannot schedule extended resource claim".into());
         }
         let mut served = BTreeMap::new();
         for request in pod.devices.iter().flat_map(|devices| &devices.extended) {

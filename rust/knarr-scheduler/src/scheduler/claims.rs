@@ -98,7 +98,7 @@ impl Scheduler {
         let profile = &self.profiles[self.profile_of(pod).unwrap_or(0)].0;
         let deadline = now + Duration::from_secs(profile.bind_timeout_seconds);
         let devices = reserved.devices.map(|devices| {
-            self.bindings_to_check.insert(key.clone()); // its claims may be ready already
+            self.bindings_to_check.insert(key.clone()); // the pod's claims may be ready already
             let timeout = self.state.devices.timeout(&devices, profile.device_binding_timeout);
             (devices, now + timeout)
         });

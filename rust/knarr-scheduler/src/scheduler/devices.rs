@@ -23,7 +23,7 @@ use crate::state::SchedulingRequest;
 const BUDGET_PERIOD: Duration = Duration::from_millis(500);
 /// How far a namespace may spend in advance before its pods are postponed.
 const CREDIT: Duration = Duration::from_millis(400);
-/// The same for the members of one gang, which are placed in one call.
+/// The credit for the members of one gang, which are placed in one call.
 const GANG_CREDIT: Duration = Duration::from_secs(5);
 
 /// Limits the share of the scheduler's time that one namespace spends on searching for devices.

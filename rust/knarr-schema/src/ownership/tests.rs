@@ -130,7 +130,7 @@ fn replay(step: &Step<'_>) {
             assert_eq!(step.code(), 201, "{}: {}", step.title, step.answer());
             let mut new = step.answer().clone();
             new.remove_path(MANAGED_FIELDS);
-            // Admission plugins added it after the owners were computed.
+            // Admission plugins added these fields after the owners were computed.
             for added in ["tolerations", "priority", "preemptionPolicy"] {
                 new.remove_path(&["spec", added]);
             }
@@ -146,7 +146,7 @@ fn replay_apply(step: &Step<'_>, live: &Value) {
     let manager = Manager::new(step.text("manager"), step.text("sub"), expected.str_at(&["apiVersion"]));
     let force = step.text("force") == "true";
     match apply(Schema::new(&TYPES, type_of(expected)), live, &step.body, &manager, force, NOW) {
-        // Validation refused it later; the merge is not involved.
+        // Validation refused the object later; the merge is not involved.
         Ok(_) if step.code() == 422 => {}
         Ok(mine) => {
             assert!(step.code() < 300, "{}: applied, but Kubernetes said {}", step.title, step.answer());
@@ -207,7 +207,7 @@ fn replay_patch(step: &Step<'_>, live: &Value, op: &str) {
             }
             step.same_owners(&mine);
         }
-        // Decoding or validation refused it later; the patch is not involved.
+        // Decoding or validation refused the object later; the patch is not involved.
         Ok(_) => assert_eq!(step.code(), 422, "{}: {}", step.title, step.answer()),
         Err(error) => {
             let theirs = (step.code(), step.answer().str_at(&["reason"]), step.answer().str_at(&["message"]));
@@ -342,7 +342,7 @@ proptest! {
         let (me, other) = (Manager::new("me", "", "v1"), Manager::new("other", "", "v1"));
         let live = apply(Schema::new(&TYPES, id), &Value::Null, &config_map(theirs.clone()), &other, false, NOW).expect("applied");
         let Ok(both) = apply(Schema::new(&TYPES, id), &live, &config_map(mine.clone()), &me, false, NOW) else {
-            return Ok(()); // they disagree: a conflict
+            return Ok(()); // the two managers disagree: a conflict
         };
         let left = apply(Schema::new(&TYPES, id), &both, &config_map(Value::Null), &me, false, NOW).expect("applied");
         let mut expected = config_map(theirs);

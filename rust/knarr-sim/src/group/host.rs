@@ -227,7 +227,7 @@ impl Host {
             step_output.answers.extend(output.answers);
             if output.gap { Err(ProcessExit::Planned) } else { Ok(()) }
         };
-        let can_wait = commands.iter().all(|(call, _)| call % 8 == 7); // these stand for renewals of Leases
+        let can_wait = commands.iter().all(|(call, _)| call % 8 == 7); // these calls stand for renewals of Leases
         for (call, command) in commands {
             if process.replica.submit(command, Some(call)) {
                 work(&mut process.replica)?;

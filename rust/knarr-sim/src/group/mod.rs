@@ -492,7 +492,7 @@ impl GroupSimulation {
         self.check_member(id)?;
         let Some(host) = self.hosts.get_mut(&id) else { return Ok(()) };
         let (spent, incarnation) = (host.disk.take_spent_ms(), host.incarnation);
-        let Some(process) = &mut host.process else { return Ok(()) }; // it was removed and switched off
+        let Some(process) = &mut host.process else { return Ok(()) }; // the host was removed and switched off
         process.busy_until = self.now + spent;
         if step_output.started_snapshot {
             self.schedule_within(300, Event::WriteSnapshot(id, incarnation));
@@ -553,7 +553,7 @@ impl GroupSimulation {
             .map(|(id, _)| *id)
             .collect();
         for id in removed {
-            // Stop it after a random delay, during which the removed member still sends messages.
+            // Stop the host after a random delay, during which the removed member still sends messages.
             if self.rng.chance(0.05) || self.healed_at.is_some() {
                 if let Some(host) = self.hosts.get_mut(&id) {
                     host.gone = true;

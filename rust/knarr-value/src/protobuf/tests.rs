@@ -45,7 +45,7 @@ fn golden_objects_of_every_kind_go_both_ways() {
         expected.remove_path(&["kind"]);
         expected.remove_path(&["apiVersion"]);
         match decode(&TYPES, id, envelope.raw) {
-            // Compare them as text, because the order of fields matters.
+            // Compare the objects as text, because the order of fields matters.
             Ok(got) if json::to_vec(&got) == json::to_vec(&expected) => {}
             Ok(got) => failures.push(format!("{name}: decoded differently\n got {got}\nwant {expected}")),
             Err(e) => failures.push(format!("{name}: {e}")),

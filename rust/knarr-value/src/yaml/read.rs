@@ -275,7 +275,7 @@ fn parse_integer(text: &str) -> Option<Value> {
     match i64::try_from(signed) {
         Ok(n) => Some(Value::Int(n)),
         Err(_) if text.starts_with(['+', '-']) => None,
-        // Above i64 it is an unsigned integer, which becomes a float in JSON, as in Kubernetes.
+        // Above i64 a number is an unsigned integer, which becomes a float in JSON, as in Kubernetes.
         Err(_) => Some(Value::Float(magnitude as f64)),
     }
 }

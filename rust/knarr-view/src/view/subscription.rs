@@ -55,7 +55,7 @@ pub(crate) struct Subscription {
     pub slots: Option<Vec<usize>>,
     pub mapping: Mapping,
     pub pending: BTreeSet<String>,
-    /// Its keys rarely lead to work, so they are not urgent.
+    /// The subscription's keys rarely lead to work, so they are not urgent.
     pub is_lazy: bool,
     pub selectors: SelectorIndex,
     /// The subscription was cancelled, and its slot is free for reuse.

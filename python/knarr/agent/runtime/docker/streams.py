@@ -219,7 +219,7 @@ class Process(NamedTuple):
 
     connection: Connection
     resize: Callable[[int, int], Awaitable[None]]
-    exit_code: Callable[[], Awaitable[int]]  # Call it after the output has ended.
+    exit_code: Callable[[], Awaitable[int]]  # Call this function after the output has ended.
 
 
 async def _copy_stdin(source: Stream, connection: Connection) -> None:
@@ -234,7 +234,7 @@ async def _forward_resizes(source: Stream, resize: Callable[[int, int], Awaitabl
     """Apply the terminal sizes that the client sends as JSON lines."""
     while data := await source.read():
         for line in data.splitlines():
-            with contextlib.suppress(ValueError, KeyError, RuntimeCallError):  # A later size replaces it.
+            with contextlib.suppress(ValueError, KeyError, RuntimeCallError):  # A later size replaces this one.
                 size = json.loads(line)
                 await resize(size["Width"], size["Height"])
 

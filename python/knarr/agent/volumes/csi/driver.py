@@ -27,7 +27,7 @@ class Driver:
     name: str
     socket: Path
     node_id: str  # the driver's name for this node
-    volumes_max: int = 0  # how many volumes it can attach here; 0 for no limit
+    volumes_max: int = 0  # how many volumes the driver can attach here; 0 for no limit
     topology: Mapping[str, str] = field(default_factory=dict)
     _calls: FairSlots = field(default_factory=lambda: slots(CALLS_SHARE), compare=False, repr=False)
 

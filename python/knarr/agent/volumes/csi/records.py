@@ -44,7 +44,7 @@ class Record:
     target: Path
     staging: Path | None = None
     attached: bool = False  # The volume is used through a VolumeAttachment.
-    published: bool = False  # The driver may have published it.
+    published: bool = False  # The driver may have published the volume.
 
     @property
     def key(self) -> tuple[str, str]:

@@ -168,7 +168,7 @@ class Registry:
                 try:
                     await self._announce({**self.drivers, driver.name: driver})
                 except ApiError:
-                    self._is_stale = True  # some of its writes may have succeeded
+                    self._is_stale = True  # some of the announcement's writes may have succeeded
                     raise
                 self._registered[socket] = driver
         except (ApiError, VolumeError) as error:

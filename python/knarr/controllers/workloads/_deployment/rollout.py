@@ -135,7 +135,7 @@ def rolling_update_limits(deployment: Deployment) -> tuple[int, int]:
     return _resolve_limits(given.get("maxSurge", "25%"), given.get("maxUnavailable", "25%"), deployment.replicas)
 
 
-@lru_cache(maxsize=256)  # cached, because each reconcile uses it several times
+@lru_cache(maxsize=256)  # cached, because each reconcile calls this function several times
 def _resolve_limits(surge: int | str | None, unavailable: int | str | None, replicas: int) -> tuple[int, int]:
     max_surge = _resolve_percentage(surge, replicas, math.ceil)
     return max_surge, _resolve_percentage(unavailable, replicas, math.floor) or (0 if max_surge else 1)

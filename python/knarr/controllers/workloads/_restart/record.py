@@ -49,7 +49,7 @@ def record_name(kind: str, workload_key: str) -> str:
 
 
 def decode(stored: StoredRecord | None) -> Record | None:
-    """None also for a damaged record, or one without its values."""
+    """Decode a stored record. Returns None if it is missing, damaged or without its values."""
     try:
         fields = json.loads(base64.b64decode((stored.encoded or "") if stored else ""))
         record = Record(*(fields[name] for name in Record._fields))

@@ -24,7 +24,7 @@ from knarr.controllers.workloads._statefulset.pods import Member, StatefulSet, o
 
 TEMPLATES_MAX: Final = 256  # each reconcile looks up every claim of every pod
 _WRITE_BYTES: Final = 1024  # what a new claim costs beyond its template: names, owner and Events
-_CONFLICT: Final = (  # as Kubernetes spells it
+_CONFLICT: Final = (  # as Kubernetes spells the message
     "PersistentVolumeClaim {} has a conflicting OwnerReference that acts as a manging controller, "
     "the retention policy is ignored for this claim"
 )
