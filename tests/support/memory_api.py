@@ -18,6 +18,7 @@ from knarr.client import resources
 from knarr.client.errors import error_from_status
 from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.protocol import Resource
+from knarr.client.wire import finish
 from knarr.kits.text.timestamps import format_time
 
 PATH = re.compile(r"/(?:api|apis/([^/]+))/([^/]+)(?:/namespaces/([^/]+)(?=/))?(?:/([^/]+))?(?:/([^/]+))?(?:/status)?")
@@ -120,6 +121,7 @@ class MemoryApi(HttpClient):
         self.changes = []  # The writes that no error above has stopped, such as "patch nodes a".
         self.watches = []
         self._history = []
+        self._is_blocking = False
 
     async def close(self):
         pass
@@ -152,7 +154,7 @@ class MemoryApi(HttpClient):
 
     async def before(self, verb, resource, name):
         """Runs before each request for objects, each watch and each event of a watch."""
-        if asyncio._get_running_loop():
+        if asyncio._get_running_loop() and not self._is_blocking:
             await asyncio.sleep(0)
         if errors := self.errors.get(f"{verb} {resource.plural}"):
             raise errors.pop(0)
@@ -203,6 +205,14 @@ class MemoryApi(HttpClient):
     async def request(self, method, path, *, params=None, body=None, **_options):
         response = await self.call(method, path, params, body and json.loads(body))
         return response if isinstance(response, bytes) else json.dumps(response).encode()
+
+    def admin_call(self, _config, method, path, body=None, **_options):
+        """Stands in for `admin_client.call`, which blocks."""
+        self._is_blocking = True
+        try:
+            return finish(self.call(method, path, None, body))
+        finally:
+            self._is_blocking = False
 
     async def call(self, method, path, params=None, body=None, content_type=""):
         path, _, query = path.partition("?")

@@ -7,10 +7,13 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from knarr.client.resources import NAMESPACES, NODES
 from knarr.cluster import pod_ranges
 from knarr.cluster.checks import network
 from knarr.cluster.refusal import Refusal
 from knarr.network.pod_routes.pod_ranges import ANNOTATION, FOLLOWS_RANGES_ANNOTATION, added_ranges, combine_ranges
+
+from tests.support.memory_api import MemoryApi
 
 CONFIG: Any = SimpleNamespace(
     cluster_cidr="10.244.0.0/22",
@@ -32,20 +35,19 @@ def node(name: str, cidr: str = "", address: str = "192.168.1.10", *annotations:
     }
 
 
-class Server:
+class Server(MemoryApi):
     def __init__(self, monkeypatch: pytest.MonkeyPatch, nodes: list[dict[str, Any]]) -> None:
-        self.system, self.nodes = {"metadata": {"annotations": {ANNOTATION: "10.250.0.0/24"}}}, nodes
-        monkeypatch.setattr(pod_ranges, "call", self.call)
+        super().__init__()
+        self.put(NAMESPACES, "kube-system", metadata={"annotations": {ANNOTATION: "10.250.0.0/24"}})
+        self.responses[pod_ranges.SERVICE_CIDRS] = {"items": [{"spec": {"cidrs": ["fd00::/112", "10.100.0.0/24"]}}]}
+        for each in nodes:
+            self.store(NODES, each)
+        monkeypatch.setattr(pod_ranges, "call", self.admin_call)
         monkeypatch.setattr(network, "read_ip_json", lambda *_: ROUTES)
 
-    def call(self, _config: object, method: str, path: str, body: Any = None, **_options: object) -> Any:
-        if method == "PUT":
-            self.system = body
-        if path == pod_ranges.NAMESPACE_PATH:
-            return {"metadata": {"annotations": dict(self.system["metadata"]["annotations"])}}
-        if path == pod_ranges.SERVICE_CIDRS:
-            return {"items": [{"spec": {"cidrs": ["fd00::/112", "10.100.0.0/24"]}}]}
-        return {"items": self.nodes, "metadata": {}}
+    @property
+    def system(self) -> dict[str, Any]:
+        return self.find(NAMESPACES, "kube-system")
 
 
 @pytest.mark.parametrize(
@@ -105,7 +107,7 @@ def test_the_warning_begins_at_four_fifths_and_ends_with_a_new_range(monkeypatch
     ]
     server = Server(monkeypatch, [*nodes, node("hollow")])
     assert pod_ranges.range_shortage(CONFIG) is None
-    server.nodes.append(node("kubelet", "10.250.0.0/24"))
+    server.store(NODES, node("kubelet", "10.250.0.0/24"))
     assert pod_ranges.range_shortage(CONFIG) == {"taken": 4, "capacity": 5}
     pod_ranges.add(CONFIG, "10.245.0.0/23")
     assert pod_ranges.range_shortage(CONFIG) is None

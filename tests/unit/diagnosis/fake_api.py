@@ -1,13 +1,14 @@
-"""A client that serves objects from memory, and short forms of objects as a server returns them."""
+"""The API in memory for diagnoses, and short forms of objects as a server returns them."""
 
-import json
-from collections import defaultdict
+from urllib.parse import unquote
 
-from knarr.client.errors import NotFound
+from knarr.client.protocol import Resource
 from knarr.client.wire import finish
 from knarr.diagnosis import diagnose, diagnose_all
 from knarr.kits import clock
 from knarr.kits.text.timestamps import format_time
+
+from tests.support.memory_api import PATH, MemoryApi, api_error
 
 TIME = "2020-01-01T00:00:00Z"
 NAMESPACE = "team"
@@ -25,37 +26,40 @@ _CLUSTER_KINDS = (
 )
 
 
-class FakeApi:
-    """Of all selectors, it obeys only the one for the Events of one object. Every container has the same log."""
+class FakeApi(MemoryApi):
+    """It has a namespace, a node and the given objects, and serves every kind. Every container has the same log."""
 
-    wire = None
     groups = ()  # of its discovery
 
     def __init__(self, objects, log=""):
+        super().__init__()
         self.log = log
-        self.lists, self.objects, self.events = defaultdict(list), {}, defaultdict(list)
+        self.responses = {"/api": {}, "/apis": lambda: {"items": self.groups}}
         for each in [stored("Namespace", NAMESPACE), node("n"), *objects]:
-            plural = plural_of(each["kind"])
-            self.lists[plural].append(each)
-            self.objects[plural, each["metadata"]["name"]] = each
-            if each["kind"] == "Event":
-                self.events[f"involvedObject.uid={each['involvedObject']['uid']}"].append(each)
+            self.add(each)
 
-    async def request(self, _method, path, params=None, **_options):
-        parts, fields = path.split("/"), (params or {}).get("fieldSelector", "")
-        if parts[-1] == "log":
+    def add(self, item):
+        """Store an object as it is, even if it is malformed."""
+        metadata = item["metadata"]
+        self.objects[plural_of(item["kind"]), metadata.get("namespace", ""), metadata["name"]] = item
+
+    def of(self, plural):
+        return [item for key, item in self.objects.items() if key[0] == plural]
+
+    async def request(self, method, path, params=None, **options):
+        if path.endswith("/log"):
             return self.log.encode()
-        if path == "/apis":
-            return json.dumps({"items": self.groups})
-        if fields.startswith("involvedObject.uid"):
-            return json.dumps({"items": self.events[fields]})
-        if tuple(parts[-2:]) in self.objects:
-            return json.dumps(self.objects[tuple(parts[-2:])])
-        if parts[-1].endswith("s") and parts[1] != "knarr":
-            return json.dumps({"items": self.lists[parts[-1]]})
-        if path == "/api":
-            return "{}"
-        raise NotFound(404, "NotFound", path)
+        return await super().request(method, path, params=params, **options)
+
+    def all(self, resource):
+        return self.of(resource.plural)
+
+    def _locate(self, path):
+        """The objects have no apiVersion, so only the plural counts."""
+        if not (match := PATH.fullmatch(path)) or not match[4]:
+            raise api_error(404, f"{path} is not served")
+        namespace, plural, name = (unquote(each or "") for each in match.groups()[2:])
+        return Resource("", "v1", plural, "", bool(namespace)), namespace, name
 
     def why(self, resource=None, name=""):
         return finish(diagnose(self, resource, name, NAMESPACE) if resource else diagnose_all(self))
@@ -117,7 +121,8 @@ def service(name, selector=None, targets=(80,)):
 
 
 def event(name, reason, message, container_name=""):
-    about = {"uid": "Pod-p", "fieldPath": f"spec.containers{{{container_name}}}" if container_name else ""}
+    path = f"spec.containers{{{container_name}}}" if container_name else ""
+    about = {"kind": "Pod", "uid": "Pod-p", "fieldPath": path}
     return stored("Event", name, involvedObject=about, reason=reason, message=message, lastTimestamp=TIME)
 
 

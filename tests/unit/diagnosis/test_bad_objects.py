@@ -2,6 +2,7 @@
 objects from memory, in which two lists grow together. The work is the number of executed lines."""
 
 import difflib
+import sys
 from unittest.mock import Mock
 
 import pytest
@@ -123,6 +124,18 @@ def names_of(count):
     return [f"name-{number:05}" for number in range(count)]
 
 
+class UncountedApi(FakeApi):
+    """The server's own lines would dilute the growth of the diagnosis."""
+
+    async def request(self, *arguments, **options):
+        counter = sys.gettrace()
+        sys.settrace(None)
+        try:
+            return await super().request(*arguments, **options)
+        finally:
+            sys.settrace(counter)
+
+
 @pytest.mark.parametrize("pair", PAIRS)
 def test_equal_growth_of_the_input_adds_equal_work(pair, monkeypatch):
     for name, small in (("_INITIAL_STEPS", 0), ("_STEPS_PER_INPUT", 4), ("_FREE_STEPS", 10), ("_GUESS_PAIRS_MAX", 0)):
@@ -130,7 +143,7 @@ def test_equal_growth_of_the_input_adds_equal_work(pair, monkeypatch):
     monkeypatch.setattr(reader, "_EVENTS_MAX", 20)
     reasons = {each.reason for each in FakeApi(PAIRS[pair](names_of(2))).why().findings}  # This also fills caches.
     assert reasons and "CheckFailed" not in reasons
-    small, medium, large = (count_lines(FakeApi(PAIRS[pair](names_of(count))).why) for count in (60, 120, 180))
+    small, medium, large = (count_lines(UncountedApi(PAIRS[pair](names_of(count))).why) for count in (60, 120, 180))
     assert large - medium <= 1.05 * (medium - small)
 
 

@@ -65,8 +65,9 @@ def application():
     spare["spec"]["selector"] = {"role": "replica"}
     template = {"spec": {"template": {"spec": spec}}}
     labels = {"labels": {"kubernetes.io/service-name": "web"}}
+    replica_set = stored("ReplicaSet", "web", metadata=owned_by("Deployment", "web") | {"labels": {"app": "web"}})
     return [
-        *(workload(), stored("ReplicaSet", "web", metadata=owned_by("Deployment", "web")), web, service("web")),
+        *(workload(), replica_set, web, service("web")),
         stored("EndpointSlice", "web", metadata=labels, addressType="IPv4", endpoints=[{}]),
         *(ingress(), gateway(), secret(GOOD), stored("Secret", "db", data={"password": ""})),
         *(stored("ServiceAccount", "web"), stored("PriorityClass", "high")),
@@ -91,7 +92,7 @@ class Cluster(FakeApi):
         if self.failing(len(self.paths) - 1, path):
             raise self.error
         if path.endswith("pod-facts"):
-            return json.dumps({each["metadata"]["uid"]: FACTS for each in self.lists["pods"]})
+            return json.dumps({each["metadata"]["uid"]: FACTS for each in self.of("pods")})
         return await super().request(method, path, params, **options)
 
 

@@ -27,7 +27,8 @@ def node(name, config=None, ready="True", revision=1, heartbeat=NOW - 200):
 
 
 def lease(name, offset, revision):
-    return stored("Lease", name, {"renewTime": format_time(NOW + offset)}, metadata={"resourceVersion": str(revision)})
+    metadata = {"namespace": "kube-node-lease", "resourceVersion": str(revision)}
+    return stored("Lease", name, {"renewTime": format_time(NOW + offset)}, metadata=metadata)
 
 
 def found(api, reason):
@@ -104,8 +105,8 @@ def with_waits(objects, living):
 
     async def sleep(seconds):
         slept.append(seconds)
-        kept = [each for each in api.lists["leases"] if each["metadata"]["name"] not in living]
-        api.lists["leases"] = kept + [lease(name, offset + seconds, 20) for name, offset in living.items()]
+        for name, offset in living.items():
+            api.add(lease(name, offset + seconds, 20))
 
     api.wire = SimpleNamespace(sleep=sleep)
     return api, slept

@@ -124,7 +124,7 @@ def with_owners(*pods):
     selector = {"selector": {"matchLabels": {"app": "web"}}, "replicas": 1}
     return [
         *pods,
-        stored("ReplicaSet", "web-1", selector, metadata=owned_by("Deployment", "web")),
+        stored("ReplicaSet", "web-1", selector, metadata=owned_by("Deployment", "web") | {"labels": {"app": "web"}}),
         stored("Deployment", "web", selector, metadata={"ownerReferences": [widget]}),
     ]
 

@@ -208,9 +208,8 @@ def test_a_deleted_secret_is_not_also_called_changed_by_an_earlier_node():
 )
 def test_a_stuck_rollout_goes_back_only_to_a_revision_that_can_start(failed, spec, ending):
     def replica_set(name, revision):
-        return stored(
-            "ReplicaSet", name, metadata=owned_by("Deployment", "web") | {"annotations": {REVISION: revision}}
-        )
+        metadata = {"labels": {"app": "web"}, "annotations": {REVISION: revision}}
+        return stored("ReplicaSet", name, metadata=owned_by("Deployment", "web") | metadata)
 
     stuck = workload()
     stuck["status"] |= {"replicas": 2, "conditions": [{"type": "Progressing", "status": "False"}]}

@@ -27,7 +27,8 @@ def workload(annotations, conditions=(), kind="Deployment", **spec):
 
 def replica_set(revision, labels=None, **spec):
     owner = {"kind": "Deployment", "name": "web", "uid": "Deployment-web", "controller": True}
-    metadata = {"annotations": {REVISION: revision}, "labels": labels or {}, "ownerReferences": [owner]}
+    labels = {"app": "web", **(labels or {})}
+    metadata = {"annotations": {REVISION: revision}, "labels": labels, "ownerReferences": [owner]}
     return stored("ReplicaSet", f"web-{revision}", SPEC | spec, metadata=metadata)
 
 

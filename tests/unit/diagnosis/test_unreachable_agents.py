@@ -19,7 +19,8 @@ SLOW = ApiError(503, "ServiceUnavailable", "timed out")
 
 
 def why(error, is_alive=True, error_after_wait=BLOCKED, interval=10):
-    lease = stored("Lease", "n", {"renewTime": ago(20), "leaseDurationSeconds": 4 * interval})
+    spec = {"renewTime": ago(20), "leaseDurationSeconds": 4 * interval}
+    lease = stored("Lease", "n", spec, metadata={"namespace": "kube-node-lease"})
     api = Cluster([real_pod(), lease], lambda _, path: path.endswith("pod-facts") and api.error, error)
 
     async def sleep(seconds):

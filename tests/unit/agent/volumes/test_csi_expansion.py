@@ -6,37 +6,40 @@ from types import SimpleNamespace as Fake
 import pytest
 from knarr.agent.volumes.csi.expansion import NOT_REQUIRED, Expansion
 from knarr.agent.volumes.errors import DriverError, VolumeError
-from knarr.client.resources import PERSISTENT_VOLUMES
+from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
+
+from tests.support.memory_api import MemoryApi
 
 PENDING = {"allocatedResources": {"storage": "2"}, "allocatedResourceStatuses": {"storage": "NodeResizePending"}}
 FAILED = PENDING | {"conditions": [{"type": "NodeResizeError"}]}
 
 
 class Scene:
-    """It is the API client and the driver."""
+    """The claim c with its volume v, and the driver."""
 
     def __init__(self, status, *, read_only=False, code="", request="2", mode="ReadWriteOnce"):
-        self.status = {"capacity": {"storage": "1"}} | status
-        self.metadata = {"namespace": "ns", "resourceVersion": "1"}
-        self.volume_size = "2"
+        self.api = MemoryApi()
+        spec = {"accessModes": [mode], "resources": {"requests": {"storage": request}}}
+        self.change_claim(spec=spec, status={"capacity": {"storage": "1"}} | status)
+        self.resize_volume("2")
         self.sizes = []
         self.events = []
-        self._spec = {"accessModes": [mode], "resources": {"requests": {"storage": request}}}
         self._code = code
-        context = Fake(pod={"metadata": self.metadata}, warn=self._record, inform=self._record)
-        self._expansion = Expansion(Fake(client=self, node_name="n"), "c", "v", read_only, context)
+        context = Fake(pod={"metadata": {"namespace": "ns"}}, warn=self._record, inform=self._record)
+        self._expansion = Expansion(Fake(client=self.api, node_name="n"), "c", "v", read_only, context)
 
     def _record(self, reason, _message):
         self.events.append(reason)
 
-    async def get(self, resource, *_):
-        if resource == PERSISTENT_VOLUMES:
-            return {"spec": {"capacity": {"storage": self.volume_size}}}
-        return {"metadata": self.metadata, "spec": self._spec, "status": self.status}
+    @property
+    def status(self):
+        return self.api.find(PERSISTENT_VOLUME_CLAIMS, "c", "ns")["status"]
 
-    async def patch(self, resource, _name, body, *_, **__):
-        self.status = self.status | body["status"]
-        return await self.get(resource)
+    def change_claim(self, **fields):
+        self.api.put(PERSISTENT_VOLUME_CLAIMS, "c", "ns", **fields)
+
+    def resize_volume(self, size):
+        self.api.put(PERSISTENT_VOLUMES, "v", spec={"capacity": {"storage": size}})
 
     async def _expand(self, size):
         self.sizes.append(size)
@@ -78,11 +81,11 @@ async def test_a_read_only_volume_is_not_expanded():
 )
 async def test_a_shared_volume_is_expanded_on_each_node(mode, annotations, sizes):
     scene = Scene({}, mode=mode)
-    scene.metadata["annotations"] = annotations
-    scene.volume_size = "1"
+    scene.change_claim(metadata={"annotations": annotations})
+    scene.resize_volume("1")
     await scene.run()
-    scene.volume_size = "2"
-    scene.status = {"capacity": {"storage": "2"}}
+    scene.resize_volume("2")
+    scene.change_claim(status={"capacity": {"storage": "2"}})
     await scene.run()
     assert (scene.sizes, scene.status) == (sizes, {"capacity": {"storage": "2"}})
 

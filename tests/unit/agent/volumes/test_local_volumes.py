@@ -16,8 +16,10 @@ from knarr.agent.node.volume_report import ANNOTATION, BIN_ANNOTATION, VolumeRep
 from knarr.agent.pods.env import Sources
 from knarr.agent.volumes import Context, MountLost, PodVolumes
 from knarr.agent.volumes.claim import CREATED_ANNOTATION, PROVISIONED_BY
+from knarr.client.resources import NODES
 from knarr.kits.tasks import Latch
 
+from tests.support.memory_api import MemoryApi
 from tests.support.polling import until
 
 CONTAINER = {"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}
@@ -146,24 +148,21 @@ def test_a_removal_fails_while_the_disk_is_absent(tmp_path: Path) -> None:
     assert not path.exists() and local.names() == ["pvc-2"]
 
 
-class FakeNode:
-    """A client for one Node's annotations."""
+class NodeApi(MemoryApi):
+    """An API with the Node n."""
 
     def __init__(self) -> None:
-        self.annotations: dict[str, str] = {}
+        super().__init__()
+        self.put(NODES, "n")
 
-    async def get(self, *_: object) -> dict[str, Any]:
-        return {"metadata": {"annotations": dict(self.annotations), "resourceVersion": "1"}}
-
-    async def patch(self, _resource: object, _name: str, patch: dict[str, Any]) -> dict[str, Any]:
-        merged = self.annotations | patch["metadata"]["annotations"]
-        self.annotations = {key: value for key, value in merged.items() if value is not None}
-        return await self.get()
+    @property
+    def annotations(self) -> dict[str, str]:
+        return self.find(NODES, "n")["metadata"].get("annotations", {})
 
 
 async def test_the_node_lists_its_volumes_again_if_the_list_is_lost(tmp_path: Path) -> None:
     loop, changed = asyncio.get_running_loop(), Latch()
-    local, node = LocalVolumes(tmp_path, on_change=lambda: loop.call_soon_threadsafe(changed.set)), FakeNode()
+    local, node = LocalVolumes(tmp_path, on_change=lambda: loop.call_soon_threadsafe(changed.set)), NodeApi()
     (local.default / "pvc-1").mkdir(parents=True)
     report = VolumeReport(node, "n", local, changed)
     running = asyncio.create_task(report.run())
@@ -171,8 +170,7 @@ async def test_the_node_lists_its_volumes_again_if_the_list_is_lost(tmp_path: Pa
         await until(lambda: node.annotations == {ANNOTATION: "pvc-1"})
         local.open(local.default / "pvc-2", Record(), was_created=False)
         await until(lambda: node.annotations == {ANNOTATION: "pvc-1,pvc-2"})
-        node.annotations = {}
-        report.on_update(await node.get())
+        report.on_update(node.change(NODES, "n", {"metadata": {"annotations": None}}))
         await until(lambda: node.annotations == {ANNOTATION: "pvc-1,pvc-2"})
         local.remove("pvc-1", to_bin=True)
         await until(lambda: node.annotations == {ANNOTATION: "pvc-2", BIN_ANNOTATION: "1"})
@@ -183,7 +181,7 @@ async def test_the_node_lists_its_volumes_again_if_the_list_is_lost(tmp_path: Pa
 
 
 async def test_a_report_finds_the_gaps_of_a_restored_node_that_the_watch_has_not_shown_yet(tmp_path: Path) -> None:
-    local, node = LocalVolumes(tmp_path), FakeNode()
+    local, node = LocalVolumes(tmp_path), NodeApi()
     report = VolumeReport(node, "n", local, Latch())
     report.on_update({"metadata": {"annotations": {ANNOTATION: "pvc-1"}}})
     for name in ("pvc-1", "pvc-2"):
@@ -193,7 +191,7 @@ async def test_a_report_finds_the_gaps_of_a_restored_node_that_the_watch_has_not
 
 
 async def test_a_mark_outlasts_an_unmounted_disk_but_not_its_directory(tmp_path: Path) -> None:
-    local, node = LocalVolumes(tmp_path), FakeNode()
+    local, node = LocalVolumes(tmp_path), NodeApi()
     report = VolumeReport(node, "n", local, Latch())
     path = local.open(local.default / "pvc-1", Record(claim="ns/data"), was_created=False)
     away = unmount(local.default)

@@ -14,12 +14,13 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 from knarr.agent import AgentError
-from knarr.agent.images.sync import LIST, Entry, entries
+from knarr.agent.images.sync import LIST, NAMESPACE, Entry, entries
+from knarr.client.resources import CONFIG_MAPS, NODES
 from knarr.cluster import builder_copies, image_builders, images
 from knarr.cluster.image_builders import Recipe
 
-from tests.support.memory_api import merged
-from tests.unit.cluster.host_fakes import Overlay, api_error, new_master, new_node, page, refused, write_files
+from tests.support.memory_api import MemoryApi
+from tests.unit.cluster.host_fakes import Overlay, api_error, new_master, new_node, refused, write_files
 
 NAME = "docker.io/library/web:1"
 WEB = Entry(NAME, "sha256:1", 7)
@@ -32,29 +33,8 @@ def node(name, ready="True", has_image=False, runtime="containerd://2"):
     return {"metadata": {"name": name}, "status": status}
 
 
-class Client:
-    def __init__(self):
-        self.nodes = [node("a", has_image=True), node("off", "False"), node("hollow", runtime="hollow://1")]
-        self.image_list = None
-        self.patch_error = None
-
-    async def list(self, resource, *_, **__):
-        return page(*(self.nodes if resource.plural == "nodes" else ()))
-
-    async def get(self, *_):
-        if self.image_list is None:
-            raise api_error(404)
-        return self.image_list
-
-    async def create(self, _resource, body, _namespace):
-        self.image_list = merged({"metadata": {"resourceVersion": "1"}}, body)
-
-    async def patch(self, _resource, name, patch, _namespace):
-        if self.patch_error:
-            raise self.patch_error
-        self.image_list = merged(await self.get(), patch)
-        assert name == LIST
-        return self.image_list
+def listed(host):
+    return entries(host.client.find(CONFIG_MAPS, LIST, NAMESPACE))
 
 
 @pytest.fixture
@@ -69,7 +49,9 @@ def host(tmp_path, monkeypatch):
 
     config = new_master(tmp_path / "data", runtime="cri")
     config.paths.admin_kubeconfig.touch()
-    made = SimpleNamespace(config=config, client=Client(), archives=[], store=AsyncMock(load=load))
+    made = SimpleNamespace(config=config, client=MemoryApi(), archives=[], store=AsyncMock(load=load))
+    for each in (node("a", has_image=True), node("off", "False"), node("hollow", runtime="hollow://1")):
+        made.client.store(NODES, each)
     made.store.image_id.return_value = "sha256:2"
     monkeypatch.setattr(images, "os", Overlay(os, geteuid=lambda: 0))
     monkeypatch.setattr(images, "load_kubeconfig", Mock())
@@ -97,13 +79,13 @@ def test_a_loaded_image_is_listed_until_it_is_removed(host, said):
     assert images.list_images(host.config) == [images.Image(WEB, 1, 2)]
     with refused("image db:1 was not loaded"):
         images.remove(host.config, ["web:1", "db:1"], said)
-    assert images.prune(host.config, dry_run=True) == entries(host.client.image_list) == [WEB]
+    assert images.prune(host.config, dry_run=True) == listed(host) == [WEB]
     images.remove(host.config, ["web:1"], said)
     assert images.list_images(host.config) == []
 
 
 def test_an_image_for_some_nodes_does_not_wait_for_others(host, said):
-    host.client.nodes.append(node("other"))
+    host.client.store(NODES, node("other"))
     images.load(host.config, "-", ["a"], said)
     assert said == [f"{NAME} is on its nodes"] and images.list_images(host.config)[0][1:] == (1, 1)
 
@@ -111,11 +93,10 @@ def test_an_image_for_some_nodes_does_not_wait_for_others(host, said):
 def test_a_prune_removes_nothing_from_a_list_that_has_changed(host, said):
     images.load(host.config, "-", (), said)
     for code, message in ((409, "has just changed"), (403, "the cluster refuses it")):
-        host.client.patch_error = api_error(code)
+        host.client.errors["patch configmaps"] = [api_error(code)]
         with refused(message):
             images.prune(host.config, dry_run=False)
-    host.client.patch_error = None
-    assert images.prune(host.config, dry_run=False) == [WEB] and not entries(host.client.image_list)
+    assert images.prune(host.config, dry_run=False) == [WEB] and not listed(host)
 
 
 def test_a_host_that_cannot_load_says_why(host, tmp_path, said):
@@ -220,7 +201,8 @@ def test_an_image_named_by_its_content_is_loaded_only_if_a_node_lacks_it(
     assert [each.split()[1] for each in builders.commands[: builds + 1]] == [*["build"] * builds, "tag"]
     assert ("without its cache" in said.text) == bool(cache_error) and not host.stderr.getvalue()
     image_builders.build_by_content(host.config, Recipe(str(tmp_path)), "web", said)
-    del host.client.nodes[1:]
+    for name in ("off", "hollow"):
+        host.client.remove(NODES, name)
     image_builders.build_by_content(host.config, Recipe(str(tmp_path)), "web", said)
     assert len(host.archives) == 2
 

@@ -1,5 +1,5 @@
 """Goal: the password leaves the backups only once its owner has a copy, and can always be given back.
-Method: a real target directory, and a dictionary in place of the API."""
+Method: a real target directory, and an API in memory."""
 
 import json
 import shutil
@@ -8,6 +8,7 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
+from knarr.client.resources import CONFIG_MAPS
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.status import backup_risks
 from knarr.cluster.volumes import password, password_command, storage, target
@@ -15,8 +16,6 @@ from knarr.cluster.volumes.password_command import confirm, show
 
 from tests.support.jumping_clock import on_jumping_clock
 from tests.unit.cluster.volumes.world import CLAIM
-
-LISTING = "/api/v1/namespaces/kube-system/configmaps/knarr-volume-backups"
 
 
 def faults(config):
@@ -49,31 +48,32 @@ def test_the_password_of_a_released_target_is_only_a_warning_and_can_move(world)
     assert (is_in_target(world, copy), show(world.config)) == (False, copy)
 
 
-def test_a_new_cluster_gets_the_password_only_if_it_opens_the_backups(world, stored):
+def test_a_new_cluster_gets_the_password_only_if_it_opens_the_backups(world, password_api):
     confirm(world.config, copy := show(world.config))
     (world.root / "backups" / CLAIM).mkdir(parents=True)
     (world.root / "backups" / CLAIM / "config").touch()
-    stored.clear()
+    password_api.objects.clear()
     with pytest.raises(Refusal, match="lacks the Secret") as refused:
         show(world.config)
     assert "--saved" in refused.value.hint
     world.restic_errors["snapshots"] = Refusal("the password is wrong")
     with pytest.raises(Refusal, match="is wrong"):
         confirm(world.config, "another")
-    assert stored == {}
+    assert password_api.objects == {}
     world.restic_errors.clear()
     confirm(world.config, copy)
     assert show(world.config) == copy
 
 
 @pytest.mark.parametrize("reader", ["restored copy", "only from a file", "reads the password from"])
-def test_the_file_stays_while_somebody_needs_it(world, stored, reader):
+def test_the_file_stays_while_somebody_needs_it(world, password_api, reader):
     copy, config = show(world.config), world.config
     if reader == "restored copy":
         config = replace(config, cluster_id="copy-0123456789")
         assert faults(config) == []
     elif reader == "only from a file":
-        stored[LISTING] = {"data": {"old": json.dumps({"address": "192.0.2.1", "location": "/b"})}}
+        masters = {"old": json.dumps({"address": "192.0.2.1", "location": "/b"})}
+        password_api.put(CONFIG_MAPS, "knarr-volume-backups", "kube-system", data=masters)
     else:
         config = replace(config, volume_backup_password_file=str(world.root / "backups" / password.PASSWORD_FILE))
         assert faults(config) == [("warning", "PasswordBesideBackups")]
@@ -88,7 +88,7 @@ def unusable(config, volumes=()):
 
 
 @pytest.mark.parametrize("place", ["Secret", "beside", "own file"])
-def test_a_password_that_is_gone_is_a_fault_at_once(world, stored, place):
+def test_a_password_that_is_gone_is_a_fault_at_once(world, password_api, place):
     config, file = world.config, world.root / "backups" / password.PASSWORD_FILE
     if place == "own file":
         (file := world.root / "password").write_text("the administrator's")
@@ -98,16 +98,16 @@ def test_a_password_that_is_gone_is_a_fault_at_once(world, stored, place):
     if place == "Secret":
         confirm(config, copy)
     assert unusable(config) == []
-    stored.clear()
+    password_api.objects.clear()
     file.unlink(missing_ok=True)
     assert unusable(config) == [("error", "BackupPasswordUnknown")]
 
 
-def test_the_secret_cannot_be_edited_and_a_wrong_one_is_replaced(world, stored):
+def test_the_secret_cannot_be_edited_and_a_wrong_one_is_replaced(world, password_api):
     confirm(world.config, copy := show(world.config))
     (world.root / "backups" / CLAIM).mkdir(parents=True)
     (world.root / "backups" / CLAIM / "config").touch()
-    (secret,) = stored.values()
+    (secret,) = password_api.objects.values()
     assert secret["immutable"]
     secret["data"] = {"password": "b3RoZXI="}
     confirm(world.config, copy)

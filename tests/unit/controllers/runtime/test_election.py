@@ -5,50 +5,44 @@ from __future__ import annotations
 
 import asyncio
 import signal
-from copy import deepcopy
 from unittest.mock import AsyncMock, Mock
 
 import pytest
-from knarr.client.errors import AlreadyExists, Conflict, ConnectionFailed, Forbidden, NotFound
+from knarr.client.errors import Conflict, ConnectionFailed, Forbidden
 from knarr.controllers.runtime import lease
 from knarr.controllers.runtime.lease import Election, LostLease, run_as_leader
 from knarr.operators.election import ElectionWithSubstitute
 
 from tests.support.jumping_clock import elapsed, on_jumping_clock
+from tests.support.memory_api import MemoryApi
 
 
-class Client:
-    """One user's access to the Leases."""
+class Client(MemoryApi):
+    """One user's access to the Leases, which all users share."""
 
     def __init__(self, leases, forbidden=""):
-        self.leases = leases
+        super().__init__()
+        self.objects = leases
         self.forbidden = forbidden
         self.error = None
         self.reads = []
 
-    async def _check(self, name):
+    async def before(self, verb, resource, name):
+        if verb != "get":
+            return
+        self.reads.append(name)
         if self.error is TimeoutError:
             await asyncio.sleep(1e6)
         if self.error or name == self.forbidden:
             raise self.error or Forbidden(403, "Forbidden", "denied")
 
-    async def get(self, _resource, name, _namespace):
-        self.reads.append(name)
-        await self._check(name)
-        if name not in self.leases:
-            raise NotFound(404, "NotFound", name)
-        return deepcopy(self.leases[name])
 
-    async def create(self, _resource, body, _namespace):
-        if self.leases.setdefault(body["metadata"]["name"], body) is not body:
-            raise AlreadyExists(409, "AlreadyExists", "")
-
-    async def update(self, _resource, name, body, _namespace):
-        self.leases[name] = body
+def specs(leases):
+    return {each["metadata"]["name"]: each["spec"] for each in leases.values()}
 
 
 def holders(leases):
-    return {name: each["spec"]["holderIdentity"] for name, each in leases.items()}
+    return {name: spec["holderIdentity"] for name, spec in specs(leases).items()}
 
 
 @pytest.mark.parametrize(("end", "taken_at"), [("crash", 16), ("release", 0), ("change", 22)])
@@ -62,10 +56,10 @@ async def test_a_lease_is_taken_over_once_it_is_free_or_unchanged_for_its_durati
     if end == "release":
         await first.release()
     if end == "change":
-        asyncio.get_running_loop().call_later(5, leases["lock"]["spec"].update, {"renewTime": "later"})
+        asyncio.get_running_loop().call_later(5, specs(leases)["lock"].update, {"renewTime": "later"})
     await second.acquire()
     await second._try_acquire_or_renew()
-    assert (elapsed(), holders(leases), leases["lock"]["spec"]["leaseTransitions"]) == (taken_at, {"lock": "b"}, 1)
+    assert (elapsed(), holders(leases), specs(leases)["lock"]["leaseTransitions"]) == (taken_at, {"lock": "b"}, 1)
     assert first.is_held() is (end == "release")
 
 
