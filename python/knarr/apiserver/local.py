@@ -1,4 +1,4 @@
-"""Requests of the server to itself. They skip TLS, HTTP and encoding, but nothing else."""
+"""Requests of the server to itself. They pass admission and validation, but skip the gateway, and so authorization."""
 
 from __future__ import annotations
 

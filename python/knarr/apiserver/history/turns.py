@@ -1,4 +1,7 @@
-"""Limits how many requests read the history at once, because each may hold many megabytes."""
+"""Limits how many requests read the history at once, because each may hold many megabytes.
+
+This bounds memory, not CPU time: kits/cpu_share.py delays a tenant after its work, when the memory is free again.
+"""
 
 from __future__ import annotations
 
