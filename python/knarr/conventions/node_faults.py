@@ -241,6 +241,7 @@ def _describe_pod_traffic(fields: Fields) -> tuple[str, str]:
             f"a firewall probably drops UDP port {fields['tunnelPort']}: open it between the hosts, in both directions"
         )
         hint += ", and check the output of `ip6tables -S`" if is_ipv6 else ""
+        hint += ". Or a router changes the hosts' addresses (NAT), and the tunnel accepts only those of nodes"
     else:
         message += ": the host answers, but packets with pods' addresses are lost"
         hint = "the network or a firewall probably drops them: use `--pod-routing vxlan` on all hosts"

@@ -134,6 +134,7 @@ class NodeNetwork:
             config.pod_routing == "vxlan",
             self._proxy.set_node,
             self._is_replaced,
+            tables=tables,
         )
         self.count_nodes = self._routes.count_nodes
         self._reachability = Reachability(

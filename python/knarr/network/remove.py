@@ -12,6 +12,7 @@ from knarr.network.linux.addresses import remove_virtual
 from knarr.network.linux.links import LINK, ip
 from knarr.network.nft import Nft, ServiceTable
 from knarr.network.pod_routes import routing
+from knarr.network.pod_routes.tunnel_guard import TunnelGuardTable
 from knarr.network.policy.link_local import LinkLocalTable
 from knarr.network.policy.port_guard import PortGuardTable
 from knarr.network.policy.table import PolicyTable
@@ -27,4 +28,6 @@ def remove_network() -> None:
             nft.remove(f"ip6 {name}")
     firewall.remove()
     routing.remove()
+    with closing(Nft()) as nft:  # The guard stays for as long as the tunnel does.
+        TunnelGuardTable(nft).remove()
     ip("link", "del", LINK, tolerate="Cannot find device")

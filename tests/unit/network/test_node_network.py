@@ -112,6 +112,7 @@ async def test_an_idle_node_runs_no_program_and_removal_leaves_nothing(host, api
     api.add(policy("all", {}))
     async with started(host, api, pod_routing="vxlan") as state:
         assert host.gateways()["10.244.1.0/24"] == ("10.244.1.0", "knarr-vxlan")
+        assert list(host.nft.elements("ip knarr-tunnel", "nodes")) == ["192.0.2.1", "192.0.2.2"]
         await asyncio.sleep(2 * CHECK_SECONDS)
         before = len(host.commands), len(host.nft.scripts)
         add_virtual(host.links["eth0"].index, "192.0.2.100", 60)

@@ -10,6 +10,7 @@ import pytest
 from knarr.client.resources import NODES
 from knarr.network.linux.addresses import add_virtual
 from knarr.network.merging import Change
+from knarr.network.nft import Nft
 from knarr.network.pod_routes import routing, rtnetlink
 from knarr.network.pod_routes.node_link import NodeLink, read_link
 from knarr.network.pod_routes.node_watch import PodRoutes
@@ -254,7 +255,7 @@ async def test_the_loop_follows_nodes_and_ranges_and_loses_no_change_to_an_error
     host.set_route("10.244.1.0/24", ("192.0.2.2", 2, 107))
     api.add(node("here", "192.0.2.1", "10.244.0.0/24"), node("near", "192.0.2.2", "10.245.0.0/24"))
     routes = PodRoutes(
-        api, api.events.append, "here", CLUSTER, False, lambda name, item: seen.append((name, bool(item)))
+        api, api.events.append, "here", CLUSTER, False, lambda name, item: seen.append((name, bool(item))), tables=Nft()
     )
     async with settled(asyncio.gather(routes.nodes.informer.run(), routes.run())):
         why = "there is no route to this node's pods: 10.245.0.0/24 is not a part of the cluster's pod range"

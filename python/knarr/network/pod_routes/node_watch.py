@@ -9,10 +9,13 @@ from typing import Any
 from knarr.client import Client
 from knarr.client.resources import NODES
 from knarr.kits.tasks import Latch
+from knarr.network.nft import Nft
 from knarr.network.pod_routes.node_link import ANNOTATION
 from knarr.network.pod_routes.reachability import Plan
-from knarr.network.pod_routes.routes import VXLAN_PORT, Peer, parse_peer
+from knarr.network.pod_routes.routes import TUNNEL, VXLAN_PORT, Peer, parse_peer
 from knarr.network.pod_routes.routing import Router
+from knarr.network.pod_routes.rtnetlink import link_index
+from knarr.network.pod_routes.tunnel_guard import TunnelGuardTable
 from knarr.network.reconcile import reconcile
 from knarr.network.services import Key
 from knarr.network.values import Warn
@@ -34,10 +37,13 @@ class PodRoutes:
         always_tunnel: bool,
         on_node: Callable[[str, dict[str, Any] | None], None] = lambda _name, _node: None,
         is_replaced: Callable[[], bool] = bool,  # returns whether another pod network is in use
+        *,
+        tables: Nft,
     ) -> None:
         self._on_node = on_node
         self._is_replaced = is_replaced
         self._router = Router(node, always_tunnel)
+        self._guard = TunnelGuardTable(tables)
         self._cluster_cidr = cluster_cidr
         self._pending: dict[str, Peer | None] = {}
         self._names: set[str] = set()
@@ -59,15 +65,28 @@ class PodRoutes:
         await reconcile(self.step, HINT, self._changed)
 
     async def step(self) -> None:
-        """Update the kernel's routes for the Nodes that have changed. Raises OSError."""
+        """Update the kernel's routes for the Nodes that have changed. Raises OSError, NftError."""
         changed, self._pending = self._pending, {}
         try:
-            skipped = await asyncio.to_thread(self._router.apply, changed, self._cluster_cidr, self._is_replaced())
+            skipped = await asyncio.to_thread(self._apply, changed, self._cluster_cidr, self._is_replaced())
         except BaseException:
             self._pending = changed | self._pending
             raise
         reasons = {("", name): f"there is no route to this node's pods: {why}" for name, why in skipped.items()}
         self.nodes.report_conflicts(reasons)
+
+    def _apply(self, changed: dict[str, Peer | None], cluster_cidr: str, keep_foreign: bool) -> dict[str, str]:
+        try:
+            return self._router.apply(changed, cluster_cidr, keep_foreign)
+        finally:  # One rejected route must not shut out the other nodes.
+            self._guard_tunnel()
+
+    def _guard_tunnel(self) -> None:
+        own, addresses = self._router.node_addresses()
+        if not link_index(TUNNEL):
+            self._guard.ensure_removed()
+        elif own is not None:
+            self._guard.configure(own, addresses)
 
     async def probe_plan(self) -> Plan:
         return await asyncio.to_thread(self._router.probe_plan)

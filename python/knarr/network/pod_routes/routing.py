@@ -11,6 +11,7 @@ import socket
 import threading
 import time
 from collections.abc import Mapping, Sequence
+from ipaddress import IPv4Address
 from typing import Any
 
 from knarr.network.family import FAMILIES, IPV4, IPV6, Family, Network
@@ -117,6 +118,12 @@ class Router:
                 return Plan()
             self._probe_plan = self._probe_plan or plan_probes(self._node, self._local_node, self._answering.values())
             return self._probe_plan
+
+    def node_addresses(self) -> tuple[IPv4Address | None, list[IPv4Address]]:
+        """This node's address, if its Node has one, and the addresses of all nodes."""
+        with self._lock:
+            own = self._peers.get(self._node)
+            return own.address if own else None, [peer.address for peer in self._peers.values()]
 
     def _set_peer(self, name: str, peer: Peer | None) -> None:
         if self._peers.get(name) == peer:
