@@ -32,6 +32,7 @@ class HostHooks:
     compute: Callable[[Callable[[], bytes]], bytes] = operator.call  # May call the function in another process.
     verdict: Callable[[str], Object] | None = None  # Returns the faults of the scope `all` or `host`.
     notifier_state: Callable[[], bytes] = bytes  # Returns the JSON that this master's notifier has published, if any.
+    restrict_login: Callable[[bytes], bytes] = bytes  # Returns the configuration of `login` with the host's own rules.
 
 
 @accepts_legacy_order(5, "fsync", when=lambda value: isinstance(value, int))

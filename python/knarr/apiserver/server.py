@@ -26,6 +26,7 @@ from knarr.apiserver.options import NODE_PORTS, Options
 from knarr.apiserver.quota import SharedQuota
 from knarr.apiserver.registry import Registry
 from knarr.apiserver.shares import RouteCpuLimiter, ThreadShares
+from knarr.apiserver.upgrade import RESERVED_NAMES_LEVEL
 from knarr.apiserver.usage import UsageCache
 from knarr.errors import OpenError, StatusError
 from knarr.files.encryption_file import KeyFile
@@ -141,8 +142,22 @@ class ApiServer:
         self.set_documents(authn["ca"])
         if self.pki_dir is not None:
             self.aggregator.load_certificate(Path(self.pki_dir))
-        if options.login is not None:
-            self.gateway.set_authentication(*options.login)
+        self._options = options
+        self._login = b""
+        self._follow_login()
+
+    def _follow_login(self) -> None:
+        """Configure the OIDC providers. An upgraded cluster gets the host's rules only with its new feature level, so
+        that all masters decide alike, and nobody is locked out before `knarr status` has warned of it."""
+        options = self._options
+        if options.login is None:
+            return
+        configuration, algorithms = options.login
+        if not 0 < self.store.standing()["level"] < RESERVED_NAMES_LEVEL:
+            configuration = options.host.restrict_login(configuration)
+        if configuration != self._login:
+            self.gateway.set_authentication(configuration, algorithms)
+            self._login = configuration
 
     def apply_settings(self, settings: Mapping[str, Any]) -> None:
         """Use the cluster's current settings, by field."""
@@ -151,6 +166,7 @@ class ApiServer:
 
     def _follow_store(self, term: int) -> None:
         self._registry.follow_feature_level()
+        self._follow_login()
         self.aggregator.look(term)
         self._context.history.look()
 

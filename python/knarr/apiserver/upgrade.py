@@ -17,13 +17,15 @@ from knarr.errors import Conflict, NotFound, StatusError
 from knarr.kits.text.wording import format_names
 
 HOLD_SECONDS: Final = 3 * 24 * 3600
+RESERVED_NAMES_LEVEL: Final = 7
+"""From this level on, an OIDC provider cannot give names that begin with `system:`."""
 _NAMESPACE, _NAME, _KEY = "kube-system", "knarr-upgrade", "countdown"
 _ADDRESS: Final = ("", "v1", "configmaps", _NAMESPACE, _NAME)
 #: What users lack below each level. The other levels have changed only the store's formats.
 _FEATURES: Final = {
     5: ("the encryption of Secrets", "the rotation of keys", "the masters' own CA", "pods with hostUsers: false"),
     6: ("the kinds and fields of Kubernetes that knarr 0.4 has added",),
-    7: ("longer intervals of the nodes' Leases",),
+    7: ("longer intervals of the nodes' Leases", "the rejection of OIDC tokens with system: names"),
 }
 
 

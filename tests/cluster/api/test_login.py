@@ -14,6 +14,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.cluster.backup.test_old_stores import master_in, unpack
+from tests.compatibility.old_stores.dump import serving
 from tests.support import doc_examples as manual
 from tests.support.clusters import KNARR, Cluster, cluster, eventually, free_port, run
 from tests.support.login import admission_cases, cases
@@ -69,6 +71,32 @@ def test_admission_decides_as_in_kubernetes(master: Cluster) -> None:
 def test_a_token_with_distributed_groups_is_rejected(master: Cluster, idp: Provider) -> None:
     claims = {"_claim_names": {"groups": "a"}, "_claim_sources": {"a": {"endpoint": idp.url}}}
     assert "is distributed" in review(master, idp.token("claims", claims))["error"]
+
+
+def test_a_provider_cannot_give_reserved_names(master: Cluster, idp: Provider) -> None:
+    for issuer, claims in (
+        ("email", cases.MAIL | {"groups": ["a", "system:masters"]}),
+        ("email", {"email": "system:kube-controller-manager"}),
+        ("cel", {"r": "a,system:nodes"}),
+        ("cel", {"name": "system:serviceaccount:kube-system:default"}),
+    ):
+        assert whoami(master, idp.token(issuer, claims)) is None
+        assert "that begin with system:" in review(master, idp.token(issuer, claims))["error"]
+    assert whoami(master, idp.token("email", cases.MAIL | {"groups": [cases.EVERYBODY]})) == cases.user(
+        "a@example.com", uid="42"
+    )
+
+
+def test_an_upgraded_cluster_rejects_reserved_names_once_its_level_rises(idp: Provider, tmp_path: Path) -> None:
+    unpack("0.5", tmp_path, "embedded")
+    made = master_in(tmp_path / "embedded")
+    (tmp_path / "login.json").write_text(json.dumps(cases.configuration(idp)))
+    admin = idp.token("email", cases.MAIL | {"groups": ["system:masters"]})
+    with serving(KNARR, made, f"--authentication-config={tmp_path}/login.json"):
+        assert "system:masters" in eventually(lambda: whoami(made, admin))["groups"]
+        assert run(KNARR, "upgrade", "finish", "--data-dir", made.data_dir).code == 0
+        eventually(lambda: "that begin with system:" in review(made, admin).get("error", ""))
+        assert whoami(made, idp.token("email", cases.MAIL))
 
 
 def test_a_new_key_works_at_once_and_a_withdrawn_one_stops(master: Cluster, idp: Provider) -> None:

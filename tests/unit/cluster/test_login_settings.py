@@ -65,6 +65,28 @@ def test_flags_become_a_configuration(tmp_path: Path, given: dict, username: dic
 
 
 @pytest.mark.parametrize(
+    ("groups", "is_guarded"),
+    [
+        ({"claim": "groups", "prefix": ""}, True),
+        ({"claim": "groups", "prefix": "sys"}, True),
+        ({"expression": "claims.roles"}, True),
+        ({"claim": "groups", "prefix": "oidc:"}, False),
+        ({"claim": "", "prefix": ""}, False),
+        ({"claim": "groups", "prefix": "system:"}, False),
+        ({"expression": "claims.admin == true ? ['system:masters'] : []"}, False),
+    ],
+)
+def test_reserved_groups_need_a_mapping_that_names_them(groups: dict, is_guarded: bool) -> None:
+    own_rule = {"expression": "user.uid != ''"}
+    mappings = {"username": {"claim": "sub", "prefix": "u:"}, "groups": groups}
+    provider = {"issuer": {"url": "https://a"}, "claimMappings": mappings, "userValidationRules": [own_rule]}
+    text = json.dumps({"jwt": [provider]}).encode()
+    first, *added = json.loads(authentication.with_reserved_names(text))["jwt"][0]["userValidationRules"]
+    assert first == own_rule and ["user.groups" in each["expression"] for each in added] == [True] * is_guarded
+    assert authentication.issuers_with_open_names(text) == (["https://a"] if is_guarded else [])
+
+
+@pytest.mark.parametrize(
     ("given", "error"),
     [
         ({"oidc_groups_claim": "groups"}, "--oidc-groups-claim needs --oidc-issuer-url"),

@@ -99,6 +99,7 @@ def format_status(report: Status, verdict: Diagnosis) -> str:
         *security_status.lines(report["security"]),
         *encryption.status_lines(report["encryption"]),
         *login_status.lines(report["login"]),
+        *login_status.warning_lines(verdict.findings),
         *manifest_status.lines(report["manifests"]),
         *ingress_status.lines(report["ingress"]),
         *backup_status.lines(report["backups"]),

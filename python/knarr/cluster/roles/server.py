@@ -90,6 +90,7 @@ def run(config: Config) -> None:
         compute=lambda work: compute_in_child(work, "the built-in kinds could not be loaded"),
         verdict=VerdictRunner(config),
         notifier_state=lambda: notifier_state(config),
+        restrict_login=authentication.with_reserved_names,
     )
     options = server_options(config, hooks)
     try:

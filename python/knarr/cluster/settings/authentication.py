@@ -50,6 +50,19 @@ _PROVIDER: Final = {
 }
 _SHAPE: Final = {"jwt": [_PROVIDER], "anonymous": {"enabled": bool, "conditions": [{"path": Required(str)}]}}
 
+_BY_EMAIL: Final = {"claim": "email", "prefix": ""}
+_RESERVED: Final = "system:"
+_RESERVED_NAME_RULES: Final = {
+    "username": {
+        "expression": "!user.username.startsWith('system:')",
+        "message": "a provider may not give user names that begin with system:",
+    },
+    "groups": {
+        "expression": "user.groups.all(g, !g.startsWith('system:') || g == 'system:authenticated')",
+        "message": "a provider may not give groups that begin with system:",
+    },
+}
+
 _EXTRA_KEY: Final = r"([a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*)/[-a-z0-9/._~%!$&'()*+,;=:]+"
 _STRINGS_AND_COMMENTS: Final = r"""(?s)'{3}.*?'{3}|"{3}.*?"{3}|'(?:\\.|[^\\'])*'|"(?:\\.|[^\\"])*"|//[^\n]*"""
 
@@ -141,6 +154,36 @@ def login_options(config: Config, contents: Mapping[FileField, str]) -> tuple[by
         ],
     }
     return json.dumps({"jwt": [provider]}).encode(), config.oidc_signing_algs or ("RS256",)
+
+
+def with_reserved_names(configuration: bytes) -> bytes:
+    """The configuration of `login_options`, with rules that reject a token whose user or group begins with `system:`.
+    RBAC and the node authorizer trust such names, and a provider may let its users choose theirs."""
+    file = json.loads(configuration)
+    for provider in file.get("jwt") or ():
+        rules = [_RESERVED_NAME_RULES[part] for part in _parts_chosen_by_token(provider)]
+        provider["userValidationRules"] = [*provider.get("userValidationRules", ()), *rules]
+    return json.dumps(file).encode()
+
+
+def issuers_with_open_names(configuration: bytes) -> list[str]:
+    """The providers whose users may rely on a name that `with_reserved_names` rejects. No email address is one."""
+    return [
+        provider["issuer"]["url"]
+        for provider in json.loads(configuration).get("jwt") or ()
+        if any(provider["claimMappings"][part] != _BY_EMAIL for part in _parts_chosen_by_token(provider))
+    ]
+
+
+def _parts_chosen_by_token(provider: Object) -> Iterator[str]:
+    """The mappings by which a token can choose a reserved name. One that spells out `system:` is meant to give it."""
+    for part in _RESERVED_NAME_RULES:
+        mapping = provider["claimMappings"].get(part, {})
+        prefix = mapping.get("prefix", "")
+        expression = mapping.get("expression", "")
+        is_open = bool(mapping.get("claim")) and _RESERVED.startswith(prefix) and prefix != _RESERVED
+        if is_open or (expression and not re.search(f"['\"]{_RESERVED}", expression)):
+            yield part
 
 
 def _check_configuration(file: Object) -> Problems:

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Final
 
 from knarr.cluster.config import Config
+from knarr.cluster.status.findings import CLUSTER
 from knarr.cluster.status.reads import find
 from knarr.conventions.faults import FaultType, Finding, ObjectRef
 
 if TYPE_CHECKING:
+    from knarr.apiserver.upgrade import Upgrade
     from knarr.cluster.api.documents import LoginProvider
 
 LOGIN_FAILING: Final = FaultType("LoginProviderFailing")
+LOGIN_NAMES_OPEN: Final = FaultType("LoginNamesOpen", "warning")
 
 
 def status(config: Config) -> list[LoginProvider]:
@@ -28,9 +31,29 @@ def lines(providers: list[LoginProvider]) -> list[str]:
     ]
 
 
+def warning_lines(findings: Iterable[Finding]) -> list[str]:
+    return [f"warning     {each.message}; {each.hint}" for each in findings if each.reason == LOGIN_NAMES_OPEN.code]
+
+
 def faults(providers: list[LoginProvider], host: ObjectRef) -> Iterator[Finding]:
     for each in providers:
         if each["error"]:
             hint = "check the provider and its CA; tokens signed with a known key, and all other users, still work"
             message = f"the keys of {each['issuer']} cannot be fetched: {each['error']}"
             yield LOGIN_FAILING.finding(host, message, hint, fields={"issuer": each["issuer"]})
+
+
+def open_names(config: Config, upgrade: Upgrade | None) -> Iterator[Finding]:
+    """Warn of the tokens that the end of an upgrade will shut out."""
+    if upgrade is None or not (config.authentication_config or config.oidc_issuer_url):
+        return
+    from knarr.apiserver.upgrade import RESERVED_NAMES_LEVEL  # These load the core.
+    from knarr.cluster.settings import authentication, security
+
+    login = authentication.login_options(config, security.saved_file_contents(config))
+    if login is None or upgrade["level"] >= RESERVED_NAMES_LEVEL:
+        return
+    for issuer in authentication.issuers_with_open_names(login[0]):
+        message = f"{issuer} can give names such as system:masters; once the upgrade is finished, such tokens get 401"
+        hint = "if people log in with such a name, first bind their roles to another one"
+        yield LOGIN_NAMES_OPEN.finding(CLUSTER, message, hint, fields={"issuer": issuer})

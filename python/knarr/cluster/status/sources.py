@@ -162,6 +162,11 @@ SOURCES: Final = (
     Source("certificates", _HOST, lambda survey: expiry_status.faults(survey.host_expiries, survey.host)),
     Source("certificates", _CLUSTER, lambda survey: expiry_status.faults(survey.cluster_expiries, CLUSTER)),
     Source("the login providers", _HOST, lambda survey: login_status.faults(survey.login, survey.host)),
+    Source(
+        "the login providers",
+        _CLUSTER,
+        lambda survey: login_status.open_names(survey.config, survey.group.get("upgrade")),
+    ),
     Source("the built-in parts", _HOST, lambda survey: parts_status.faults(survey.parts, survey.host)),
     Source("IPv6", _CLUSTER, lambda survey: ipv6_status.faults(survey.ipv6)),
     Source("the pod ranges", _CLUSTER, lambda survey: shortage_findings(survey.pod_range_shortage, CLUSTER)),

@@ -149,6 +149,20 @@ def test_audit_backends_and_login_providers(host):
 
 
 @pytest.mark.parametrize(
+    ("level", "prefix", "is_warned"), [(6, "", True), (6, "oidc:", False), (7, "", False), (None, "", False)]
+)
+def test_an_upgrade_warns_before_it_rejects_reserved_names(host, level, prefix, is_warned):
+    host.api.responses["/knarr/v1/login"] = {"providers": []}
+    claims = {"oidc_username_claim": "email", "oidc_groups_claim": "groups", "oidc_groups_prefix": prefix}
+    host.configure(oidc_issuer_url="https://id", oidc_client_id="knarr", **claims)
+    if level:
+        masters = {"olderMasters": [], "absentMasters": []}
+        host.cluster["upgrade"] = {"level": level, "nextLevel": level + 1, "heldBack": [], "secondsLeft": 9} | masters
+    assert any("such tokens get 401" in each for each in host.lines("warning")) == is_warned
+    assert not host.problem()
+
+
+@pytest.mark.parametrize(
     ("response", "member", "shown"),
     [
         ("equal", {}, []),
