@@ -191,7 +191,7 @@ def down(data_dir: Path) -> None:
     for host in (*nodes, *reversed(masters)):
         if Path("/run/netns", host.namespace).exists():
             if host.data_dir.exists():
-                host.knarr("down", "--purge")
+                host.knarr("down", "--purge", "--yes")
             ip("netns", "delete", host.namespace)
             say(f"{host.name} ended")
     subprocess.run(["ip", "link", "delete", BRIDGE], capture_output=True)

@@ -93,7 +93,7 @@ class Cluster:
         )  # fmt: skip
 
     def down(self, *flags: str) -> Done:
-        return run(KNARR, "down", "--data-dir", self.data_dir, *flags)
+        return run(KNARR, "down", "--data-dir", self.data_dir, *confirmed(flags))
 
     def restart(self, *flags: str) -> Done:
         """Start again with other flags. Pods keep running, as under `systemctl restart`."""
@@ -178,6 +178,11 @@ class Cluster:
             return code, json.loads(content)
         except ValueError:
             return code, content.decode(errors="replace")
+
+
+def confirmed(flags: tuple[str, ...]) -> tuple[str, ...]:
+    """The flags of `knarr down`. Without --yes, a purge would leave the volumes in the bin."""
+    return (*flags, "--yes") if "--purge" in flags else flags
 
 
 @contextmanager

@@ -17,7 +17,7 @@ from dataclasses import dataclass, field
 from ipaddress import IPv6Address
 from pathlib import Path
 
-from tests.support.clusters import COMMAND_SECONDS, KNARR, Cluster, Done, run
+from tests.support.clusters import COMMAND_SECONDS, KNARR, Cluster, Done, confirmed, run
 from tests.support.forked_commands import SET_HOSTNAME
 
 CGROUPS = Path("/sys/fs/cgroup")
@@ -48,7 +48,7 @@ class HostCluster(Cluster):
         )  # fmt: skip
 
     def down(self, *flags: str) -> Done:
-        return run(*self.prefix, KNARR, "down", "--data-dir", self.data_dir, *flags)
+        return run(*self.prefix, KNARR, "down", "--data-dir", self.data_dir, *confirmed(flags))
 
     def knarr(self, *arguments: str | Path) -> Done:
         """Run another command on this host."""

@@ -91,6 +91,23 @@ def test_leave_deletes_only_volumes_whose_policy_is_delete_now(tmp_path: Path, m
     assert "claim ns/retain" in "\n".join(said) and not data_dir.exists()
 
 
+def test_a_purge_that_nobody_confirmed_leaves_the_volumes_in_the_next_clusters_bin(tmp_path: Path) -> None:
+    data_dir, said = tmp_path / "data", list[str]()
+    config = host(data_dir, "pvc-1")
+    for _ in range(2):
+        deletion.purge(config.data_dir, said.append, None, spares_volumes=True)
+        assert "will be deleted" not in "\n".join(said) and "--purge --yes" in said[-1]
+        assert not config.paths.config.exists() and not deletion.volumes_in(data_dir)
+        (entry,) = LocalVolumes(data_dir).bin.entries()
+        assert (entry.claim, entry.record["volume"]) == ("ns/pvc-1", "pvc-1") and (entry.path / "rows").exists()
+    make_data_dir(config.paths)  # as `up` does
+    deletion.purge(config.data_dir, said.append, None)
+    assert not data_dir.exists()
+
+    deletion.purge(host(data_dir).data_dir, said.append, None, spares_volumes=True)
+    assert not data_dir.exists()
+
+
 def host_with_backups(data_dir: Path, *volumes: str) -> tuple[Config, list[Path]]:
     settings = {"snapshot_dir": "own/snapshots", "volume_backup_dir": "restic", "volume_backup_password_file": "word"}
     config = host(data_dir, *volumes, **{name: str(data_dir / path) for name, path in settings.items()})
@@ -162,18 +179,18 @@ def test_only_a_new_volumes_dir_must_be_usable(tmp_path: Path, name: str, proble
 
 
 @pytest.mark.parametrize(
-    ("command", "terminals", "answer", "is_deleted"),
+    ("command", "terminals", "answer", "fate"),
     [
-        ("down --purge", ("stdin", "stderr"), "n", False),
-        ("down --purge", ("stdin", "stderr"), "y", True),
-        ("down --purge --yes", ("stdin", "stderr"), "n", True),
-        ("down --purge", ("stdin",), "n", True),
-        ("down --purge", (), "n", True),
-        ("reset", (), "n", False),
-        ("reset", (), "y", True),
+        ("down --purge", ("stdin", "stderr"), "n", "kept"),
+        ("down --purge", ("stdin", "stderr"), "y", "deleted"),
+        ("down --purge --yes", ("stdin", "stderr"), "n", "deleted"),
+        ("down --purge", ("stdin",), "n", "in the bin"),
+        ("down --purge", (), "n", "in the bin"),
+        ("reset", (), "n", "kept"),
+        ("reset", (), "y", "deleted"),
     ],
 )
-def test_who_is_asked(tmp_path: Path, command: str, terminals: tuple[str, ...], answer: str, is_deleted: bool) -> None:
+def test_who_is_asked(tmp_path: Path, command: str, terminals: tuple[str, ...], answer: str, fate: str) -> None:
     config, line = host(tmp_path / "data", "pvc-1"), f"{answer}\n".encode()
     keyboard, terminal = os.openpty()
     try:
@@ -184,4 +201,6 @@ def test_who_is_asked(tmp_path: Path, command: str, terminals: tuple[str, ...], 
     finally:
         os.close(keyboard)
         os.close(terminal)
-    assert (done.returncode == 0, not config.paths.data_dir.exists()) == (is_deleted, is_deleted)
+    assert (done.returncode == 0) == (not config.paths.config.exists()) == (fate != "kept")
+    assert config.paths.data_dir.exists() == (fate != "deleted")
+    assert bool(LocalVolumes(config.paths.data_dir).bin.entries()) == (fate == "in the bin")

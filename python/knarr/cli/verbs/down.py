@@ -11,6 +11,7 @@ from knarr.cluster.config import load, resolve_data_dir, saved_settings
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.status.open_files import require_no_last_copies
 from knarr.kits.log_format import log_to_stderr
+from knarr.kits.system.terminal import is_interactive
 
 
 @click.command()
@@ -21,7 +22,8 @@ def command(data_dir: str | None, purge: bool, yes: bool) -> None:
     """Stop the servers and the pods, and disable the systemd unit. Keeps the data, unless --purge is given.
 
     If the masters would lose their majority, it warns. With --purge, it lists what is affected. In both cases, it asks
-    on a terminal. If a pod runs with a volume whose directory is gone, it needs --yes.
+    on a terminal. Without a terminal or --yes, --purge leaves the volumes in the bin. If a pod runs with a volume whose
+    directory is gone, it needs --yes.
     """
     log_to_stderr("warning")
     directory = resolve_data_dir(data_dir)
@@ -30,7 +32,8 @@ def command(data_dir: str | None, purge: bool, yes: bool) -> None:
     if purge:
         from knarr.cluster.hosts import deletion
 
-        deletion.purge(directory, lifecycle.say_on_stderr, None if yes else confirm_on_terminal)
+        confirm = None if yes else confirm_on_terminal
+        deletion.purge(directory, lifecycle.say_on_stderr, confirm, spares_volumes=not (yes or is_interactive()))
     else:
         config = load(directory)
         if not yes:

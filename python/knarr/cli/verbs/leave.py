@@ -10,6 +10,7 @@ from knarr.cluster import lifecycle
 from knarr.cluster.config import load
 from knarr.cluster.hosts import membership
 from knarr.kits.log_format import log_to_stderr
+from knarr.kits.system.terminal import is_interactive
 
 
 @click.command()
@@ -18,7 +19,8 @@ from knarr.kits.log_format import log_to_stderr
 def command(data_dir: str | None, yes: bool) -> None:
     """Drain this host, remove it from the cluster, and delete its data.
 
-    Lists what is affected, and asks on a terminal. Volumes are kept unless their policy is known to be Delete.
+    Lists what is affected, and asks on a terminal. Volumes are kept unless their policy is known to be Delete. Without
+    a terminal or --yes, all volumes are kept.
     """
     log_to_stderr("warning")
     config = load(data_dir)
@@ -27,4 +29,4 @@ def command(data_dir: str | None, yes: bool) -> None:
         if not yes:
             confirm_on_terminal(f"Remove {config.node_name} from the cluster, and delete this data?")
 
-    membership.leave(config, lifecycle.say_on_stderr, confirm)
+    membership.leave(config, lifecycle.say_on_stderr, confirm, spares_volumes=not (yes or is_interactive()))

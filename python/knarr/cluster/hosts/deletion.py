@@ -1,7 +1,8 @@
 """Deletes a host's data for `reset`, `down --purge` and `leave`, and says beforehand what that affects.
 
 Nothing outside the data directory is deleted, not even a volume: a copy of the data directory may still use it.
-Only `down --purge` deletes the backups in it.
+Only `down --purge` deletes the backups in it. If nobody has confirmed the command, as in a script without --yes, it
+spares the volumes: `leave` keeps them, and `down --purge` moves them into the bin, which the next cluster takes over.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ import os
 import shlex
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from itertools import islice
 from pathlib import Path
 from typing import Any
@@ -18,8 +19,8 @@ from urllib.parse import quote
 
 from knarr.agent import record_copies
 from knarr.agent.host.mounts import mount_points
-from knarr.agent.local_volumes import RECORDS_DIRECTORY, LocalVolumes, Record
-from knarr.agent.volume_bin import BIN_DIRECTORY, BinEntry
+from knarr.agent.local_volumes import DEFAULT_DIRECTORY, RECORDS_DIRECTORY, LocalVolumes, Record
+from knarr.agent.volume_bin import BIN_DIRECTORY, BinEntry, new_entry_id
 from knarr.client.errors import ApiError, Forbidden, NotFound
 from knarr.cluster import data_disk, lifecycle
 from knarr.cluster.api import masters
@@ -91,17 +92,19 @@ def _get(config: Config, path: str) -> dict[str, Any]:
     return call(config, "GET", f"/api/v1/{path}", seconds=API_SECONDS_MAX)
 
 
-def report_impact(config: Config, say: Say, leaving: bool = False, keeps_backups: bool = False) -> list[str]:
+def report_impact(
+    config: Config, say: Say, leaving: bool = False, keeps_backups: bool = False, spares_volumes: bool = False
+) -> list[str]:
     """List what deleting this host's data affects. Returns the names of the volumes that are to be deleted."""
     may_query_api = leaving or supervisor_of(config) is not None
     volumes = volumes_in(config.paths.data_dir, config.volumes_dir)
     if may_query_api:
         volumes = with_current_details(config, volumes)
-    doomed = [each for each in volumes if (each.is_disposable if leaving else each.is_inside)]
+    doomed = [each for each in volumes if (each.is_disposable and not spares_volumes if leaving else each.is_inside)]
     what = "this master's store and keys" if config.master and not config.store else "this host's keys"
     say(f"This deletes {what}, its images and its logs in {config.data_dir}.")
-    _report_volumes(volumes, doomed, say)
-    _report_bin(config.paths.data_dir, config.volumes_dir, say)
+    _report_volumes(volumes, doomed, spares_volumes, say)
+    _report_bin(config.paths.data_dir, config.volumes_dir, spares_volumes and not leaving, say)
     _report_backups(config.paths.data_dir, config, keeps_backups or leaving, say)
     if (replaced := config.paths.data_dir / "replaced").is_dir():
         _report_list(say, "Earlier stores and keys that will be deleted:", map(str, sorted(replaced.iterdir())))
@@ -114,13 +117,16 @@ def _report_list(say: Say, heading: str, lines: Iterable[str]) -> None:
         say("\n".join([heading, *listed]))
 
 
-def _report_volumes(volumes: Collection[Volume], doomed: Collection[Volume], say: Say) -> None:
-    _report_list(say, "Volumes that will be deleted:", map(describe_volume, doomed))
+def _report_volumes(volumes: Collection[Volume], doomed: Collection[Volume], to_bin: bool, say: Say) -> None:
+    fate = "go into the bin" if to_bin else "be deleted"
+    _report_list(say, f"Volumes that will {fate}:", map(describe_volume, doomed))
     _report_list(say, "Volumes that will be kept:", (describe_volume(each) for each in volumes if each not in doomed))
 
 
-def _report_bin(data_dir: Path, volumes_dir: str | None, say: Say) -> None:
+def _report_bin(data_dir: Path, volumes_dir: str | None, is_kept: bool, say: Say) -> None:
     inside, outside = bin_entries_in(data_dir, volumes_dir)
+    if is_kept:
+        inside, outside = [], [*inside, *outside]
     _report_list(say, "Entries of the bin that will be deleted:", map(_describe_entry, inside))
     _report_list(say, "Entries of the bin that will be kept, and no longer expire:", map(_describe_entry, outside))
 
@@ -187,49 +193,74 @@ def _report_hosts(config: Config, may_query_api: bool, leaving: bool, say: Say) 
         say("The API does not respond, so the cluster's other nodes are not listed.")
 
 
-def purge(directory: str, say: Say, confirm: Callable[[str], None] | None, keeps_backups: bool = False) -> None:
+def purge(
+    directory: str,
+    say: Say,
+    confirm: Callable[[str], None] | None,
+    keeps_backups: bool = False,
+    spares_volumes: bool = False,
+) -> None:
     """List what is affected, then stop the host and delete its data directory, or what has been kept of it.
     confirm(question): raises to cancel. Raises Refusal."""
     data_dir = Path(directory)
     if not has_only_kept_data(data_dir):
         config = load(directory)
-        report_impact(config, say, keeps_backups=keeps_backups)
+        report_impact(config, say, keeps_backups=keeps_backups, spares_volumes=spares_volumes)
         lifecycle.warn_of_lost_majority(config, say)
         if confirm is not None:
             what = "the cluster's data" if config.master else "this node"
             confirm(f"Delete {what} in {directory}?")
         lifecycle.down(config, say)
-        _report_deletion(data_dir, delete_data(config, keeps_backups), say)
+        _report_deletion(data_dir, delete_data(config, keeps_backups, spares_volumes), say)
         return
     volumes = volumes_in(data_dir)
-    say(f"{directory} holds no cluster, only what `knarr leave` or `knarr reset` has kept.")
-    _report_volumes(volumes, [each for each in volumes if each.is_inside], say)
-    _report_bin(data_dir, None, say)
+    say(f"{directory} holds no cluster, only what an earlier one has left.")
+    _report_volumes(volumes, [each for each in volumes if each.is_inside], spares_volumes, say)
+    _report_bin(data_dir, None, spares_volumes, say)
     _report_backups(data_dir, None, keeps_backups, say)
     if confirm is not None:
         confirm(f"Delete {directory}?")
     backups = inner_backups.find(data_dir, None) if keeps_backups else []
     _refuse_mounts(data_dir, backups)
-    _delete_entries(data_dir, backups)
+    _delete_entries(data_dir, backups, _move_volumes_to_bin(data_dir) if spares_volumes else ())
     _report_deletion(data_dir, backups, say)
 
 
-def delete_data(config: Config, keeps_backups: bool = False) -> list[Path]:
+def delete_data(config: Config, keeps_backups: bool = False, spares_volumes: bool = False) -> list[Path]:
     """Delete the data directory. Returns the places of backups that stay in it. Raises Refusal."""
     data_dir = config.paths.data_dir
     backups = inner_backups.find(data_dir, config) if keeps_backups else []
     _refuse_mounts(data_dir, backups)
+    spared = _move_volumes_to_bin(data_dir) if spares_volumes else []
     _delete_kubeconfig(config)
-    _delete_entries(data_dir, backups)
+    _delete_entries(data_dir, backups, spared)
     return backups
 
 
+def _move_volumes_to_bin(data_dir: Path) -> list[Path]:
+    """Put the data directory's volumes into its bin. Returns the paths that must stay for it, if it has entries."""
+    local = LocalVolumes(data_dir)
+    for each in volumes_in(data_dir):
+        if each.is_inside and each.path.is_dir():
+            record: dict[Any, str] = asdict(each.details) | {"volume": each.path.name}
+            local.bin.add(each.path, new_entry_id(), "discarded", record)
+    if not bin_entries_in(data_dir)[0]:
+        return []
+    tree.remove(local.records)
+    local.records.mkdir(0o700)  # It marks the directory as knarr's.
+    return [data_dir / DEFAULT_DIRECTORY / BIN_DIRECTORY, data_dir / RECORDS_DIRECTORY]
+
+
 def _report_deletion(data_dir: Path, backups: Collection[Path], say: Say) -> None:
-    if not backups:
+    if bin_entries_in(data_dir)[0]:
+        say(f"{data_dir} deleted, except for the volumes in its bin, because there is neither a terminal nor --yes.")
+        purge_command = f"knarr down --purge --yes --data-dir {shlex.quote(str(data_dir))}"
+        say(f"A new cluster in this directory can restore them for some days. `{purge_command}` deletes them")
+    elif backups:
+        _report_list(say, f"{data_dir} deleted, except for these backups:", map(str, backups))
+        _say_how_to_delete_backups(data_dir, say)
+    else:
         say(f"{data_dir} deleted")
-        return
-    _report_list(say, f"{data_dir} deleted, except for these backups:", map(str, backups))
-    _say_how_to_delete_backups(data_dir, say)
 
 
 def _say_how_to_delete_backups(data_dir: Path, say: Say) -> None:

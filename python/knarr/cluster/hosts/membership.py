@@ -169,7 +169,7 @@ def key_rotation_advice(config: Config, name: str) -> str:
     )
 
 
-def leave(config: Config, say: Say, confirm: Callable[[], None] = lambda: None) -> None:
+def leave(config: Config, say: Say, confirm: Callable[[], None] = lambda: None, spares_volumes: bool = False) -> None:
     """Drain this host, remove it from the cluster, and delete its data, except for volumes that are to be retained.
     confirm: called once those are listed, before anything changes. Raises Refusal."""
     if original := duplicate_host_address(config):
@@ -184,7 +184,8 @@ def leave(config: Config, say: Say, confirm: Callable[[], None] = lambda: None) 
         if not config.store:  # Check that the member can be removed before evicting its pods.
             with translate_api_errors("this master cannot leave"):
                 call(config, "GET", f"{MEMBERS}/{config.node_name}/removal")
-    doomed = deletion.report_impact(config, say, leaving=True)  # Do this first: a drained node cannot read its PVs.
+    # Do this first: a drained node cannot read its PVs.
+    doomed = deletion.report_impact(config, say, leaving=True, spares_volumes=spares_volumes)
     offer_move(config, say)
     if config.master and config.volume_backup_dir:
         say(f"warning: this master backs up the cluster's volumes to {config.volume_backup_dir}")

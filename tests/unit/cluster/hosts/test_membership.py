@@ -92,6 +92,16 @@ def test_a_node_is_told_how_to_save_its_claims(routes, world, tmp_path, said):
     assert "  knarr volume move ns/db --to NODE" in said and "To keep these claims working" in said.text
 
 
+@pytest.mark.parametrize("spares_volumes", [False, True])
+def test_a_leave_that_nobody_confirmed_deletes_no_volume(routes, tmp_path, said, spares_volumes):
+    config = new_node(tmp_path / "data")
+    local = LocalVolumes(config.paths.data_dir)
+    path = local.open(local.directory / "v", Record(claim="ns/db"), was_created=False)
+    routes[f"{VOLUMES}/v"] = {"spec": {"local": {"path": str(path)}, "persistentVolumeReclaimPolicy": "Delete"}}
+    membership.leave(config, said, spares_volumes=spares_volumes)
+    assert path.exists() == spares_volumes == ("Volumes that will be deleted" not in said.text)
+
+
 def test_a_node_without_a_node_object_has_nothing_to_drain(routes, world, tmp_path, said):
     del routes["PATCH /api/v1/nodes/n"]
     membership.leave(new_node(tmp_path / "data"), said)
