@@ -1,8 +1,8 @@
-"""Warns if `up` creates an empty volume although a bin has its data, as after a namespace was deleted by mistake."""
+"""Finds the volumes that would start empty although a bin has their data."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from knarr.client.errors import ApiError
@@ -11,15 +11,19 @@ from knarr.client.wire import finish
 from knarr.undo.bin import Bins
 
 SEARCH_SECONDS: Final = 10.0
+NAMESPACE_DELETED: Final = "it would start empty, because its namespace was deleted. `knarr undo` brings its data back"
+"""After `down --volumes`, the namespace stays, and an empty volume is what the user wants."""
 
 
-def warnings_for(client: HttpClient, namespace: str, new_claims: Sequence[str]) -> Iterator[str]:
+def find(client: HttpClient, namespace: str, new_claims: Sequence[str]) -> list[str]:
     """The client must be a blocking one."""
     try:
         deleted = finish(Bins(client).deleted_claims(SEARCH_SECONDS)) if new_claims else set()
     except ApiError:  # A tenant may not ask the nodes.
-        return
-    for name in new_claims:
-        if f"{namespace}/{name}" in deleted:
-            command = f"knarr volume restore {namespace}/{name} --from bin --stop-pods"
-            yield f"the volume {name} starts empty, but its earlier data is in the bin. To get it back, run `{command}`"
+        return []
+    return [name for name in new_claims if f"{namespace}/{name}" in deleted]
+
+
+def warning_for(namespace: str, name: str) -> str:
+    command = f"knarr volume restore {namespace}/{name} --from bin --stop-pods"
+    return f"the volume {name} starts empty, but its earlier data is in the bin. To get it back, run `{command}`"

@@ -107,6 +107,9 @@ def prepare(stored: Stored, project: Project, title: str, request: Request) -> t
     _detach_anonymous_volumes(component, project)
     _set_built_image(stored, application.components, component, request)
     if not checks.has_namespace(stored):
+        if names := deleted_volumes.find(stored.client, stored.namespace, list(map(name_of, application.claims))):
+            hint = "to start without that data, run `knarr compose up --accept data-hidden` first"
+            raise Refusal(f"the volume {names[0]}: {deleted_volumes.NAMESPACE_DELETED}", hint)
         checks.create_namespace(stored)
     placements = place(stored, application)
     if obstacle := placements.of[title].obstacle:
@@ -120,8 +123,8 @@ def prepare(stored: Stored, project: Project, title: str, request: Request) -> t
         external_claims=[each for each in application.external_claims if each in component.claims],
     )
     new_claims = checks.missing_claims(stored, own)
-    for text in deleted_volumes.warnings_for(stored.client, stored.namespace, list(map(name_of, new_claims))):
-        request.warn(text)
+    for name in deleted_volumes.find(stored.client, stored.namespace, list(map(name_of, new_claims))):
+        request.warn(deleted_volumes.warning_for(stored.namespace, name))
     placements.record(stored)
     for claim in new_claims:
         stored.create(claim)

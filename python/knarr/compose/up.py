@@ -95,7 +95,7 @@ class Up(Change):
 
     def writes(self) -> list[Write]:
         differences = self.differences
-        self.warn_of_deleted_volumes(self._stored.client)
+        self.note_deleted_volumes(self._stored.client)
         writes = []
         if not differences.has_namespace:
             namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.namespace}}
@@ -112,10 +112,16 @@ class Up(Change):
         self.is_strict = not any(map(is_changed, writes))  # A dead port must not take back an unrelated change.
         return writes
 
-    def warn_of_deleted_volumes(self, real: HttpClient) -> None:
+    def note_deleted_volumes(self, real: HttpClient) -> None:
         """real: reaches the nodes, which a plan's copy does not have."""
-        for text in deleted_volumes.warnings_for(real, self.namespace, self.differences.new_claims()):
-            self._output.warn(text)
+        differences = self.differences
+        names = deleted_volumes.find(real, self.namespace, differences.new_claims())
+        for name in names:
+            self._output.warn(deleted_volumes.warning_for(self.namespace, name))
+        if not differences.has_namespace:
+            claims = (each for each in differences.application.claims if name_of(each) in names)
+            emptied = [(each, deleted_volumes.NAMESPACE_DELETED) for each in claims]
+            self._project.hidden_data = [*differences.hidden_data, *emptied]
 
     def rehearse(self, rehearsal: Rehearsal) -> None:
         """Raises CommandStuck."""

@@ -117,7 +117,8 @@ class Preparation:
         found = obstacles(report, self._writes)
         types = ",".join(sorted({each.type for each in found}))
         hint = f"if you mean this, accept it with --accept {types}"
-        if any(each.type == "data-hidden" for each in found):
+        new = {ref_of_write(each)[1:] for each in self._writes if is_new(each)}
+        if any(each.type == "data-hidden" and (each.kind, each.namespace, each.name) not in new for each in found):
             hint = f"to keep using the data, mount its volume at that path under the earlier name; {hint}"
         return _Result(list(map(self._describe, found)), hint, list(map(self._describe, cautions(report))))
 

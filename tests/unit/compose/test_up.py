@@ -8,7 +8,7 @@ from knarr import Cluster
 from knarr.client import HttpClient, load_kubeconfig, resources
 from knarr.client.wire import Blocking, finish
 from knarr.cluster.refusal import Refusal
-from knarr.compose import progress, removal, waiting
+from knarr.compose import checks, progress, removal, waiting
 from knarr.compose.convert import convert
 from knarr.compose.names import PART_OF, reference_to
 from knarr.compose.preparation import Prepared, check_project
@@ -23,6 +23,7 @@ from knarr.planning.rehearsal import rehearse
 from knarr.releasing import preparing
 from knarr.releasing.change import Options
 from knarr.releasing.errors import ReleaseFailed
+from knarr.undo.bin import Bins
 
 from tests.support.polling import eventually
 from tests.unit.compose.projects import ON_A_NODE, after, application, port, project, volume
@@ -180,6 +181,27 @@ def test_a_volume_that_is_renamed_after_down_stops_the_release_unless_that_is_ac
         session.up(renamed)
     assert session.objects() == ["persistentvolumeclaim/data"]
     assert session.up(renamed, accept=["data-hidden"]) == ["db creating"]
+
+
+@pytest.mark.parametrize("has_namespace", [False, True])
+def test_data_in_the_bin_stops_the_release_only_after_the_deletion_of_its_namespace(
+    planning_session, monkeypatch, has_namespace
+):
+    async def deleted_claims(_bins, _seconds):
+        return {f"{session.stored.namespace}/data", "other/logs"}
+
+    session = planning_session
+    monkeypatch.setattr(Bins, "deleted_claims", deleted_claims)
+    services = {"db": {"scale": 0, "volumes": [volume("data", "/data"), volume("logs", "/logs")]}}
+    if has_namespace:  # as after `down --volumes`
+        checks.create_namespace(session.stored)
+    else:
+        with pytest.raises(ReleaseFailed, match=r"^the volume data: it would start empty.*`knarr undo`") as refusal:
+            session.up(services)
+        assert refusal.value.hint == "nothing was changed; if you mean this, accept it with --accept data-hidden"
+        assert not checks.has_namespace(session.stored)
+    assert session.up(services, accept=[] if has_namespace else ["data-hidden"]) == ["db creating"]
+    assert "the volume data starts empty, but its earlier data is in the bin" in session.warnings[-1]
 
 
 def test_a_refusal_for_hidden_data_names_the_service_once(planning_session):
