@@ -5,6 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
+from typing import TYPE_CHECKING
 
 from knarr import _core
 from knarr.apiserver.admission_manifests import AdmissionManifests
@@ -20,6 +21,9 @@ from knarr.apiserver.registry import Registry
 from knarr.apiserver.usage import UsageCache, fetch_metrics
 from knarr.apiserver.volume_metrics import volume_backup_metrics
 from knarr.kits.objects import Object
+
+if TYPE_CHECKING:
+    from knarr.apiserver.log_search.nodes import NodeList
 
 
 class RouteContext:
@@ -52,6 +56,7 @@ class RouteContext:
         self.settings = options.settings
         self.shares = options.shares
         self.logs = options.logs
+        self.log_nodes: NodeList | None = None  # Read for the first search in an external store.
         self.security = options.security
         self.security_fingerprints = options.security_fingerprints
         self.admission_manifests = AdmissionManifests(registry.machinery, options.admission)

@@ -16,7 +16,7 @@ import pytest
 from knarr import Client
 from knarr.apiserver import streams
 from knarr.apiserver.http import User
-from knarr.apiserver.log_search import fan_out, nodes
+from knarr.apiserver.log_search import fan_out, nodes, victorialogs
 from knarr.client.errors import (
     BadRequest,
     ConnectionFailed,
@@ -29,8 +29,10 @@ from knarr.client.errors import (
 from knarr.client.impersonation import with_impersonation
 from knarr.client.kubeconfig import load_kubeconfig
 from knarr.client.log_search import LogNotice, PartialResult
+from knarr.conventions.shared_settings import settings_annotation
 from knarr.kits.text.timestamps import parse_nanoseconds
 from knarr.logs.query import SEARCH_PATH, LogQuery
+from knarr.logs.settings import LogEndpoint, LogSettings
 
 from tests.support.log_nodes import CAUGHT_UP, END, line, live, mock_cluster, stored
 from tests.support.polling import eventually
@@ -399,3 +401,19 @@ def test_a_stopping_server_ends_its_searches_and_the_client_says_so(tmp_path, mo
             next(lines)
         eventually(lambda: not node.open)
         mocks.servers["a"].stop()
+
+
+def test_a_search_in_an_external_store_names_the_hosts_that_send_nothing_there(mocks, monkeypatch):
+    async def no_lines(_search):
+        yield []
+
+    context = mocks.cluster._server._context
+    monkeypatch.setattr(context, "logs", LogSettings(store=LogEndpoint("http://127.0.0.1:9")))
+    monkeypatch.setattr(victorialogs._Search, "run", no_lines)
+    status = {"nodeInfo": {"containerRuntimeVersion": "containerd://2"}}
+    for name, values in {"a": {"logs-store": "fingerprint 1"}, "b": {"logs-store": "none"}, "old": {}}.items():
+        metadata = {"name": name, "annotations": settings_annotation(values)}
+        mocks.client.create({"apiVersion": "v1", "kind": "Node", "metadata": metadata, "status": status})
+    _, (notice,), absent = partial_search(mocks.client)
+    assert absent == ("b",) and "lacks the setting logs.store" in notice
+    assert list(mocks.client.search_logs(node="a")) == []

@@ -19,7 +19,9 @@ from yarl import URL
 from knarr.apiserver.local import ANY_REVISION, Local
 from knarr.apiserver.log_search.records import NodeError
 from knarr.apiserver.usage import agent_address, agent_tls, is_hollow
+from knarr.conventions.shared_settings import settings_of
 from knarr.errors import StatusError
+from knarr.kits.objects import name_of
 from knarr.logs.query import LogQuery
 
 Address = tuple[str, int]
@@ -33,11 +35,15 @@ _ERROR_BYTES_MAX: Final = 300
 
 
 class NodeList:
-    """The nodes to search: all but hollow ones, or the node named `only`. Raises StatusError if it is missing."""
+    """The nodes to search: all but hollow ones, or the node named `only`. Raises StatusError if it is missing.
+
+    without_store: those whose host lacks the setting `logs.store`. A host of release 0.5 does not tell.
+    """
 
     def __init__(self, local: Local, only: str) -> None:
         self._local, self._only = local, only
         self.addresses: dict[str, Address] = {}
+        self.without_store: list[str] = []
         self._due = 0.0
         self._read()
 
@@ -54,8 +60,9 @@ class NodeList:
         # Read this master's local state, so that logs can be searched while the cluster has no leader.
         verb = "get" if self._only else "list"
         found = self._local.request(verb, "", "v1", "nodes", name=self._only, query=ANY_REVISION)
-        nodes = [found] if self._only else found["items"]
-        self.addresses = {node["metadata"]["name"]: agent_address(node) for node in nodes if not is_hollow(node)}
+        nodes = [node for node in ([found] if self._only else found["items"]) if not is_hollow(node)]
+        self.addresses = {name_of(node): agent_address(node) for node in nodes}
+        self.without_store = [name_of(node) for node in nodes if settings_of(node).get("logs-store") == "none"]
         self._due = time.monotonic() + max(LIST_SECONDS, (time.thread_time() - began) * _LIST_PAUSE_FACTOR)
 
 

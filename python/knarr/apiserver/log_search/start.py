@@ -24,10 +24,19 @@ def start(context: RouteContext, query: LogQuery) -> StreamedResponse:
     if context.logs.store is not None:
         from knarr.apiserver.log_search import victorialogs
 
-        return _response(chunks=victorialogs.search(context.logs.store, query), weight=_WEIGHT_MIN)
+        chunks = victorialogs.search(context.logs.store, query, _nodes_without_store(context, query))
+        return _response(chunks=chunks, weight=_WEIGHT_MIN)
     nodes = NodeList(context.local, query.node)
     if len(nodes.addresses) > NODES_MAX:
         raise StatusError.bad_request(f"a search reaches at most {NODES_MAX} nodes: name a node, or set logs.store")
     weight = max(len(nodes.addresses), _WEIGHT_MIN)
     search = FanOut(query, nodes, partial(stream_node_response, context.pki_dir), weight * _BYTES_PER_NODE)
     return _response(chunks=search.run(), weight=weight)
+
+
+def _nodes_without_store(context: RouteContext, query: LogQuery) -> list[str]:
+    """All searches share one list, because the clusters that have an external store are the large ones."""
+    if context.log_nodes is None:
+        context.log_nodes = NodeList(context.local, "")
+    context.log_nodes.refresh()
+    return [name for name in context.log_nodes.without_store if query.node in ("", name)]

@@ -10,7 +10,7 @@ import asyncio
 import json
 import math
 import time
-from collections.abc import AsyncGenerator, Iterable
+from collections.abc import AsyncGenerator, Iterable, Sequence
 from contextlib import aclosing
 from typing import Final
 
@@ -49,9 +49,12 @@ class StoreError(Exception):
     """A request to VictoriaLogs failed, so the result is incomplete."""
 
 
-async def search(store: LogEndpoint, query: LogQuery) -> AsyncGenerator[bytes, None]:
-    """Run a search, and yield chunks of whole records and then the end record. A failure is sent as a notice."""
-    partial, left = False, query.limit
+async def search(store: LogEndpoint, query: LogQuery, absent_nodes: Sequence[str] = ()) -> AsyncGenerator[bytes, None]:
+    """Run a search, and yield chunks of whole records and then the end record. A failure is sent as a notice.
+    absent_nodes: those that send nothing to the store."""
+    partial, left = bool(absent_nodes), query.limit
+    for node in absent_nodes:
+        yield Notice(node, "NodeUnavailable", "lines are missing: its host lacks the setting logs.store").encode()
     try:
         async with (
             open_session(store, _TIMEOUT_SECONDS) as session,
