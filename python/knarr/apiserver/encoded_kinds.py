@@ -3,6 +3,7 @@ another process can run `dump`."""
 
 from __future__ import annotations
 
+import json
 import marshal
 import pkgutil
 from collections.abc import Callable, Mapping, Sequence
@@ -15,20 +16,26 @@ if TYPE_CHECKING:
 class EncodedKind(NamedTuple):
     document: bytes
     hooks: Mapping[str, Callable[..., Any]]
+    kind: str
+
+    def with_hooks(self, added: Mapping[str, Callable[..., Any]]) -> EncodedKind:
+        hooks = {**self.hooks, **added}
+        document = json.loads(self.document) | {"hooks": sorted(hooks)}
+        return EncodedKind(json.dumps(document).encode(), hooks, self.kind)
 
 
 def dump(plugins: Sequence[Plugin], ranges: Mapping[str, Any]) -> bytes:
     """Each kind's document, and the names of its hooks, which must be functions of a module."""
     from knarr.api import all_kinds
 
-    return marshal.dumps([(kind.encode(plugins, ranges), _names_of(kind.hooks)) for kind in all_kinds()])
+    return marshal.dumps([(kind.encode(plugins, ranges), _names_of(kind.hooks), kind.kind) for kind in all_kinds()])
 
 
 def load(data: bytes) -> list[EncodedKind]:
     """Read what `dump` has made. It imports only the modules that have hooks."""
     return [
-        EncodedKind(document, {step: pkgutil.resolve_name(name) for step, name in hooks.items()})
-        for document, hooks in marshal.loads(data)
+        EncodedKind(document, {step: pkgutil.resolve_name(name) for step, name in hooks.items()}, kind)
+        for document, hooks, kind in marshal.loads(data)
     ]
 
 

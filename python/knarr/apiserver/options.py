@@ -33,6 +33,7 @@ class HostHooks:
     verdict: Callable[[str], Object] | None = None  # Returns the faults of the scope `all` or `host`.
     notifier_state: Callable[[], bytes] = bytes  # Returns the JSON that this master's notifier has published, if any.
     restrict_login: Callable[[bytes], bytes] = bytes  # Returns the configuration of `login` with the host's own rules.
+    pod_ranges: Callable[[Object], Sequence[str]] | None = None  # Gets kube-system. No Service range may overlap them.
 
 
 @accepts_legacy_order(5, "fsync", when=lambda value: isinstance(value, int))

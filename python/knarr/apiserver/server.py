@@ -25,6 +25,7 @@ from knarr.apiserver.membership import other_masters
 from knarr.apiserver.options import NODE_PORTS, Options
 from knarr.apiserver.quota import SharedQuota
 from knarr.apiserver.registry import Registry
+from knarr.apiserver.service_ranges import OverlapCheck
 from knarr.apiserver.shares import RouteCpuLimiter, ThreadShares
 from knarr.apiserver.upgrade import RESERVED_NAMES_LEVEL
 from knarr.apiserver.usage import UsageCache
@@ -188,6 +189,8 @@ class ApiServer:
         ranges = _ranges(options.service_cidr, options.pod_ranges, options.node_ports)
         # This comes before the store's threads, because the host may fork for it.
         kinds = encoded_kinds.load(options.host.compute(lambda: encoded_kinds.dump(admission, ranges)))
+        overlaps = OverlapCheck(options.host.pod_ranges) if options.host.pod_ranges else None
+        kinds = overlaps.add_to(kinds) if overlaps else kinds
         key_file = KeyFile(Path(options.pki_dir), options.encryption_file)
         with translate_key_errors():
             key_file.load()  # Check the key file before the store is touched.
@@ -218,7 +221,7 @@ class ApiServer:
         }
         if options.issuers[1:]:
             authn["older_issuers"] = options.issuers[1:]
-        return cls(
+        server = cls(
             store,
             cast("list[Kind]", kinds),  # The registry also takes kinds as documents, which are not public.
             authn,
@@ -230,6 +233,9 @@ class ApiServer:
             options=options,
             encryption=encryption,
         )
+        if overlaps:
+            overlaps.local = server.local
+        return server
 
     def start(self, options: Options) -> None:
         """Create the initial objects, start the scheduler, and serve. Raises OpenError if the port cannot be opened, or

@@ -91,6 +91,7 @@ def run(config: Config) -> None:
         verdict=VerdictRunner(config),
         notifier_state=lambda: notifier_state(config),
         restrict_login=authentication.with_reserved_names,
+        pod_ranges=lambda system: service_range.pod_ranges(config, system),
     )
     options = server_options(config, hooks)
     try:

@@ -13,6 +13,7 @@ from knarr.apiserver.local import ANY_REVISION, Local
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.errors import StatusError
+from knarr.kits.objects import Object
 
 ADDRESS: Final = ("networking.k8s.io", "v1", "servicecidrs", "", "kubernetes")
 
@@ -38,3 +39,11 @@ def confirm_service_cidr(local: Local, config: Config) -> bool:
         f"--service-cidr {config.service_cidr} differs from this cluster's range of Services, {stored}",
         f"start with --service-cidr {stored}; {hint}",
     )
+
+
+def pod_ranges(config: Config, system: Object) -> list[str]:
+    """The ranges that an added ServiceCIDR must not overlap. system: the Namespace kube-system."""
+    from knarr.conventions import ipv6  # Few servers are ever asked.
+    from knarr.network.pod_routes.pod_ranges import added_ranges
+
+    return [config.cluster_cidr, *map(str, (*added_ranges(system), *ipv6.pod_ranges(system)))]

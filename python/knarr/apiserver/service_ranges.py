@@ -1,0 +1,48 @@
+"""Rejects a new Service range that overlaps a range of pods. The service proxy would take those pods' addresses.
+
+Kubernetes cannot check this, because its API server does not know the pods' ranges.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from ipaddress import ip_network
+
+from knarr.apiserver.encoded_kinds import EncodedKind
+from knarr.apiserver.local import ANY_REVISION, Local
+from knarr.errors import NotFound
+from knarr.kits.objects import Object, name_of
+
+
+class OverlapCheck:
+    """pod_ranges: gets the Namespace kube-system, and returns all ranges of pods."""
+
+    local: Local | None = None  # Set once the server exists.
+
+    def __init__(self, pod_ranges: Callable[[Object], Sequence[str]]) -> None:
+        self._pod_ranges = pod_ranges
+
+    def add_to(self, kinds: Iterable[EncodedKind]) -> list[EncodedKind]:
+        hooks = dict.fromkeys(("validateCreate", "validateUpdate"), self._validate)
+        return [each.with_hooks(hooks) if each.kind == "ServiceCIDR" else each for each in kinds]
+
+    def _validate(self, _request: Object, new: Object, old: Object | None) -> list[Object]:
+        stored = old["spec"]["cidrs"] if old else ()
+        added = [(index, text) for index, text in enumerate(new["spec"]["cidrs"]) if text not in stored]
+        if not added or self.local is None or name_of(new) == "kubernetes":  # The settings' checks cover that one.
+            return []
+        try:
+            system = self.local.request("get", "", "v1", "namespaces", name="kube-system", query=ANY_REVISION)
+        except NotFound:
+            system = {"metadata": {}}
+        return [
+            {
+                "field": f"spec.cidrs[{index}]",
+                "reason": "Invalid",
+                "value": text,
+                "detail": f"overlaps the pod range {pods}",
+            }
+            for index, text in added
+            for pods in self._pod_ranges(system)
+            if ip_network(text, strict=False).overlaps(ip_network(pods, strict=False))
+        ]
