@@ -134,7 +134,21 @@ def test_a_repeated_parameter_is_executed_as_it_was_authorized(mocks):
         client.http.request("GET", f"{SEARCH_PATH}?namespace=default&namespace=shop")
         with pytest.raises(Forbidden):
             client.http.request("GET", f"{SEARCH_PATH}?namespace=&namespace=default")
-    assert node.queries == [LogQuery(namespace="default")]
+    assert [replace(each, since=None) for each in node.queries] == [LogQuery(namespace="default")]
+
+
+def test_a_namespaces_roles_do_not_reach_the_lines_of_an_earlier_one_of_that_name(mocks):
+    node = mocks.add("a", stored())
+    created = parse_nanoseconds(mocks.client.get("namespaces", "default")["metadata"]["creationTimestamp"])
+    for user, bounds, sent in (
+        ("auditor", "", (None, None)),
+        ("team", "", (created, None)),
+        ("team", "&since=1&until=2", (created, created)),
+        ("team", f"&since={created + 1}", (created + 1, None)),
+    ):
+        with connect(mocks, user) as client:
+            client.http.request("GET", f"{SEARCH_PATH}?namespace=default{bounds}")
+        assert (node.queries[-1].since, node.queries[-1].until) == sent
 
 
 @pytest.mark.parametrize(

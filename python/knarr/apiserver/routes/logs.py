@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from knarr.apiserver.context import BuiltInRoute, RouteContext
-from knarr.apiserver.http import Reads, Request, StreamedResponse
+from knarr.apiserver.http import Reads, Request, StreamedResponse, User
+from knarr.apiserver.local import ANY_REVISION
 from knarr.errors import StatusError
+from knarr.kits.text.timestamps import parse_nanoseconds
 from knarr.logs.query import SEARCH_PATH, LogQuery
 
 
@@ -17,7 +21,18 @@ def search(context: RouteContext, request: Request) -> StreamedResponse:
         raise StatusError.bad_request(str(error)) from None
     from knarr.apiserver.log_search.start import start  # Imported late: it loads aiohttp, which is rarely needed.
 
-    return start(context, query)
+    return start(context, _since_creation(context, request.user, query))
+
+
+def _since_creation(context: RouteContext, user: User, query: LogQuery) -> LogQuery:
+    """A right that comes only from a namespace reaches back to its creation, as in the history. An earlier namespace of
+    the same name may have had another owner. Raises StatusError."""
+    right = {"verb": "get", "group": "", "resource": "pods", "subresource": "log", "name": query.pod, "namespace": ""}
+    if query.system or not query.namespace or context.gateway.authorize(user, right)[0]:
+        return query
+    live = context.local.request("get", "", "v1", "namespaces", name=query.namespace, query=ANY_REVISION)
+    since = max(query.since or 0, parse_nanoseconds(live["metadata"]["creationTimestamp"]))
+    return replace(query, since=since, until=None if query.until is None else max(query.until, since))
 
 
 _READS = (
