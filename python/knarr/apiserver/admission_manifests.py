@@ -33,7 +33,8 @@ class AdmissionManifests:
         self._machinery = machinery
         self._directories = directories(settings)
         self._objects: dict[str, list[Object]] = {}  # By plural.
-        # The following three are by plugin.
+        # The following four are by plugin.
+        self._filled_files: dict[str, list[str]] = {}
         self._loaded_digests: dict[str, str] = {}
         self._polled_digests: dict[str, str] = {}
         self._errors: dict[str, str] = {}
@@ -99,6 +100,9 @@ class AdmissionManifests:
             for name in ("", *(Path(path).name for path in files)):
                 if exposure := find_exposure(Path(self._directories[plugin]), name):
                     raise ValueError(exposure)
+            for path in self._filled_files[plugin]:
+                if files.get(path) == b"":  # A slow program or a full disk leaves it so.
+                    raise ValueError(f"{path} has become empty; to lift its policies, delete it")
             self._load(plugin, files)
 
     def _count(self, plugin: str, status: str) -> None:
@@ -122,6 +126,7 @@ class AdmissionManifests:
                 raise ValueError(f"{self._directories[plugin]} lacks the policy {policy} of the binding {name}")
         self._objects |= {plurals[kind]: [named[name] for name in sorted(named)] for kind, named in found.items()}
         self._machinery.set_admission_manifests(self._objects)
+        self._filled_files[plugin] = [path for path, content in files.items() if content]
         self._loaded_digests[plugin] = digest(files)
         self._count(plugin, "success")
         log.info("loaded admission manifests", extra={"plugin": plugin, "hash": self._loaded_digests[plugin]})

@@ -137,6 +137,19 @@ def test_a_policy_follows_its_file_and_survives_a_mistake(master: Master) -> Non
     assert master.create_binding()["metadata"]["uid"]
 
 
+def test_only_the_deletion_of_an_emptied_file_lifts_its_policy(master: Master) -> None:
+    master.load(VALIDATING, policy(), BINDING)
+    errors = master.server._context.admission_manifests.errors
+    file = master.root / VALIDATING / "all.yaml"
+    file.write_bytes(b"")
+    eventually(lambda: "all.yaml has become empty" in "".join(errors()))
+    with pytest.raises(StatusError, match="denied request"):
+        master.create_binding()
+    file.unlink()
+    eventually(lambda: not errors() and not master.differences())
+    assert master.create_binding()["metadata"]["uid"]
+
+
 def test_the_status_fails_until_a_mistake_is_corrected(master: Master, monkeypatch: pytest.MonkeyPatch) -> None:
     admin = User("admin", groups=("system:masters",))
     monkeypatch.setattr(
