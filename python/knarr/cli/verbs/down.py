@@ -9,6 +9,7 @@ from knarr.cli.confirmation import confirm_on_terminal
 from knarr.cluster import lifecycle
 from knarr.cluster.config import load, resolve_data_dir, saved_settings
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.status.lost_key import last_copy_in_memory
 from knarr.cluster.status.open_files import require_no_last_copies
 from knarr.kits.log_format import log_to_stderr
 from knarr.kits.system.terminal import is_interactive
@@ -23,7 +24,7 @@ def command(data_dir: str | None, purge: bool, yes: bool) -> None:
 
     If the masters would lose their majority, it warns. With --purge, it lists what is affected. In both cases, it asks
     on a terminal. Without a terminal or --yes, --purge leaves the volumes in the bin. If a pod runs with a volume whose
-    directory is gone, it needs --yes.
+    directory is gone, or the only master with a key file that is gone, it needs --yes.
     """
     log_to_stderr("warning")
     directory = resolve_data_dir(data_dir)
@@ -38,6 +39,8 @@ def command(data_dir: str | None, purge: bool, yes: bool) -> None:
         config = load(directory)
         if not yes:
             require_no_last_copies(config)
+            if problem := last_copy_in_memory(config):
+                raise Refusal(problem.message, f"{problem.hint}. To stop anyway, add --yes")
         if lifecycle.warn_of_lost_majority(config, lifecycle.say_on_stderr) and not yes:
             confirm_on_terminal("Stop this master?")
         try:

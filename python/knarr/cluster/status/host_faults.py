@@ -14,6 +14,7 @@ from knarr.cluster.refusal import JOIN_AGAIN, JOIN_AS_MASTER, Refusal
 from knarr.cluster.settings import store_quota
 from knarr.cluster.status import master_status
 from knarr.cluster.status.findings import CLUSTER, from_refusal
+from knarr.cluster.status.lost_key import last_copy_in_memory
 from knarr.cluster.status.survey import Survey
 from knarr.cluster.supervision import failures
 from knarr.conventions.faults import FaultType, Finding, host_ref
@@ -78,7 +79,7 @@ def root_causes(survey: Survey) -> Iterator[Finding]:
     yield from from_refusal(ADDRESS_LOST, host, _address_problem(config, survey.is_running))
     yield from from_refusal(CLOCK_DIFFERS, host, master_status.clock_problem(config))
     yield from from_refusal(CERTIFICATE_UNUSABLE, host, credentials.certificate_problem(config))
-    yield from from_refusal(KEY_FILE_UNUSABLE, host, key_file.key_file_problem(config))
+    yield from from_refusal(KEY_FILE_UNUSABLE, host, last_copy_in_memory(config) or key_file.key_file_problem(config))
     yield from from_refusal(STORE_FILE_UNUSABLE, host, store_guard.local_file_problem(config))
     yield from from_refusal(EARLIER_GROUP, host, master_status.group_problem(config))
     for refusal in _saved_refusals(config, survey.is_running):

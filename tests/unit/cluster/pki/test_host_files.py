@@ -8,11 +8,16 @@ import datetime
 import errno
 import json
 import os
+from unittest.mock import Mock
 
 import pytest
+from click.testing import CliRunner
+from knarr.cli.verbs import down
 from knarr.cluster.api import masters
 from knarr.cluster.pki import credentials, host_certificates, key_file, keyring, prepare, renewal, rotation_state
 from knarr.cluster.pki.authorities import read_certificate, read_key
+from knarr.cluster.status import lost_key
+from knarr.files.encryption_file import Key
 from knarr.kits.crypto.certificates import CertificateSpec, make_key, sign
 
 from tests.unit.cluster.host_fakes import (
@@ -292,3 +297,18 @@ def test_a_directory_has_one_holder_at_a_time(tmp_path):
         pass
     with prepare.lock_directory(tmp_path):
         pass
+
+
+@pytest.mark.parametrize(("is_running", "flags"), [(True, []), (True, ["--yes"]), (False, [])])
+def test_down_keeps_the_master_that_has_the_last_copy_of_the_key(tmp_path, monkeypatch, is_running, flags):
+    config = new_master(tmp_path)
+    config.paths.pki.mkdir(exist_ok=True)
+    file = key_file.key_file(config)
+    file.make_current(Key(bytes(32)))
+    monkeypatch.setattr(lost_key, "role_process", lambda *_: Mock() if is_running else None)
+    monkeypatch.setattr(down.lifecycle, "down", stop := Mock())
+    assert lost_key.last_copy_in_memory(config) is None
+    file.path.unlink()
+    done = CliRunner().invoke(down.command, ["--data-dir", config.data_dir, *flags])
+    assert stop.called == (not is_running or bool(flags))
+    assert stop.called or "encryption-key.id: the master then writes" in done.exception.hint
