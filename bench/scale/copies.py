@@ -53,7 +53,7 @@ def start(side: Knarr) -> None:
 
 
 async def hollow_nodes(client: HttpClient, count: int) -> HollowNodes:
-    shared = connection_budget(count, WATCHES, 0)
+    shared = connection_budget(count, WATCHES, 0).connections
     nodes = HollowNodes(
         client, prefix=PREFIX, renewal=RENEWAL_SECONDS, watches=WATCHES, connections=shared, labels=LABELS
     )

@@ -5,59 +5,90 @@ from __future__ import annotations
 import os
 import resource
 import time
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from knarr import _core
 from knarr.cluster.refusal import Refusal
+from knarr.load.node_process import NodeProcess
 
 _RESERVED_FILES: Final = 128  # files that a run has open besides its connections
 _STREAMS_PER_CONNECTION: Final = 100  # requests and watches per connection
-_FILE_LIMIT_SHARE: Final = 0.75  # leaves room for the server's own files, as it often has the same limit
+_FILE_LIMIT_SHARE: Final = 0.75  # leaves room for other files, and for the second connection of a node that moves
 _PORTS_MAX: Final = 24_000  # Linux has 28,232 source ports for the connections to one server
+_PROCESSES_MAX: Final = 16
 _CPU_SATURATION: Final = 0.95  # of all cores
 
 
-def connection_budget(nodes: int, watches: int, others: int, each: int = 1) -> int:
-    """Return how many connections the nodes may use: `each` per node, or fewer if files or ports are few. Each node
-    holds `watches`, and the run `others` more. Increases the open-file limit, and raises Refusal if it is too low."""
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+class ConnectionBudget(NamedTuple):
+    nodes: int
+    per_node: int  # the connections in a set
+    sets: int  # Each node has a set. If there are fewer sets than nodes, they are used in turn.
+    processes: int
+
+    @property
+    def connections(self) -> int:
+        return self.sets * self.per_node
+
+    @property
+    def sharing_nodes(self) -> int:
+        """The number of nodes whose connections another node uses too."""
+        return min(self.nodes, 2 * max(0, self.nodes - self.sets))
+
+
+def connection_budget(
+    nodes: int, watches: int, others: int, *, per_node: int = 1, servers: int = 1, server_files: int | None = None
+) -> ConnectionBudget:
+    """Give each node its own connections, as far as the servers can hold them while one of several is down.
+
+    Each node holds `watches`, and the run `others` more. server_files: a server's limit of open files; by default, that
+    of this process. Increases the latter, and raises Refusal if it is too low."""
     least = -(-nodes * (watches + 1) // _STREAMS_PER_CONNECTION)
-    needed = _RESERVED_FILES + least + others // _STREAMS_PER_CONNECTION
-    if hard != resource.RLIM_INFINITY:
-        if hard < needed:
-            hint = f"use ulimit -n {needed}, or fewer nodes or watches"
-            raise Refusal(f"this run needs {needed} open files, but the limit is {hard}", hint)
-        if soft < hard:
-            resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
-        free = hard - _RESERVED_FILES - others // _STREAMS_PER_CONNECTION
-    else:
-        free = nodes * each
-        resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, needed + free), hard))
-    wanted = min(nodes * each, max(nodes, _PORTS_MAX))
-    return max(1, least, min(wanted, int(free * _FILE_LIMIT_SHARE)))
+    reserved = _RESERVED_FILES + others // _STREAMS_PER_CONNECTION
+    limit = _raise_file_limit(reserved + least, reserved + int(nodes * per_node / _FILE_LIMIT_SHARE) + 1)
+    per_process = max(1, int((limit - reserved) * _FILE_LIMIT_SHARE) // per_node)
+    per_server = min(_PORTS_MAX, int(((server_files or limit) - reserved) * _FILE_LIMIT_SHARE)) // per_node
+    sets = min(nodes, per_server * max(1, servers - 1), per_process * _PROCESSES_MAX)
+    sets = max(1, min(nodes, least), sets)
+    return ConnectionBudget(nodes, per_node, sets, processes=-(-sets // per_process))
+
+
+def _raise_file_limit(needed: int, useful: int) -> int:
+    """Returns the new limit of open files."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if hard != resource.RLIM_INFINITY and hard < needed:
+        hint = f"use ulimit -n {needed}, or fewer nodes or watches"
+        raise Refusal(f"this run needs {needed} open files, but the limit is {hard}", hint)
+    limit = max(soft, needed, useful) if hard == resource.RLIM_INFINITY else hard
+    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+    return limit
 
 
 class CpuUsage:
     """The harness's own CPU time and the machine's, since this object was created."""
 
-    def __init__(self) -> None:
+    def __init__(self, children: Sequence[NodeProcess] = ()) -> None:
+        self._children = children
         self._began = self._sample()
+        for child in children:
+            child.take_stall()
         self._stalls = _core.StallMeter()
 
-    @staticmethod
-    def _sample() -> tuple[float, float, float]:
-        """Seconds: wall-clock time, CPU time of this process, busy time of the whole machine."""
+    def _sample(self) -> tuple[float, float, float]:
+        """Seconds: wall-clock time, CPU time of the harness, busy time of the whole machine."""
         fields = [int(field) for field in Path("/proc/stat").read_text().split("\n", 1)[0].split()[1:8]]
         busy = sum(fields) - fields[3] - fields[4]  # idle, iowait
-        return time.monotonic(), time.process_time(), busy / os.sysconf("SC_CLK_TCK")
+        own = time.process_time() + sum(child.cpu_seconds for child in self._children)
+        return time.monotonic(), own, busy / os.sysconf("SC_CLK_TCK")
 
     def summarize(self) -> dict[str, Any]:
         wall, own, machine = (now - then for now, then in zip(self._sample(), self._began, strict=True))
+        stalled = max([self._stalls.longest, *(child.take_stall() for child in self._children)])
         return {
             "cores": round(own / wall, 2),  # used by the harness
             "of": os.cpu_count(),
             "share": round(min(1.0, own / max(machine, own, 0.01)), 2),  # of all CPU time used on this machine
             "tired": machine / wall > _CPU_SATURATION * (os.cpu_count() or 1),  # no core was free
-            "stalled_seconds": round(self._stalls.longest, 2),  # the longest delay of its timers
+            "stalled_seconds": round(stalled, 2),  # the longest delay of its timers
         }

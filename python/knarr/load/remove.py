@@ -26,7 +26,8 @@ from knarr.cluster.refusal import Refusal
 from knarr.conventions.load_runs import CLEAN_COMMAND, LABEL, RUN_LEASE_NAMESPACE, run_of, seconds_until_expiry
 from knarr.kits import clock
 from knarr.kits.objects import at, condition, is_terminating, name_of, namespace_of
-from knarr.load.nodes import HollowNodes, node_prefix
+from knarr.load.fleet import Fleet
+from knarr.load.nodes import node_prefix
 from knarr.load.placement import claim_guard_name
 from knarr.load.progress import Reporter
 from knarr.load.run_lease import RENEWAL_SECONDS, find_runs
@@ -88,13 +89,13 @@ class Removal:
         self._say = say
         self._count_pods = count_pods
 
-    async def remove_all(self, nodes: HollowNodes | None = None, *, may_have_nodes: bool = True) -> None:
+    async def remove_all(self, nodes: Fleet | None = None, *, may_have_nodes: bool = True) -> None:
         """`nodes` are the run's nodes if they still work. Raises Refusal with the command to run later."""
         await self._repeat(partial(self._delete_labelled, _ADMISSION_KINDS, but=claim_guard_name(self._run)))
         if nodes is not None and nodes.started:
-            nodes.running.recover()
+            nodes.recover()
             await self._repeat(partial(self._delete_labelled, [NAMESPACES]))  # The nodes terminate their pods.
-            nodes.stop()
+            await nodes.stop()
             for path in (NODES.path(), LEASES.path(_NODE_LEASE_NAMESPACE)):
                 await self._delete_numbered(f"{path}/{nodes.prefix}$N", nodes.count)
         await self._repeat(partial(self._delete_labelled, [NODES]))

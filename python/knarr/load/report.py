@@ -162,8 +162,9 @@ def notes(result: Result) -> list[str]:
     if result["ready"] < result["nodes"]:
         lines.append(f"{result['nodes'] - result['ready']} of the nodes were not Ready when the run ended")
     if result["connections"] < result["nodes"] * result.get("connections_per_node", 1):
+        sharing = result.get("sharing_nodes", result["nodes"])
         lines.append(
-            f"the nodes shared {result['connections']} connections, because this machine has too few files or ports"
+            f"{sharing} nodes shared connections: the limits of open files and ports allow {result['connections']}"
         )
     if harness["tired"]:
         advice = "the latencies include delays of the harness; try a lower --rate"

@@ -24,10 +24,11 @@ from knarr.conventions.load_runs import CLEAN_COMMAND, LABEL, seconds_until_expi
 from knarr.kits import clock
 from knarr.kits.objects import is_terminating, name_of
 from knarr.kits.text.timestamps import format_time
-from knarr.load import placement, run_lease
-from knarr.load.host import CpuUsage, connection_budget
+from knarr.load import placement, run_lease, server_metrics
+from knarr.load.fleet import Fleet
+from knarr.load.host import ConnectionBudget, CpuUsage, connection_budget
 from knarr.load.masters import with_all_masters
-from knarr.load.nodes import AGENT_CONNECTIONS, Addresses, HollowNodes, node_prefix
+from knarr.load.nodes import AGENT_CONNECTIONS, Addresses, node_prefix
 from knarr.load.progress import Progress, Reporter
 from knarr.load.remove import Removal
 from knarr.load.report import INTERRUPTED, Result
@@ -64,8 +65,6 @@ async def run(
         with suppress(OSError):  # The terminal may be gone, and the run must still be removed.
             say(text)
 
-    watches = sum(step.count for step in scenario.all_steps() if isinstance(step, Watch))
-    connections = connection_budget(scenario.nodes, scenario.watches, watches, _connections_per_node(scenario))
     async with HttpClient(connection, user_agent="knarr-load") as client:
         version = await _fetch_version(client)
         await _check_kinds(client, scenario)
@@ -73,13 +72,22 @@ async def run(
         masters = await with_all_masters(client, connection) if scenario.nodes else connection
         if masters is not connection:
             say_if_possible(f"the nodes use {len(masters.servers)} masters")
+        budget = await _plan_connections(client, scenario, len(masters.servers))
         async with HttpClient(masters, user_agent="knarr-load") as node_client:
-            one_run = _Run(scenario, survey, client, node_client, connections, say_if_possible)
+            one_run = _Run(scenario, survey, client, node_client, budget, say_if_possible)
             await one_run.execute(lambda result: show(result | {"version": version}))
 
 
-def _connections_per_node(scenario: Scenario) -> int:
-    return AGENT_CONNECTIONS if scenario.profile == "agent" else 1
+async def _plan_connections(client: HttpClient, scenario: Scenario, servers: int) -> ConnectionBudget:
+    metrics = await server_metrics.scrape(client) if scenario.nodes else None
+    return connection_budget(
+        scenario.nodes,
+        scenario.watches,
+        others=sum(step.count for step in scenario.all_steps() if isinstance(step, Watch)),
+        per_node=AGENT_CONNECTIONS if scenario.profile == "agent" else 1,
+        servers=servers,
+        server_files=metrics.files_max if metrics is not None else None,
+    )
 
 
 async def _fetch_version(client: HttpClient) -> str:
@@ -150,7 +158,7 @@ class _Run:
         survey: Survey,
         client: HttpClient,
         node_client: HttpClient,
-        connections: int,
+        budget: ConnectionBudget,
         say: Reporter,
     ) -> None:
         self._scenario = scenario
@@ -164,19 +172,20 @@ class _Run:
         self._namespaces = [f"{base}-{n}" if several else base for n in range(scenario.namespaces)]
         self._labels = {LABEL: self._id}
         self._metadata = merged(given, {"labels": self._labels})
-        self._connections = connections
-        self._nodes: HollowNodes | None = None
+        self._budget = budget
+        self._nodes: Fleet | None = None
         if scenario.nodes:
-            self._nodes = HollowNodes(
+            self._nodes = Fleet(
                 node_client,
+                scenario.nodes,
+                budget,
+                Addresses.within(survey.free_block()),
                 prefix=node_prefix(self._id),
                 pod_start=scenario.pod_start,
                 renewal=scenario.renewal,
                 watches=scenario.watches,
-                connections=connections,
                 labels=self._labels,
                 agent=scenario.profile == "agent",
-                addresses=Addresses.within(survey.free_block()),
                 own_pods=(self._id, self._namespaces),
             )
         self._steps = StepRunner(client, scenario, self._id, self._namespaces, self._nodes, say)
@@ -223,8 +232,8 @@ class _Run:
         outcomes = await asyncio.gather(collector, work, reporter, return_exceptions=True)
         failure = next((each for each in [*outcomes, *steps.errors] if isinstance(each, Exception)), None)
         seconds = time.monotonic() - steps.recorder.began
-        figures = self._node_statistics() | {"began": format_time(began), "seconds": round(seconds, 2)}
-        figures["harness"] = self._usage.summarize()
+        figures = {"harness": self._usage.summarize(), "began": format_time(began), "seconds": round(seconds, 2)}
+        figures |= self._node_statistics()
         steps.stop()
         await self._monitor.stop()
         has_timed_out = isinstance(failure, WaitTimeout)
@@ -240,7 +249,7 @@ class _Run:
         finally:
             self._steps.observer.close()
             if self._nodes is not None:
-                self._nodes.stop()
+                await self._nodes.stop()
 
     def _node_statistics(self) -> dict[str, Any]:
         """The state of the nodes at the end of the run."""
@@ -253,9 +262,10 @@ class _Run:
         return {
             "nodes": nodes.count,
             "ready": ready,
-            "connections": self._connections,
-            "connections_per_node": _connections_per_node(self._scenario),
-            "watching": nodes.running.watching,
+            "connections": self._budget.connections,
+            "connections_per_node": self._budget.per_node,
+            "sharing_nodes": self._budget.sharing_nodes,
+            "watching": nodes.watching,
         }
 
     def _result(self, stopped: str) -> Result:
@@ -299,14 +309,17 @@ class _Run:
             await self._prepare()
         except ApiError as error:
             raise Refusal(f"cannot create namespaces and nodes: {error.message}", "check the server's log") from None
-        await self._monitor.start()
-        self._usage = CpuUsage()
+        children = self._nodes.children if self._nodes is not None else []
+        await self._monitor.start([child.pid for child in children])
+        self._usage = CpuUsage(children)
         for step in self._scenario.steps:
             await self._steps.run_step(step)
         if self._scenario.script is not None:
             await self._run_script(self._scenario.script)
         await self._steps.settle()
         await self._check_namespaces_exist()
+        if self._nodes is not None:
+            self._nodes.refuse_if_incomplete()
 
     async def _check_namespaces_exist(self) -> None:
         try:
@@ -384,21 +397,20 @@ class _Run:
                         raise Refusal(message, "check that the cluster's controllers are running") from None
                     await asyncio.sleep(_POLL_SECONDS)
 
-    async def _add_nodes(self, nodes: HollowNodes, is_tainted: bool) -> None:
+    async def _add_nodes(self, nodes: Fleet, is_tainted: bool) -> None:
         count, watches = self._scenario.nodes, self._scenario.watches
         taints = [{"key": LABEL, "value": self._id, "effect": "NoSchedule"}] if is_tainted else []
         spec = {"spec": {"taints": [*taints, *((self._scenario.node.get("spec") or {}).get("taints") or [])]}}
-        await nodes.start()
-        self._steps.board.error_sources.append(nodes.running)
+        self._steps.board.error_sources.append(nodes)
         node = merged(merged(_NODE, self._scenario.node), spec)
-        adding = asyncio.create_task(nodes.add(count, node, devices=self._scenario.node_devices))
+        adding = asyncio.create_task(nodes.add_all(node, self._scenario.node_devices))
         track = self._steps.observer.nodes
         try:
-            await self._wait_until("register nodes", count, lambda: nodes.running.registered, adding)
+            await self._wait_until("register nodes", count, lambda: nodes.registered, adding)
             await adding
             track.want([(f"/{nodes.prefix}{number}", 0) for number in range(1, count + 1)])
             await self._wait_until("wait until the nodes are Ready", count, lambda: count - track.missing("ready"))
-            await self._wait_until("open the nodes' watches", count * watches, lambda: nodes.running.watching)
+            await self._wait_until("open the nodes' watches", count * watches, lambda: nodes.watching)
         finally:
             adding.cancel()
 

@@ -19,7 +19,7 @@ _NAMES: Final = ("apiserver_request_sli_duration_seconds_bucket", "apiserver_req
 _LABEL: Final = re.compile(r'(\w+)="([^"]*)"')
 _VERBS: Final = {"POST": "create", "PUT": "update", "PATCH": "patch", "DELETE": "delete", "GET": "get", "LIST": "list"}
 _STREAMS: Final = ("log", "exec", "attach", "portforward", "proxy")
-_PROCESS: Final = ("process_cpu_seconds_total", "process_resident_memory_bytes")
+_PROCESS: Final = ("process_cpu_seconds_total", "process_resident_memory_bytes", "process_max_fds")
 
 Histograms = dict[CallKind, dict[float, float]]
 """For each call, how many requests took at most this many seconds."""
@@ -40,6 +40,7 @@ class MetricsScrape:
                 name, _, value = line.partition(" ")
                 figures[name] = float(value)
         self.cpu, self.memory = figures[_PROCESS[0]], int(figures[_PROCESS[1]])
+        self.files_max = int(figures[_PROCESS[2]]) or None  # the limit of open files
 
     def _add_request_count(self, labels: dict[str, str], value: float) -> None:
         verb, resource = _VERBS.get(labels["verb"]), labels["resource"]

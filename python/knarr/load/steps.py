@@ -30,8 +30,8 @@ from knarr.conventions.load_runs import LABEL
 from knarr.kits import clock
 from knarr.kits.text.timestamps import format_micro_time
 from knarr.load import readiness, scenario
+from knarr.load.fleet import Fleet
 from knarr.load.leader import find_process
-from knarr.load.nodes import HollowNodes
 from knarr.load.placement import ForeignPods, with_run_label
 from knarr.load.pod_startup import StartupTracker
 from knarr.load.progress import Progress, ProgressBoard, Reporter
@@ -64,7 +64,7 @@ class StepRunner:
         plan: scenario.Scenario,
         run: str,
         namespaces: list[str],
-        nodes: HollowNodes | None,
+        nodes: Fleet | None,
         say: Reporter,
     ) -> None:
         self.recorder = LatencyRecorder(plan.latency_limits)
@@ -99,9 +99,9 @@ class StepRunner:
         """Take the last measurements."""
         self._collect_results()
         self.unstarted = self.starts.end()
-        if self._nodes is not None and self._nodes.started:
+        if self._nodes is not None:
             now, limit = time.monotonic(), self.recorder.limit(_RENEWAL) or 0.0
-            for seconds in self._nodes.running.unanswered():
+            for seconds in self._nodes.unanswered():
                 if seconds > limit:
                     self.recorder.add(_RENEWAL, now - seconds, seconds)
         for watches, _ in self._watches:
@@ -116,11 +116,13 @@ class StepRunner:
     # ---- in the background ----
 
     async def collect_periodically(self) -> None:
-        """Ends only by raising Refusal, if a pod of the run has got a real node, or another pod a hollow one."""
+        """Ends only by raising Refusal, if a pod has the wrong kind of node, or a child process has ended."""
         while True:
             await asyncio.sleep(_COLLECT_SECONDS)
             self._collect_results()
             self._refuse_stray_pod()
+            if self._nodes is not None:
+                self._nodes.refuse_if_incomplete()
 
     def _refuse_stray_pod(self) -> None:
         if self.foreign_pods is not None:
@@ -136,8 +138,8 @@ class StepRunner:
         """Collect the measurements of the background activity of nodes, watches and pods."""
         self.starts.poll()
         batches = [(watches.take(), call) for watches, call in self._watches]
-        if self._nodes is not None and self._nodes.started:
-            batches.append((self._nodes.running.take(), _RENEWAL))
+        if self._nodes is not None:
+            batches.append((self._nodes.take(), _RENEWAL))
         now = time.monotonic()
         for responses, call in batches:
             for _, _, age, took, _, failed in responses:
@@ -423,12 +425,12 @@ class StepRunner:
     async def _fail_nodes(self, step: scenario.Fail) -> Progress:
         if self._nodes is None:
             raise Refusal("this run has no hollow nodes that could fail", "set 'nodes' in the scenario")
-        failed = self._nodes.running.fail(step.nodes)
+        failed = self._nodes.fail(step.nodes)
         if step.nodes > self._nodes.count:
             self.gaps.append(f"{step.nodes} nodes were to fail, but only {failed} did")
         self._record_fault(f"{failed} nodes stopped responding for {step.duration:g} s", nodes=failed)
         progress = await self._pause(f"fail {failed} nodes", step.duration)
-        self._nodes.running.recover()
+        self._nodes.recover()
         return progress
 
     def _record_fault(self, what: str, **fields: int) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import os
 import time
+from collections.abc import Sequence
 from typing import Any, Final
 
 from knarr.client.http import HttpClient
@@ -16,7 +17,6 @@ from knarr.load.slo import LatencyRecorder
 
 _SAMPLE_SECONDS: Final = 1.0
 _SCRAPE_SECONDS: Final = 5.0  # used if the processes are not on this machine
-_HARNESS: Final = RoleProcess(HARNESS, os.getpid())
 _REMOTE: Final = RoleProcess("server, by its /metrics", 0)
 
 
@@ -24,6 +24,7 @@ class ServerMonitor:
     def __init__(self, client: HttpClient, recorder: LatencyRecorder) -> None:
         self._client = client
         self._recorder = recorder
+        self._harness = [RoleProcess(HARNESS, os.getpid())]
         self._meter: ProcessMeter | None = None
         self._before: server_metrics.MetricsScrape | None = None
         self._after: server_metrics.MetricsScrape | None = None
@@ -33,13 +34,14 @@ class ServerMonitor:
     def started(self) -> bool:
         return self._task is not None
 
-    async def start(self) -> None:
-        """Find the processes and take the first sample. The run's clock starts then."""
+    async def start(self, children: Sequence[int]) -> None:
+        """Find the processes and take the first sample. The run's clock starts then. children: the harness's pids."""
+        self._harness += [RoleProcess(HARNESS, pid) for pid in children]
         found = await self._find_processes()
         self._before = await server_metrics.scrape(self._client)
         self._recorder.restart()
         self._meter = ProcessMeter(self._recorder.began)
-        self._meter.sample([*found, _HARNESS])
+        self._meter.sample([*found, *self._harness])
         if not found and self._before is not None:
             self._meter.add(_REMOTE, self._recorder.began, self._before.cpu, self._before.memory)
         self._task = asyncio.create_task(self._watch(self._meter, found))
@@ -63,12 +65,12 @@ class ServerMonitor:
         try:
             while True:
                 await asyncio.sleep(_SAMPLE_SECONDS if found else _SCRAPE_SECONDS)
-                if not meter.sample([*found, _HARNESS]):
+                if not meter.sample([*found, *self._harness]):
                     found = await self._find_processes() or found
                 if not found and (metrics := await server_metrics.scrape(self._client)) is not None:
                     meter.add(_REMOTE, time.monotonic(), metrics.cpu, metrics.memory)
         finally:
-            meter.sample([*found, _HARNESS])
+            meter.sample([*found, *self._harness])
 
     async def _find_processes(self) -> list[RoleProcess]:
         try:
@@ -76,4 +78,4 @@ class ServerMonitor:
         except OSError:
             return []
         found = await asyncio.to_thread(find_control_plane, addresses)
-        return [each for each in found if each.pid != _HARNESS.pid]
+        return [each for each in found if each.pid != os.getpid()]

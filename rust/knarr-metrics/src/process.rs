@@ -9,8 +9,8 @@ const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Appends this process's CPU time, memory and start time. They are omitted if /proc cannot be read.
 pub fn write_process_metrics(out: &mut String) {
-    let [stat, status, system] =
-        ["/proc/self/stat", "/proc/self/status", "/proc/stat"].map(|path| read_to_string(path).unwrap_or_default());
+    let [stat, status, limits, system] = ["/proc/self/stat", "/proc/self/status", "/proc/self/limits", "/proc/stat"]
+        .map(|path| read_to_string(path).unwrap_or_default());
     // The command's name may contain spaces, so skip to its closing parenthesis.
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let ticks = |at: usize| fields.get(at)?.parse::<f64>().ok();
@@ -20,6 +20,7 @@ pub fn write_process_metrics(out: &mut String) {
     let resident = number_after(&status, "VmRSS:").map(|kibibytes| kibibytes * 1024.0);
     for (name, kind, help, value) in [
         ("process_cpu_seconds_total", "counter", "User and system CPU time.", cpu),
+        ("process_max_fds", "gauge", "The limit of open files.", number_after(&limits, "Max open files")),
         ("process_resident_memory_bytes", "gauge", "Resident memory.", resident),
         ("process_start_time_seconds", "gauge", "Start of the process, in seconds since 1970.", start),
     ] {

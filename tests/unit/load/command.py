@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import subprocess
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
@@ -53,10 +53,12 @@ def load(cluster: Cluster, *arguments: str | Path) -> subprocess.CompletedProces
 
 
 @contextmanager
-def loading(cluster: Cluster, *arguments: str | Path, until: str) -> Iterator[subprocess.Popen[str]]:
+def loading(
+    cluster: Cluster, *arguments: str | Path, until: str, wrapper: Sequence[str] = ()
+) -> Iterator[subprocess.Popen[str]]:
     """A run that has printed a line that starts with `until`. It is killed unless it ends within the block."""
     with_signals = ["env", "--default-signal=INT,HUP"]  # A suite that runs in the background may ignore them.
-    command = [*with_signals, KNARR, "load", *arguments, "--kubeconfig", cluster.kubeconfig]
+    command = [*with_signals, *wrapper, KNARR, "load", *arguments, "--kubeconfig", cluster.kubeconfig]
     with subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as run:
         try:
             assert run.stderr is not None

@@ -72,7 +72,7 @@ def test_a_result_is_shown_as_text_page_and_comparison() -> None:
     )
     assert "killed etcd at 1.0 s: requests succeeded again after 0.25 s" in format_result(result)
     assert "etcd     1.0 s  1.00   0.50        9 MiB" in format_result(result)
-    assert "the nodes shared 1 connections" in format_result(
+    assert "nodes shared connections: the limits of open files and ports allow 1" in format_result(
         result
     ) and "1 of the nodes were not Ready" in format_result(result)
     assert "lower --rate" in format_result(result)
@@ -149,7 +149,7 @@ def test_nodes_share_connections_where_files_are_few(
 ) -> None:
     monkeypatch.setattr("resource.getrlimit", lambda _: (1024, limit))
     monkeypatch.setattr("resource.setrlimit", lambda _, limits: None)
-    assert connection_budget(nodes, 18, 0) == wanted
+    assert connection_budget(nodes, 18, 0).connections == wanted
     with pytest.raises(Refusal, match=f"this run needs 20228 open files, but the limit is {limit}") as refused:
         connection_budget(100_000, 18, 110_000)
     assert "ulimit -n 20228" in refused.value.hint
