@@ -1,6 +1,7 @@
 """Writes that arrive one at a time, on one master and on three, beside the last release.
 
-The releases take turns, and each figure is a median. CPU time and sleeps are those of all masters' servers together.
+Both releases run at the same time, and get short bursts in turn, because a machine's speed drifts. Each figure is a
+median. CPU time and sleeps are those of all masters' servers together.
 """
 
 from __future__ import annotations
@@ -8,6 +9,7 @@ from __future__ import annotations
 import json
 from collections import defaultdict
 from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from statistics import median
@@ -18,8 +20,8 @@ from bench.rates import Rate, client_go_writes, kload, run
 from bench.release import release
 from tests.support.http2 import Connection
 
-ROUNDS = 3
-REQUESTS = 2000
+ROUNDS = 15
+REQUESTS = 300
 
 
 @dataclass(frozen=True)
@@ -46,41 +48,50 @@ class Masters:
         return [int(state["roles"]["server"]["pid"]) for state in states]
 
 
-def clusters(directory: Path, command: str) -> Iterator[Masters]:
-    """Each cluster runs until the next is asked for."""
-    lone = Host("lone", 0, directory, command)
+@contextmanager
+def one_master(directory: Path, command: str, first_number: int) -> Iterator[list[Masters]]:
+    lone = Host("lone", first_number, directory, command)
     try:
         lone.begin("up", "--detach")
-        yield Masters("one master", lone, [lone])
+        yield [Masters("one master", lone, [lone])]
     finally:
         lone.knarr("down", "--purge")
-    with three(directory, command=command) as group:
+
+
+@contextmanager
+def three_masters(directory: Path, command: str, first_number: int) -> Iterator[list[Masters]]:
+    with three(directory, command=command, first_number=first_number) as group:
         leader = group.leader()
         follower = next(host for host in group.masters if host != leader)
-        yield Masters("three, at the leader", leader, group.masters)
-        yield Masters("three, at a follower", follower, group.masters)
+        yield [
+            Masters("three, at the leader", leader, group.masters),
+            Masters("three, at a follower", follower, group.masters),
+        ]
 
 
-def measure_build(directory: Path, command: str) -> Iterator[tuple[str, Rate]]:
-    for number, masters in enumerate(clusters(directory, command)):
-        create, patch, _lease = client_go_writes(1, REQUESTS, prefix=f"lone{number}")
-        yield f"{masters.name}: create", run(masters, create)
-        yield f"{masters.name}: status patch", run(masters, patch)
+def compare(sides: dict[str, Masters], prefix: str) -> list[Figure]:
+    """sides: by release. prefix: of the pods' names."""
+    rates: defaultdict[tuple[str, str], list[Rate]] = defaultdict(list)
+    for turn in range(ROUNDS):
+        create, patch, _lease = client_go_writes(1, REQUESTS, prefix=f"{prefix}-{turn}")
+        for what, workload in {"create": create, "status patch": patch}.items():
+            for name in sorted(sides, reverse=turn % 2 == 1):
+                rates[f"{sides[name].name}, {what}", name].append(run(sides[name], workload))
+    figures = []
+    for (label, name), runs in rates.items():
+        figures += [
+            Figure(f"{label}: CPU", "us", {name: median(each.server_us for each in runs)}),
+            Figure(f"{label}: latency", "ms", {name: median(each.median_ms for each in runs)}),
+            Figure(f"{label}: sleeps", "", {name: median(each.sleeps for each in runs)}),
+        ]
+    return figures
 
 
 def measure(directory: Path) -> list[Figure]:
     kload()
-    commands = {RELEASE: str(release()), KNARR: COMMAND}
-    rates: defaultdict[tuple[str, str], list[Rate]] = defaultdict(list)
-    for turn in range(ROUNDS):
-        for name, command in commands.items():
-            for label, rate in measure_build(directory / f"{name}-{turn}", command):
-                rates[label, name].append(rate)
     figures = []
-    for (label, name), runs in rates.items():
-        figures += [
-            Figure(f"{label}: server CPU", "us", {name: median(each.server_us for each in runs)}),
-            Figure(f"{label}: latency", "ms", {name: median(each.median_ms for each in runs)}),
-            Figure(f"{label}: sleeps", "", {name: median(each.sleeps for each in runs)}),
-        ]
+    for start in (one_master, three_masters):
+        with start(directory / RELEASE, str(release()), 1) as old, start(directory / KNARR, COMMAND, 5) as new:
+            for number, pair in enumerate(zip(old, new, strict=True)):
+                figures += compare(dict(zip((RELEASE, KNARR), pair, strict=True)), f"lone{number}")
     return figures

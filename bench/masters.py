@@ -94,10 +94,10 @@ class Group:
 
 
 @contextmanager
-def three(folder: Path, flags: Sequence[str] = (), command: str = COMMAND) -> Iterator[Group]:
-    """flags: of `knarr init`."""
-    hosts = [Host(f"master-{number}", number, folder, command) for number in (1, 2, 3)]
-    node = Host("node-4", 4, folder, command)
+def three(folder: Path, flags: Sequence[str] = (), command: str = COMMAND, first_number: int = 1) -> Iterator[Group]:
+    """flags: of `knarr init`. The hosts take four numbers from first_number on."""
+    hosts = [Host(f"master-{number}", number, folder, command) for number in range(first_number, first_number + 3)]
+    node = Host("node-4", first_number + 3, folder, command)
     joined: dict[str, float] = {}
     try:
         told = json.loads(hosts[0].begin("init", *flags, "-o", "json")[1])

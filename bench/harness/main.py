@@ -65,6 +65,7 @@ PARTS = {
     "crowd-large": "bench.crowd:measure_large",
     "restart": "bench.scale.restart:measure",
     "largest": "bench.scale.largest:measure",
+    "node-cost": "bench.scale.node_cost:measure",
     "images": "bench.images:measure",
     "hosts": "bench.hosts:measure",
     "install": "bench.install.measure:measure",

@@ -13,10 +13,11 @@ import signal
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
 from datetime import UTC, datetime
+from functools import partial
 from ipaddress import IPv4Address
 from itertools import pairwise
 from pathlib import Path
@@ -26,7 +27,7 @@ from urllib.parse import urlencode
 from knarr import _core
 from knarr.client.pages import read_items
 
-from bench.masters import Group, Host, three
+from bench.masters import COMMAND, Group, Host, three
 from bench.scale import usage
 from bench.scale.churning import QUIET_SECONDS
 from bench.scale.runs import Row, load
@@ -51,6 +52,7 @@ class Writer:
 
     def __init__(self, connect: Callable[[], Connection]) -> None:
         self.writes: list[tuple[float, float]] = []
+        self._names: set[str] = set()
         self._connect = connect
         self._ended = threading.Event()
 
@@ -70,9 +72,16 @@ class Writer:
             with suppress(OSError), self._connect() as connection:  # the pause in `writes` shows the failure
                 while not self._ended.is_set():
                     began = time.monotonic()
-                    if connection.request("POST", PROBE, body)[0] == 201:
+                    status, created = connection.request("POST", PROBE, body)[:2]
+                    if status == 201:
                         self.writes.append((began, time.monotonic()))
+                        self._names.add(json.loads(created)["metadata"]["name"])
                     time.sleep(WRITE_SECONDS)
+
+    def count_lost(self) -> int:
+        """The acknowledged writes that the cluster no longer has."""
+        with self._connect() as connection:
+            return len(self._names - {each["metadata"]["name"] for each in list_items(connection, PROBE)})
 
     def longest_pause(self, since: float, until: float) -> float:
         ends = [since, *(ended for _, ended in self.writes if since < ended < until), until]
@@ -86,14 +95,17 @@ def connections(host: Host) -> int:
     return sum(row[1] == local and row[3] == "01" for row in rows)
 
 
+def list_items(connection: Connection, path: str, **query: str) -> Iterable[Any]:
+    def get(page: dict[str, str]) -> Any:
+        return json.loads(connection.request("GET", f"{path}?{urlencode(page)}")[1])
+
+    return read_items(get, query)
+
+
 def were_not_ready(connect: Callable[[], Connection], since: str) -> int:
     """The hollow nodes that are not Ready, or whose condition has changed after this time."""
     with connect() as connection:
-
-        def get(query: dict[str, str]) -> Any:
-            return json.loads(connection.request("GET", f"/api/v1/nodes?{urlencode(query)}")[1])
-
-        nodes = read_items(get, {"labelSelector": "knarr.dev/load"})
+        nodes = list_items(connection, "/api/v1/nodes", labelSelector="knarr.dev/load")
         ready = (each for node in nodes for each in node["status"]["conditions"] if each["type"] == "Ready")
         return sum(each["status"] != "True" or each["lastTransitionTime"] > since for each in ready)
 
@@ -136,13 +148,22 @@ def sleep_until(moment: float) -> None:
     time.sleep(max(0.0, moment - time.monotonic()))
 
 
-def measure(directory: Path, nodes: int, pods: int, on_etcd: bool, has_history: bool) -> list[Row]:
-    """pods: on each node."""
+def measure(
+    directory: Path,
+    nodes: int,
+    pods: int,
+    *,
+    on_etcd: bool = False,
+    has_history: bool = True,
+    command: str = COMMAND,
+    has_restarts: bool = True,
+) -> list[Row]:
+    """pods: on each node. command: the masters' `knarr`. has_restarts: otherwise the kill is the only fault."""
     with ExitStack() as stack:
         members = [(f"127.80.1.{number}", ()) for number in (1, 2, 3)]
         store = stack.enter_context(etcd(directory / "etcd", members, ETCD_FLAGS)).flags if on_etcd else ()
         disabled = () if has_history else ("--disable", "history")
-        group = stack.enter_context(three(directory, (*FLAGS, *store, *disabled)))
+        group = stack.enter_context(three(directory, (*FLAGS, *store, *disabled), command))
         group.leader()
         first = group.masters[0]
         forwarder = _core.Forwarder((first.data_dir / "pki" / "ca.crt").read_bytes())
@@ -150,11 +171,12 @@ def measure(directory: Path, nodes: int, pods: int, on_etcd: bool, has_history: 
         port, kubeconfig = forwarder.serve("127.0.0.1", 0), directory / "kubeconfig"
         admin = (first.data_dir / "admin.conf").read_text()
         kubeconfig.write_text(re.sub(r"server: \S+", f"server: https://127.0.0.1:{port}", admin))
+        restarted = group.masters if has_restarts else []
         environment = {
             "SCALE_NODES": str(nodes),
             "SCALE_PODS": str(pods),
             "SCALE_NOTES": str(directory),
-            "SCALE_SECONDS": str(CALM_SECONDS + KILL_SECONDS + len(group.masters) * RESTART_SECONDS + CALM_SECONDS),
+            "SCALE_SECONDS": str(CALM_SECONDS + KILL_SECONDS + len(restarted) * RESTART_SECONDS + CALM_SECONDS),
             "PYTHONPATH": str(ROOT),
         }
         pool = ThreadPoolExecutor(1)
@@ -163,12 +185,14 @@ def measure(directory: Path, nodes: int, pods: int, on_etcd: bool, has_history: 
         sleep_until(wait_for_step(directory / "quiet", run) + QUIET_SECONDS - MEASURED_SECONDS - 1)
         used = usage.measure(group, MEASURED_SECONDS, on_etcd)
         began = wait_for_step(directory / "churn", run)
-        rows = cause_faults(group, lambda: Connection("127.0.0.1", port, first.data_dir / "pki"), began, run)
-        return [("pods", "", nodes * pods), *used, *rows]
+        connect = partial(Connection, "127.0.0.1", port, first.data_dir / "pki")
+        rows = cause_faults(group, restarted, connect, began, run)
+        sharing = ("shared their connections", "nodes", run.result()["sharing_nodes"])
+        return [("pods", "", nodes * pods), sharing, *used, *rows]
 
 
 def cause_faults(
-    group: Group, connect: Callable[[], Connection], began: float, run: Future[dict[str, Any]]
+    group: Group, restarted: list[Host], connect: Callable[[], Connection], began: float, run: Future[dict[str, Any]]
 ) -> list[Row]:
     since, writer, times = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"), Writer(connect), []
     restarts = []
@@ -176,7 +200,7 @@ def cause_faults(
         sleep_until(began + CALM_SECONDS)
         times.append(kill_leader(group))
         sleep_until(began + CALM_SECONDS + KILL_SECONDS)
-        for number, host in enumerate(group.masters, 1):
+        for number, host in enumerate(restarted, 1):
             times.append(time.monotonic())
             restart(host)
             restarts.append(time.monotonic() - times[-1])
@@ -188,13 +212,20 @@ def cause_faults(
     pauses = [writer.longest_pause(*period) for period in pairwise(times)]
     misses = [last_miss(result, start + offset, end + offset) for start, end in pairwise(times)]
     print(f"for each fault: pauses {pauses}, misses {misses}; failed requests: {result['errors']}", file=sys.stderr)
-    return [
+    rows: list[Row] = [
         ("leader killed: longest pause of writes", "s", pauses[0]),
         ("leader killed: until the service levels hold for good", "s", misses[0]),
-        ("each master restarted: longest `knarr down` and `knarr up`", "s", max(restarts)),
-        ("each master restarted: longest pause of writes", "s", max(pauses[1:])),
-        ("each master restarted: until the service levels hold for good", "s", max(misses[1:])),
+    ]
+    if restarted:
+        rows += [
+            ("each master restarted: longest `knarr down` and `knarr up`", "s", max(restarts)),
+            ("each master restarted: longest pause of writes", "s", max(pauses[1:])),
+            ("each master restarted: until the service levels hold for good", "s", max(misses[1:])),
+        ]
+    return [
+        *rows,
         ("were NotReady at any time", "nodes", not_ready),
+        ("acknowledged, and then lost", "writes", writer.count_lost()),
         ("connections at the end: the master with the fewest", "%", 100 * min(counts) / sum(counts)),
         ("connections at the end: the master with the most", "%", 100 * max(counts) / sum(counts)),
     ]

@@ -54,7 +54,7 @@ def main_of_failover(sizes: Sequence[int], *, pods: int, etcd: bool, history: bo
     from bench.scale import failover  # it imports the core
 
     def measure(nodes: int, scratch: Path) -> list[Figure]:
-        rows = failover.measure(scratch, nodes, pods, etcd, history)
+        rows = failover.measure(scratch, nodes, pods, on_etcd=etcd, has_history=history)
         return results.column(title("etcd" if etcd else results.KNARR, nodes, pods, light=False), rows)
 
     flags = f" --pods {pods}" * (pods != PODS_PER_NODE) + " --etcd" * etcd + " --no-history" * (not history)
@@ -107,6 +107,7 @@ def measure_steady(side: Side, nodes: int, pods: int, light: bool) -> list[Row]:
     gaps = [fault["gap"] for fault in result["faults"] if fault["gap"] is not None]
     return [
         ("Ready at the end", "nodes", result["ready"]),
+        ("shared their connections", "nodes", result["sharing_nodes"]),
         ("pods", "", ready["done"]),
         ("created, bound and Ready", "pods/s", ready["done"] / (ready["at"] + ready["seconds"])),
         *((f"CPU: {role}", "cores", value) for role, value in cores.items()),
