@@ -13,12 +13,22 @@ from knarr import Cluster
 from knarr.load.host import connection_budget
 
 from tests.support.polling import eventually
-from tests.unit.load.command import left, loading, pod, write_scenario
+from tests.unit.load.command import left, loading, pod
 
 NODES = 60
 FEW_FILES = ["prlimit", "--nofile=160"]  # enough for 24 nodes
-PAUSE = {"pause": {"duration": 1}}
 CONFIG_MAP = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}}
+WORKING = """
+import asyncio, pathlib
+nodes, watches, renewal, pod_start, rate = {nodes}, 1, 1, 0.01, 500
+async def steps(load):
+    await load.step("create", object={item}, count=2 * nodes)
+    await load.step("wait", of="a")
+    await load.step("pause", duration=2)
+    while not pathlib.Path({file!r}).exists():
+        await asyncio.sleep(0.05)
+    await load.step("fail", nodes=nodes - 1, duration=0.1)
+"""
 WAITING = """
 import asyncio, pathlib
 nodes, watches = {nodes}, 1
@@ -79,16 +89,11 @@ def test_the_remaining_servers_must_hold_all_connections(
 
 
 def test_nodes_of_all_processes_run_pods_and_fail(cluster, tmp_path):
-    steps = [
-        {"create": {"object": pod("a"), "count": 2 * NODES}},
-        {"wait": {"of": "a"}},
-        {"fail": {"nodes": NODES - 1, "duration": 0.1}},
-        PAUSE,
-        PAUSE,
-    ]
-    file = write_scenario(tmp_path, *steps, nodes=NODES, renewal=0.5, rate=500)
+    file = tmp_path / "working.py"
+    file.write_text(WORKING.format(nodes=NODES, file=str(tmp_path / "go"), item=pod("a")))
     with loading(cluster, file, "-o", "json", until="pause: 1 in", wrapper=FEW_FILES) as run:
         pods = cluster.client.list("pods", namespace="*")
+        (tmp_path / "go").touch()
         result = json.loads(run.communicate()[0])
     assert len({each.status.podIP for each in pods}) == 2 * NODES
     assert len({each.spec.nodeName for each in pods}) > NODES * 2 // 3
@@ -96,7 +101,7 @@ def test_nodes_of_all_processes_run_pods_and_fail(cluster, tmp_path):
     assert result["faults"][0]["nodes"] == NODES - 1
     assert sum(each["process"].startswith("this harness") for each in result["processes"]) == 3
     [renewals] = [each for each in result["calls"] if each["resource"] == "leases"]
-    assert renewals["count"] > NODES * result["seconds"], "more than half of the nodes' renewals are counted"
+    assert renewals["count"] > NODES * result["seconds"] / 2, "more than half of the nodes' renewals are counted"
     assert left(cluster) == []
 
 
