@@ -26,6 +26,7 @@ from urllib.parse import urlencode
 
 from knarr import _core
 from knarr.client.pages import read_items
+from knarr.load.host import PORT_RANGE
 
 from bench.masters import COMMAND, Group, Host, three
 from bench.scale import usage
@@ -36,7 +37,8 @@ from tests.support.http2 import Connection
 from tests.support.programs import ROOT
 
 SCENARIO = Path(__file__).with_name("churning.py")
-FLAGS = ("--cluster-cidr", "100.64.0.0/10", "--node-cidr-mask-size", "25")
+FLAGS = ("--cluster-cidr", "100.64.0.0/10", "--node-cidr-mask-size", "26")
+SOURCE_PORTS = "10000 60999"  # above the masters' ports. The default range would limit the nodes' connections.
 # Some virtual machines evict idle pages although memory is free. etcd then stalls when it reads or compacts old keys.
 ETCD_FLAGS = ("--memory-mlock",)
 CALM_SECONDS = 15  # before the first fault, and after the last one's time
@@ -160,6 +162,8 @@ def measure(
 ) -> list[Row]:
     """pods: on each node. command: the masters' `knarr`. has_restarts: otherwise the kill is the only fault."""
     with ExitStack() as stack:
+        stack.callback(PORT_RANGE.write_text, PORT_RANGE.read_text())
+        PORT_RANGE.write_text(SOURCE_PORTS)
         members = [(f"127.80.1.{number}", ()) for number in (1, 2, 3)]
         store = stack.enter_context(etcd(directory / "etcd", members, ETCD_FLAGS)).flags if on_etcd else ()
         disabled = () if has_history else ("--disable", "history")

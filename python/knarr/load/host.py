@@ -16,7 +16,10 @@ from knarr.load.node_process import NodeProcess
 _RESERVED_FILES: Final = 128  # files that a run has open besides its connections
 _STREAMS_PER_CONNECTION: Final = 100  # requests and watches per connection
 _FILE_LIMIT_SHARE: Final = 0.75  # leaves room for other files, and for the second connection of a node that moves
-_PORTS_MAX: Final = 24_000  # Linux has 28,232 source ports for the connections to one server
+PORT_RANGE: Final = Path("/proc/sys/net/ipv4/ip_local_port_range")
+# Linux gives connections the even ports of that range. Once those to a server are used up, each connect() searches them
+# all before it takes an odd one.
+_PORT_SHARE: Final = 0.45
 _PROCESSES_MAX: Final = 16
 _CPU_SATURATION: Final = 0.95  # of all cores
 
@@ -48,10 +51,16 @@ def connection_budget(
     reserved = _RESERVED_FILES + others // _STREAMS_PER_CONNECTION
     limit = _raise_file_limit(reserved + least, reserved + int(nodes * per_node / _FILE_LIMIT_SHARE) + 1)
     per_process = max(1, int((limit - reserved) * _FILE_LIMIT_SHARE) // per_node)
-    per_server = min(_PORTS_MAX, int(((server_files or limit) - reserved) * _FILE_LIMIT_SHARE)) // per_node
+    per_server = min(_usable_ports(), int(((server_files or limit) - reserved) * _FILE_LIMIT_SHARE)) // per_node
     sets = min(nodes, per_server * max(1, servers - 1), per_process * _PROCESSES_MAX)
     sets = max(1, min(nodes, least), sets)
     return ConnectionBudget(nodes, per_node, sets, processes=-(-sets // per_process))
+
+
+def _usable_ports() -> int:
+    """The source ports for the connections to one server."""
+    first, last = map(int, PORT_RANGE.read_text().split())
+    return int((last - first + 1) * _PORT_SHARE)
 
 
 def _raise_file_limit(needed: int, useful: int) -> int:

@@ -76,12 +76,14 @@ def has_ended(pid):
         (10_000, 1, None, 14_904, 1, 5_096),
         (10_000, 1, 1_000_000, 20_000, 2, 0),
         (20_000, 3, None, 29_808, 2, 10_192),
-        (50_000, 3, 1_000_000, 48_000, 4, 50_000),
+        (50_000, 3, 1_000_000, 45_000, 4, 50_000),
     ],
 )
 def test_the_remaining_servers_must_hold_all_connections(
-    nodes, servers, server_files, connections, processes, sharing, monkeypatch
+    nodes, servers, server_files, connections, processes, sharing, monkeypatch, tmp_path
 ):
+    (ports := tmp_path / "ports").write_text("10000\t59999\n")
+    monkeypatch.setattr("knarr.load.host.PORT_RANGE", ports)
     monkeypatch.setattr("resource.getrlimit", lambda _: (1024, 20_000))
     monkeypatch.setattr("resource.setrlimit", lambda _, limits: None)
     budget = connection_budget(nodes, 10, 0, per_node=2, servers=servers, server_files=server_files)

@@ -149,6 +149,7 @@ def test_nodes_share_connections_where_files_are_few(
 ) -> None:
     monkeypatch.setattr("resource.getrlimit", lambda _: (1024, limit))
     monkeypatch.setattr("resource.setrlimit", lambda _, limits: None)
+    monkeypatch.setattr("knarr.load.host._usable_ports", lambda: 24_000)
     assert connection_budget(nodes, 18, 0).connections == wanted
     with pytest.raises(Refusal, match=f"this run needs 20228 open files, but the limit is {limit}") as refused:
         connection_budget(100_000, 18, 110_000)
