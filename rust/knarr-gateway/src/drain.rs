@@ -12,7 +12,7 @@ use http::{HeaderName, HeaderValue, Method, StatusCode};
 use knarr_base::rng::mix;
 
 use crate::conn::listen::Peer;
-use crate::health::POLL_FACTOR_MAX;
+use crate::health::Health;
 use crate::wire::body::ReplyBody;
 use crate::wire::reply::Reply;
 
@@ -22,21 +22,27 @@ pub const LEAVING: HeaderName = HeaderName::from_static("knarr-leaving");
 const NODE_LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/";
 /// The other masters can take this many nodes at the same moment, so nobody waits for them.
 const NODES_AT_ONCE: usize = 50;
-/// The period in which connections are released grows by this much for each node, up to [`PERIOD_MAX`].
+/// The period in which connections are released grows by this much for each node.
 const PERIOD_PER_NODE: Duration = Duration::from_millis(10);
-const PERIOD_MAX: Duration = Duration::from_secs(40);
-/// The time in which a node notices its release, and closes its connections.
-const NOTICE_TIMEOUT: Duration = Duration::from_secs(POLL_FACTOR_MAX as u64 + 2);
+/// The longest time until the last node has noticed its release. Rarer polls leave less of it for the period.
+const NOTICED_WITHIN: Duration = Duration::from_secs(50);
+/// The least time that a node gets to notice its release.
+const NOTICE_MIN: Duration = Duration::from_secs(10);
+/// The time in which a node then closes its connections.
+const CLOSED_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy)]
 struct Schedule {
     began: Instant,
     period: Duration,
+    end: Instant,
 }
 
 impl Schedule {
-    fn new(began: Instant, nodes: usize) -> Self {
-        Self { began, period: PERIOD_MAX.min(PERIOD_PER_NODE * nodes as u32) }
+    fn new(began: Instant, nodes: usize, poll_seconds: u32) -> Self {
+        let notice = NOTICE_MIN.max(Duration::from_secs(poll_seconds.into()));
+        let period = NOTICED_WITHIN.saturating_sub(notice).min(PERIOD_PER_NODE * nodes as u32);
+        Self { began, period, end: began + period + notice + CLOSED_WITHIN }
     }
 
     fn is_released(self, connection: u32, opened: Instant, now: Instant) -> bool {
@@ -56,13 +62,13 @@ pub struct Drain {
 impl Drain {
     /// Begins the drain if there are many nodes; it cannot be undone. Returns the number of nodes to wait for, which is
     /// 0 once few are left or the time is over.
-    pub fn advance(&self) -> usize {
+    pub fn advance(&self, health: &Health) -> usize {
         let nodes = self.node_count();
         if nodes <= NODES_AT_ONCE {
             return 0;
         }
-        let schedule = self.schedule.get_or_init(|| Schedule::new(Instant::now(), nodes));
-        if schedule.began.elapsed() < schedule.period + NOTICE_TIMEOUT { nodes } else { 0 }
+        let schedule = self.schedule.get_or_init(|| Schedule::new(Instant::now(), nodes, health.poll_factor(nodes)));
+        if Instant::now() < schedule.end { nodes } else { 0 }
     }
 
     fn node_count(&self) -> usize {
@@ -104,12 +110,20 @@ mod tests {
     #[test]
     fn connections_are_released_at_an_even_rate() {
         let (opened, second) = (Instant::now(), Duration::from_secs(1));
-        let schedule = Schedule::new(opened + second, 3_000);
+        let schedule = Schedule::new(opened + second, 3_000, 10);
         let released = |seconds: u32| {
             (0..3_000).filter(|number| schedule.is_released(*number, opened, schedule.began + second * seconds)).count()
         };
         assert!((0..30).all(|at| (60..140).contains(&(released(at + 1) - released(at)))));
         assert_eq!(released(30), 3_000);
-        assert_eq!(Schedule::new(opened, 100_000).period, PERIOD_MAX);
+    }
+
+    #[test]
+    fn the_last_node_polls_after_its_release_and_before_the_end() {
+        let began = Instant::now();
+        for (poll_seconds, period_seconds) in [(10, 40), (30, 20)] {
+            let schedule = Schedule::new(began, 100_000, poll_seconds);
+            assert_eq!((schedule.period.as_secs(), (schedule.end - began).as_secs()), (period_seconds, 52));
+        }
     }
 }

@@ -17,18 +17,12 @@ pub const GROUP: HeaderName = HeaderName::from_static("knarr-group");
 /// A header of /readyz with the seconds between two renewals of a node's Lease. A master that sends it also counts the
 /// probes on a node's own connection for [`POLL_FACTOR`].
 pub const LEASE_INTERVAL: HeaderName = HeaderName::from_static("knarr-lease-interval");
-/// The largest poll factor. A node must leave a failed master well within its grace period.
-pub const POLL_FACTOR_MAX: u32 = 10;
+/// The largest poll factor while Leases have their usual interval. Agents of release 0.5 accept no larger one.
+const POLL_FACTOR_USUAL_MAX: u32 = 10;
+/// The largest poll factor. A node gets no new pods until it has left a master that is frozen.
+pub const POLL_FACTOR_MAX: u32 = 30;
 /// The poll factor grows by one for every this many polling nodes.
 const POLLS_MAX: usize = 200;
-
-/// Tells nodes to poll less often as their number grows.
-pub fn set_poll_factor(reply: &mut Reply, polling_nodes: usize) {
-    let factor = (polling_nodes / POLLS_MAX + 1).min(POLL_FACTOR_MAX as usize);
-    if factor > 1 {
-        reply.headers_mut().insert(POLL_FACTOR, factor.into());
-    }
-}
 
 /// The named health checks. Each part of the server reports its own result.
 pub struct Health {
@@ -85,6 +79,19 @@ impl Health {
     /// Sets the header [`LEASE_INTERVAL`].
     pub fn set_lease_interval(&self, seconds: u32) {
         self.lease_interval_seconds.store(seconds, Relaxed);
+    }
+
+    /// The seconds between two polls of a node. They grow with the nodes, but not beyond the interval of their Leases.
+    pub fn poll_factor(&self, polling_nodes: usize) -> u32 {
+        let most = self.lease_interval_seconds.load(Relaxed).clamp(POLL_FACTOR_USUAL_MAX, POLL_FACTOR_MAX);
+        u32::try_from(polling_nodes / POLLS_MAX + 1).map_or(most, |factor| factor.min(most))
+    }
+
+    /// Tells nodes to poll less often as their number grows.
+    pub fn set_poll_factor(&self, reply: &mut Reply, polling_nodes: usize) {
+        if let factor @ 2.. = self.poll_factor(polling_nodes) {
+            reply.headers_mut().insert(POLL_FACTOR, factor.into());
+        }
     }
 
     fn upsert_check(&self, check: Check) {
@@ -185,10 +192,19 @@ mod tests {
     fn many_nodes_are_told_to_poll_less_often() {
         let factor = |connections| {
             let mut reply = text(200, "ok");
-            set_poll_factor(&mut reply, connections);
+            Health::default().set_poll_factor(&mut reply, connections);
             reply.headers().get(POLL_FACTOR).cloned()
         };
         assert_eq!([3, 200, 900, 50_000].map(factor), [None, Some(2.into()), Some(5.into()), Some(10.into())]);
+    }
+
+    #[test]
+    fn a_longer_lease_interval_permits_rarer_polls() {
+        let health = Health::default();
+        for (interval, factors) in [(10, [1, 10, 10]), (20, [1, 16, 20]), (60, [1, 16, 30])] {
+            health.set_lease_interval(interval);
+            assert_eq!([3, 3_000, 50_000].map(|nodes| health.poll_factor(nodes)), factors);
+        }
     }
 
     #[test]

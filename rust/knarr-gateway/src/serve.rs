@@ -29,7 +29,6 @@ use crate::authn::impersonate::{impersonate, requested_user};
 use crate::cold::ColdRequest;
 use crate::conn::listen::{Peer, PeerCertificate};
 use crate::gateway::Gateway;
-use crate::health;
 use crate::leadership;
 use crate::limits::account::{UserLimiter, run_fairly};
 use crate::limits::clients::{self, Client};
@@ -390,7 +389,7 @@ impl Gateway {
             }
             if let Some(mut reply) = self.health.respond(path, &call.info.query, |live| self.store_is_healthy(live)) {
                 if let Some(peer) = call.peer.filter(|_| path == "/readyz") {
-                    health::set_poll_factor(&mut reply, self.drain.count_polling_nodes(peer));
+                    self.health.set_poll_factor(&mut reply, self.drain.count_polling_nodes(peer));
                 }
                 return reply;
             }

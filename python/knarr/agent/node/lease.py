@@ -41,7 +41,8 @@ STALL_SECONDS = 50.0
 """Renewals pause when the event loop has stalled this long. It equals the usual grace period of a node."""
 REQUEST_SECONDS = 10.0
 SLOW_SECONDS = 1.0
-"""A renewal that takes this long has the forwarder probe the master, whose next regular probe may be 10 s away."""
+"""A renewal that takes this long has the forwarder probe the master, whose next regular probe may be 30 s away. So
+does one that fails."""
 FAILURES_MAX = 10
 """The node reports a failure after this many consecutive failed renewals."""
 
@@ -104,6 +105,8 @@ class Heartbeat:
                 log.warning("could not renew the lease", extra={"error": error})
                 if isinstance(error, ConnectionFailed):
                     await client.close()  # After a timeout, the connection may be dead without knowing it.
+                if self._forwarder:
+                    self._forwarder.request_probe()
                 self._steady_interval = 0
                 failures, pause = failures + 1, RETRY_SECONDS
                 if failures >= FAILURES_MAX:

@@ -9,8 +9,6 @@ use tokio::time::{sleep, sleep_until};
 use super::{Fleet, Node, USUAL_RENEWAL};
 use crate::watch::random_below;
 
-/// An agent's forwarder probes this often if its master has 1,800 nodes or more.
-const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
 /// Runs until it is aborted. It pauses while the node has failed.
@@ -19,13 +17,13 @@ pub async fn run(fleet: Arc<Fleet>, node: Arc<Node>) {
 }
 
 async fn keep_probing(fleet: &Fleet, node: &Node) {
-    sleep(random_part(PROBE_INTERVAL)).await;
+    sleep(random_part(node.connection.probe_interval())).await;
     loop {
         if node.is_running() {
             node.connection.probe().await;
             node.connection.schedule_failback(fleet.plan.return_seconds);
         }
-        sleep(PROBE_INTERVAL).await;
+        sleep(node.connection.probe_interval()).await;
     }
 }
 

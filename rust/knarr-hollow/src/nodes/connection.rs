@@ -18,6 +18,11 @@ const FAILBACK_TIMEOUT: Duration = Duration::from_secs(1);
 /// The header of /readyz in which a master announces the seconds between two renewals of a Lease.
 const LEASE_INTERVAL: &str = "knarr-lease-interval";
 
+/// The header of /readyz in which a master announces the seconds between two probes.
+const POLL_FACTOR: &str = "knarr-poll-factor";
+/// A master with 1,800 nodes or more announces at least this interval.
+const PROBE_SECONDS_MIN: u64 = 10;
+
 /// The connections of one or more nodes, which all lead to the same API server.
 #[derive(Clone)]
 pub struct Connection {
@@ -26,6 +31,8 @@ pub struct Connection {
     sibling: Option<Client>,
     /// The interval that the master has last announced; 0 for none.
     announced_seconds: Arc<AtomicU64>,
+    /// The same for the probes.
+    probe_seconds: Arc<AtomicU64>,
     pub moved: Arc<Notify>,
     /// Whether a task waits to return to the first master.
     returning: Arc<AtomicBool>,
@@ -39,6 +46,7 @@ impl Connection {
             sibling: is_agent.then(|| client.sibling()),
             client,
             announced_seconds: Arc::default(),
+            probe_seconds: Arc::default(),
             moved: Arc::default(),
             returning: Arc::default(),
             leaving: Arc::default(),
@@ -54,12 +62,17 @@ impl Connection {
         Some(Duration::from_secs(self.announced_seconds.load(Ordering::Relaxed))).filter(|each| !each.is_zero())
     }
 
+    pub fn probe_interval(&self) -> Duration {
+        Duration::from_secs(self.probe_seconds.load(Ordering::Relaxed).max(PROBE_SECONDS_MIN))
+    }
+
     /// Requests /readyz. An error is ignored, because the node's other requests notice a failed master.
     pub async fn probe(&self) {
         let Ok(response) = self.client.request_head(&readiness_check()).await else { return };
         if response.status().is_success() {
-            let seconds = response.headers().get(LEASE_INTERVAL).and_then(|value| value.to_str().ok()?.parse().ok());
-            self.announced_seconds.store(seconds.unwrap_or(0), Ordering::Relaxed);
+            let number = |name| response.headers().get(name).and_then(|value| value.to_str().ok()?.parse().ok());
+            self.announced_seconds.store(number(LEASE_INTERVAL).unwrap_or(0), Ordering::Relaxed);
+            self.probe_seconds.store(number(POLL_FACTOR).unwrap_or(0), Ordering::Relaxed);
         }
         self.follow_handover();
     }

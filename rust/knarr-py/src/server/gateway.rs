@@ -259,7 +259,7 @@ impl Gateway {
 
     /// Sends this server's nodes to other masters, if they are many. Returns how many are still worth waiting for.
     fn drain(&self) -> usize {
-        self.core.drain.advance()
+        self.core.drain.advance(&self.core.health)
     }
 
     /// The revision of the last changed CRD or APIService since the start. Returns as soon as it differs from
