@@ -11,6 +11,7 @@ from bench.harness.results import Figure, Origin
 SECTIONS = (
     "rates",
     "server-cpu",
+    "lone-writes",
     "node",
     "idle",
     "memory",
@@ -36,8 +37,9 @@ SECTIONS = (
     "scale/1000 --peer",
     "restart",
     "largest",
+    "node-cost",
     "failover/10000",
-    "failover/20000",
+    "failover/50000",
     "failover/3000 --etcd",
     "wheel",
     "build",
@@ -48,6 +50,7 @@ ONLY_PRINTED = {
     "rates": ": server CPU$",  # the section `server-cpu` has it
     "tenants": "^(agent|server|controllers): ",
     "scale": ": harness$",
+    "node-cost": "^(pods|connections at the end)",
 }
 """A section or series to a pattern for the labels that are not recorded."""
 

@@ -68,6 +68,6 @@ async def test_a_slow_renewal_has_the_master_probed_and_a_lost_one_gets_a_new_co
     async with running(heartbeat._keep_renewing(SimpleNamespace(connection=None, transport=None))):
         await asyncio.sleep(25)
         monkeypatch.setattr(api, "before", time_out)
-        for seconds, counts in ((5.5, (0, 0)), (1, (1, 0)), (9, (1, 1))):
+        for seconds, counts in ((5.5, (0, 0)), (1, (1, 0)), (9, (2, 1))):
             await asyncio.sleep(seconds)
             assert (forwarder.request_probe.call_count, api.close.await_count) == counts
