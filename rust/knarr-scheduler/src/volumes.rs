@@ -8,6 +8,9 @@
 //!                                        the claim is (`reservation.rs`)
 //! ```
 //! Source: kube-scheduler's plugins VolumeBinding, VolumeRestrictions, VolumeZone and NodeVolumeLimits.
+//!
+//! Unlike in kube-scheduler, a claim that a pod lists twice gets one volume, `selected-node` is ignored without a
+//! provisioner, and the smallest fitting `CSIStorageCapacity` is scored.
 
 mod index;
 mod matching;

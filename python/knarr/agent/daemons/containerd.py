@@ -6,6 +6,9 @@ that are hashes of this containerd's address.
 
 The process survives a crash of the agent. The next agent finds it by its command line and adopts it. Containers run
 in shims, so they survive containerd itself. Its state is cleared at the first start after a reboot.
+
+A slow host can lose a sandbox. If a connection to a pod's shim takes over 100 ms, containerd 1.7 starts a second shim
+for that pod, and ends the pod's sandbox at its own next start.
 """
 
 from __future__ import annotations

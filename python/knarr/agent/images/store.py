@@ -2,6 +2,9 @@
 
 An image has two digests: that of its manifest and that of its configuration. Docker's id is the manifest digest if
 Docker uses containerd's image store, else the config digest. The cluster's list (`sync.py`) may have either.
+
+Without containerd's image store, Docker forgets the digest of a manifest. So containerd nodes cannot fetch such an
+image from a Docker node.
 """
 
 from __future__ import annotations

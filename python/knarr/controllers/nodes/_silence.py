@@ -4,6 +4,8 @@ Each sweep records the revision of the Leases' view. A Lease's own revision then
 been renewed. No clock is compared, so neither a jump of one nor a stalled process makes a node look silent.
 A node cannot renew its Lease while the server does not respond, so each gets a whole grace period after an outage.
 A pause of this process counts as an outage, because the server on the same host may have paused too.
+
+A `renewTime` that goes backwards counts as a heartbeat too.
 """
 
 from __future__ import annotations

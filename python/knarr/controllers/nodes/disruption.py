@@ -7,6 +7,9 @@
 
 Each eviction decrements `allowed` itself and records the pod in `disruptedPods` (the gateway's `eviction.rs`). A
 pod that still exists two minutes later counts again. Source: kubernetes `pkg/controller/disruption/disruption.go`.
+
+Unlike in Kubernetes, Events are recorded only when the status changes, and all budgets of a shared pod are kept
+current.
 """
 
 from __future__ import annotations

@@ -8,6 +8,9 @@ The time counts only while this controller sees the pod and the taint, not while
 A node cannot report its recovery to a master that is slow or down, so it gets a grace period after that.
 
 Source: kubernetes `pkg/controller/tainteviction/taint_eviction.go`.
+
+If the Node of a waiting pod is deleted, the pod is left to the pod garbage collector. Kubernetes also lets the pod's
+timer run.
 """
 
 from __future__ import annotations

@@ -10,6 +10,9 @@ and the binder completes the binding.
 
 Nothing is reconciled periodically, so each key also handles the objects on the other side that its change affects.
 Source: kubernetes `pkg/controller/volume/persistentvolume/pv_controller.go` and `pkg/controller/volume/expand`.
+
+Unlike in Kubernetes, a half-finished binding is completed even if its volume is being deleted. If a claim without a
+provisioner has the annotation `selected-node`, it gets a free volume on that node, or the annotation is removed.
 """
 
 from __future__ import annotations

@@ -1,5 +1,8 @@
 """A deleted claim is removed only when no pod uses it any more. A bound claim's condition Unused says since when no
-pod needs it. Source: kubernetes `pkg/controller/volume/pvcprotection`."""
+pod needs it. Source: kubernetes `pkg/controller/volume/pvcprotection`.
+
+The condition Unused follows the cache. Kubernetes reads a fresh list of pods for it.
+"""
 
 from __future__ import annotations
 

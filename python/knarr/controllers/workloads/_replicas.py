@@ -5,6 +5,9 @@ batches (slow start), and deletes the least valuable ones first. The view counts
 to choose those to delete. Source: kubernetes `pkg/controller/replicaset/replica_set.go`, `controller_utils.go`. In
 Kubernetes, too, an adapter turns a ReplicationController into a ReplicaSet
 (`pkg/controller/replication/conversion.go`). Here, only the resource and the form of the selector differ.
+
+The order of deletion differs from that of Kubernetes. The restarts of all init containers count, not only those of
+sidecars. Pods that share a node go first even without a Deployment.
 """
 
 from __future__ import annotations

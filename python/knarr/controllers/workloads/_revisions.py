@@ -3,6 +3,8 @@ restore one.
 
 Each contains a number, and a strategic merge patch that replaces the template. The newest template has the highest
 number. Source: kubernetes `pkg/controller/history/controller_history.go`.
+
+A revision whose labels were edited stays in the history. Unlike in Kubernetes, the labels are not restored.
 """
 
 from __future__ import annotations

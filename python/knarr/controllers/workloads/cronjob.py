@@ -4,6 +4,9 @@ A Job's name contains the minute at which it was due, and the Job is not cleaned
 no time runs twice, whatever fails in between. Each reconcile first updates the status from the existing Jobs, then
 deletes old ones and starts what is due, and finally waits for the next time.
 Source: kubernetes `pkg/controller/cronjob/cronjob_controllerv2.go`.
+
+Unlike in Kubernetes, a Job that is missing from `status.active` is added again. Days on which the clock changes at
+midnight, or by half an hour, are not skipped.
 """
 
 from __future__ import annotations

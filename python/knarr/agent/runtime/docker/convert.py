@@ -103,7 +103,7 @@ def container_document(
 ) -> Document:
     """The request that creates a container. Raises RuntimeCallError for what Docker cannot do."""
     security, shared = spec.security, spec.namespaces
-    if security.supplemental_groups_strict:
+    if security.supplemental_groups_strict:  # Docker always adds the groups of the image's /etc/group.
         raise RuntimeCallError("Docker does not support supplementalGroupsPolicy Strict")
     if any(mount.recursive_readonly for mount in spec.mounts):
         raise RuntimeCallError("recursiveReadOnly is not supported on Docker")

@@ -1,6 +1,9 @@
 """The rows of the Deployment controller, and the arithmetic of a rollout. Pure; all numbers are numbers of pods.
 
 Source: kubernetes `pkg/controller/deployment/util/deployment_util.go`, `rolling.go`.
+
+Unlike in Kubernetes, a rollout goes on after a Deployment is scaled to the size of its only active ReplicaSet. Recreate
+also waits until each old set has a status for size 0.
 """
 
 from __future__ import annotations

@@ -1,6 +1,9 @@
 """A StatefulSet and its pods. Each pod has an ordinal, which determines its stable name.
 
 Source: kubernetes `pkg/controller/statefulset/stateful_set_utils.go`.
+
+An adopted pod counts even if it lacks the volumes of its claims, and the next update replaces it. Kubernetes instead
+retries a change of the pod that the API rejects.
 """
 
 from __future__ import annotations
