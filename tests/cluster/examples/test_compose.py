@@ -58,6 +58,10 @@ def test_a_project_runs_fails_with_its_cause_and_keeps_its_volume(real, tmp_path
         assert done.code == 0, done.out + done.err
         assert "warning: the volume files starts empty, but its earlier data is in the bin" in done.err
 
+    real.ok("delete", "namespace", "shop")
+    for done in (compose("up"), compose("run", "reader")):
+        assert done.code == 1 and "the volume files: it would start empty" in done.err, done.err
+
 
 def test_the_manuals_example_converts_and_keeps_its_password_in_secrets(tmp_path):
     example = re.search(r"```yaml\n(.*?)```", (ROOT / "docs/start/compose.md").read_text(), re.S)[1]

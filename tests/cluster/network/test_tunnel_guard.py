@@ -119,7 +119,7 @@ def test_the_guard_follows_the_nodes_and_their_addresses(node: Node) -> None:
 
 
 def test_the_guard_returns_after_a_flush_and_goes_with_the_tunnel(node: Node) -> None:
-    shell("nft flush ruleset")
+    shell('saved=$(nft list ruleset); nft flush ruleset; echo "$saved" | nft --check --file -')
     assert node.takes("inner", STRANGER, OWN)
     asyncio.run(node.routes.step())
     assert not node.takes("inner", STRANGER, OWN)

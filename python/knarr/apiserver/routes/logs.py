@@ -28,7 +28,7 @@ def _since_creation(context: RouteContext, user: User, query: LogQuery) -> LogQu
     """A right that comes only from a namespace reaches back to its creation, as in the history. An earlier namespace of
     the same name may have had another owner. Raises StatusError."""
     right = {"verb": "get", "group": "", "resource": "pods", "subresource": "log", "name": query.pod, "namespace": ""}
-    if query.system or not query.namespace or context.gateway.authorize(user, right)[0]:
+    if query.system or not query.namespace or context.gateway.authorize(user, {**right})[0]:
         return query
     live = context.local.request("get", "", "v1", "namespaces", name=query.namespace, query=ANY_REVISION)
     since = max(query.since or 0, parse_nanoseconds(live["metadata"]["creationTimestamp"]))
