@@ -62,7 +62,7 @@ def check_mapping(name: str, value: object) -> None:
 
 
 def check_list(name: str, value: Any, each: Check | None = None) -> None:
-    """A generator does not pass, because it would be empty at its second use."""
+    """Check a list argument. A generator does not pass, because it would be empty at its second use."""
     if not isinstance(value, (tuple, list)) and (
         isinstance(value, (str, bytes, Mapping)) or not isinstance(value, Collection)
     ):

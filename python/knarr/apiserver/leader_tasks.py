@@ -137,7 +137,7 @@ class LeaderTasks:
         self._ensure_ipv6(local, options)
 
     def _ensure_ipv6(self, local: Local, options: Options) -> None:
-        """A failure must not hold up the other tasks. The next check tries again."""
+        """Store the IPv6 ranges. A failure must not hold up the other tasks. The next check tries again."""
         if options.ipv6 is None:
             return
         try:

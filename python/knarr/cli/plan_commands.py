@@ -116,7 +116,10 @@ def _command_of(action: str) -> Command:
 
 
 def _parse(arguments: list[str]) -> tuple[str, Command, Line]:
-    """Flags may stand before the action, and their values may look like one. Files alone mean `apply`."""
+    """Split a command line.
+
+    Flags may stand before the action, and their values may look like one. Files alone mean `apply`.
+    """
     for at, action in enumerate(arguments):
         if action not in _ACTIONS:
             continue

@@ -104,7 +104,10 @@ def _compare_by_key(path: str, key: str, old: list[Object], new: list[Object]) -
 
 
 def _compare_by_position(path: str, old: list[Object], new: list[Object]) -> Iterator[FieldChange]:
-    """Equal items at the end are set aside first, so that one insertion does not shift all items after it."""
+    """Compare two lists item by item.
+
+    Equal items at the end are set aside first, so that one insertion does not shift all items after it.
+    """
     old_count = len(old)
     new_count = len(new)
     while old_count and new_count and _same(old[old_count - 1], new[new_count - 1]):

@@ -226,7 +226,10 @@ def _gaps_between(gaps: Iterable[Gap], start: datetime | None, end: datetime | N
 
 
 def _entry_key(change: Change) -> tuple[str, str]:
-    """Changes without an id have no known author, so each is an entry of its own."""
+    """The key that groups changes into entries.
+
+    Changes without an id have no known author, so each is an entry of its own.
+    """
     return change.entry or f"revision {change.revision}", change.user
 
 

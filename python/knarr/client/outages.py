@@ -36,11 +36,11 @@ class Outage:
         self._opened_at = math.inf
 
     def note_open(self) -> None:
-        """The server has accepted a stream."""
+        """Note that the server has accepted a stream."""
         self._opened_at = time.monotonic()
 
     def note_progress(self) -> None:
-        """Something new has arrived, so the next failure begins another outage."""
+        """Note that something new has arrived, so the next failure begins another outage."""
         self._failing_since = None
 
     async def pause(self, error: ApiError) -> None:

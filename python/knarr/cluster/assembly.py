@@ -60,7 +60,7 @@ def write_kubeconfig(folder: Path, port: int, path: Path) -> None:
 
 
 def controller_settings(pki: Path) -> dict[str, Any]:
-    """Nodes stay alive, however far the clock jumps."""
+    """The controllers' settings. Nodes stay alive, however far the clock jumps."""
     return {"node_grace_seconds": _NEVER, "signing_key": (pki / "ca.key").read_text()}
 
 

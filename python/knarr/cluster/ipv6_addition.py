@@ -131,7 +131,7 @@ def _new_service_cidr(added: Ipv6Ranges, existing: Sequence[Object]) -> Object:
 
 
 def _write_unchanged(config: Config, name: str) -> None:
-    """A Node gets its range with a write."""
+    """Write a Node without changing it, because a Node gets its range with a write."""
     with suppress(NotFound):
         send_to_master(config, lambda http: http.patch(NODES, name, {}))
 

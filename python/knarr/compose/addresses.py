@@ -39,7 +39,10 @@ class Addresses:
         return addresses
 
     def _site(self, ingress: Object) -> str:
-        """The name may not lead here yet, and the order of a certificate is repeated by itself."""
+        """A site's URL, after a short wait for its certificate.
+
+        The name may not lead here yet, and the order of a certificate is repeated by itself.
+        """
         (tls,) = ingress["spec"]["tls"]
         url = f"https://{tls['hosts'][0]}"
         start = asked_at = self._clock.now()

@@ -93,7 +93,10 @@ def check_accepted(stored: Stored, new: Sequence[Object], others: Sequence[Objec
 
 
 def check_pods_admitted(stored: Stored, components: Sequence[Component]) -> None:
-    """Pod Security would otherwise reject a new pod only after the old one has stopped. Raises Refusal, ApiError."""
+    """Check that the server would admit the services' pods.
+
+    Pod Security would otherwise reject a new pod only after the old one has stopped. Raises Refusal, ApiError.
+    """
     for each in components:
         pod = each.template | {"metadata": each.template["metadata"] | {"generateName": f"{each.name}-"}}
         try:

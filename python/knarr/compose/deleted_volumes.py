@@ -16,7 +16,7 @@ NAMESPACE_DELETED: Final = "it would start empty, because its namespace was dele
 
 
 def find(client: HttpClient, namespace: str, new_claims: Sequence[str]) -> list[str]:
-    """The client must be a blocking one."""
+    """The new claims that have a deleted volume in a node's bin. The client must be a blocking one."""
     try:
         deleted = finish(Bins(client).deleted_claims(SEARCH_SECONDS)) if new_claims else set()
     except ApiError:  # A tenant may not ask the nodes.

@@ -42,7 +42,10 @@ def _claims(workloads: Sequence[Object]) -> set[str]:
 
 
 def _as_running(workloads: Sequence[Object]) -> list[Object]:
-    """A service's paths count also while it does not run, and if it turns from a Job into a Deployment."""
+    """The workloads as if they were running Deployments.
+
+    A service's paths count also while it does not run, and if it turns from a Job into a Deployment.
+    """
     return [
         {
             "apiVersion": "apps/v1",

@@ -131,7 +131,10 @@ def _stop_command(move: Move) -> str:
 
 
 def _refuse_loss(http: HttpClient, move: Move, pods: Sequence[Object]) -> None:
-    """Several replicas cannot share one claim, and a new image may have its VOLUME elsewhere."""
+    """Refuse a move that would lose data.
+
+    Several replicas cannot share one claim, and a new image may have its VOLUME elsewhere.
+    """
     earlier = _declared_volumes(move.workload)
     if _declared_volumes(move.component.workload) is None:
         return
@@ -223,7 +226,10 @@ def _carry_out_move(stored: Stored, move: Move, seconds: float) -> None:
 
 
 def _replace(stored: Stored, move: Move, seconds: float) -> None:
-    """The old pod must have ended before the new one starts, and nothing may go back to it by itself."""
+    """Replace the service's pod.
+
+    The old pod must have ended before the new one starts, and nothing may go back to it by itself.
+    """
     workload = move.workload
     annotations = {key: text for key, text in annotations_of(workload).items() if key != ROLLBACK_ON_FAILURE}
     metadata = {"name": name_of(workload), "labels": workload["metadata"]["labels"], "annotations": annotations}

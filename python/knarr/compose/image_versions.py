@@ -206,7 +206,10 @@ class Images:
 
 
 def _choose_common_image(image: NodeImage, find: Callable[[str, str], NodeImage], name: str, policy: str) -> NodeImage:
-    """The nodes have different images under one tag. The registry decides if it may, and else the first node."""
+    """Choose one image if the nodes have different images under one tag.
+
+    The registry decides if it may, and else the first node.
+    """
     if policy == "IfNotPresent" and (pulled := find(name, "Always")).digest:
         image = pulled
     if not image.digest:

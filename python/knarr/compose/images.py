@@ -42,7 +42,7 @@ def building_host(components: Sequence[Component], connection: Connection, data_
 
 
 def _share_a_ca(first: Connection, second: Connection) -> bool:
-    """While the keys are replaced, a kubeconfig has two CAs."""
+    """Whether two connections trust a common CA. While the keys are replaced, a kubeconfig has two CAs."""
     return bool(first.ca and second.ca) and (first.ca.strip() in second.ca or second.ca.strip() in first.ca)
 
 

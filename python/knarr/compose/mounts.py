@@ -72,7 +72,10 @@ class Mounts:
         return [*({"name": name} | source for name, source in self._volumes.items()), *self.files.volumes()]
 
     def mounts(self) -> list[Object]:
-        """Outer directories come first. A secret or config replaces a volume at the same path."""
+        """The container's mounts.
+
+        Outer directories come first. A secret or config replaces a volume at the same path.
+        """
         mounts = self._mounts | {each["mountPath"]: each for each in self.files.mounts()}
         return [mounts[path] for path in sorted(mounts, key=PurePosixPath)]
 
@@ -259,7 +262,7 @@ class Mounts:
             self._add_tmpfs("/dev/shm", size)
 
     def _add_devices(self) -> None:
-        """A privileged container has all devices of its node, and no other one has any."""
+        """Add the service's devices. A privileged container has all devices of its node, and no other one has any."""
         keys = self._service.keys
         for device in keys.get("devices", ()):
             source, target = device.split(":")[:2] if isinstance(device, str) else (device["source"], device["target"])

@@ -86,7 +86,7 @@ class OneOff:
         return ["env", *odd] if odd else []
 
     def _create_all(self) -> None:
-        """The Job is suspended until all that it owns exists."""
+        """Create the Job and its objects. The Job is suspended until all that it owns exists."""
         component = self._component
         data = choose_versions(component, [])
         template = component.template

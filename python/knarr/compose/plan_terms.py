@@ -47,7 +47,10 @@ class ProjectChange:
                 )
 
     def _without_name_services(self, harms: Sequence[Harm]) -> list[Harm]:
-        """Each service has a Service for its name, which is down whenever its workload is. One harm says both."""
+        """The harms without those of name Services.
+
+        Each service has a Service for its name, which is down whenever its workload is. One harm says both.
+        """
         names = {
             name_of(each): service_of(each)
             for each in self.before

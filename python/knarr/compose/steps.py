@@ -66,7 +66,10 @@ class Steps:
         self._follower.run(differences.components, self._start_service, self._finish_service)
 
     def _widen_policy(self, policy: Object, *, is_in_use: bool) -> None:
-        """New pods may need what a policy adds, and old ones what it takes away."""
+        """Write a policy, widened if it is in use.
+
+        New pods may need what a policy adds, and old ones what it takes away.
+        """
         self._stored.write(handover.widened(policy, self._differences.present_of(policy)) if is_in_use else policy)
 
     def _start_service(self, component: Component) -> bool:
@@ -184,7 +187,10 @@ class Steps:
         self._leaving = [each for each in self._leaving if each not in routes]
 
     def route(self) -> None:
-        """A port must be given up before another Service can have it. Two Ingresses can share a host for a moment."""
+        """Write the Services and routes.
+
+        A port must be given up before another Service can have it. Two Ingresses can share a host for a moment.
+        """
         differences = self._differences
         routes = [item for each in differences.components for item in (*each.names, *each.routes)]
         wanted = {address for each in routes for address in handover.public_addresses(each)}

@@ -114,7 +114,7 @@ class Stored:
         finish(self.client.patch(RESOURCES[item["kind"]], name_of(item), patch, self.namespace))
 
     def delete(self, items: Iterable[Object]) -> None:
-        """An object stays until its pods have gone."""
+        """Delete objects. An object stays until its pods have gone."""
         for item in items:
             resource = RESOURCES.get(item["kind"], resources.PODS)
             propagation = "Foreground" if item["kind"] in WORKLOADS else ""

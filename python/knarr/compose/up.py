@@ -230,7 +230,10 @@ class Up(Change):
         return [each for each in deployments if name_of(each) in running - stranded]
 
     def must_follow(self, client: Object, replaced: Sequence[Object]) -> bool:
-        """A proxy does so even if `up` has not selected it."""
+        """Whether a client must restart after the replaced workloads.
+
+        A proxy must, even if `up` has not selected it.
+        """
         names = {name_of(each) for each in replaced if each["kind"] != "Job" or not self.is_migration(each)}
         if component := self._components.get(name_of(client)):
             return not names.isdisjoint(map(object_name, self.differences.followed_by(component)))
@@ -271,7 +274,7 @@ class _CopySwitch:
         return item
 
     def check(self, workloads: Sequence[Object]) -> None:
-        """The plan's report has the pods that cannot start."""
+        """Check nothing: the plan's report has the pods that cannot start."""
 
     def sleep(self, seconds: float) -> None:
         finish(self._mirror.sleep(seconds))

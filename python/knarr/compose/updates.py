@@ -67,7 +67,7 @@ def _check_parallelism(section: Keys, updates: Updates, replicas: int) -> None:
 
 
 def _check_rollback_config(section: Keys, updates: Updates) -> None:
-    """A rollback is an update like any other, so it cannot have settings of its own."""
+    """Check `rollback_config`. A rollback is an update like any other, so it cannot have settings of its own."""
     way = "remove it, or give `update_config` the same value"
     if _starts_first(section, updates.starts_first) != updates.starts_first:
         section.refuse("order", "must be the same as for updates", way)

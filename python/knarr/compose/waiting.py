@@ -77,7 +77,7 @@ class Follower:
         self._tolerated.add(title)
 
     def count_as_settled(self, title: str) -> None:
-        """This Job has been running since an earlier `up`, so it needs no watching."""
+        """Do not watch this Job, which has been running since an earlier `up`."""
         self._settled.add(title)
 
     def is_done(self, title: str) -> bool:
@@ -154,7 +154,10 @@ class Follower:
         self._switch.check([each.workload for each in components if self._must_work(each)])
 
     def _must_work(self, component: Component) -> bool:
-        """A task's own result is known here, with its exit code. A new service without `restart` may be a task too."""
+        """Whether a service must keep running.
+
+        A task's own result is known here, with its exit code. A new service without `restart` may be a task too.
+        """
         restarts = component.restarts
         is_server = not restarts.is_job and (restarts.is_stated or component.title in self._required)
         return is_server and component.title not in self._tolerated

@@ -254,7 +254,7 @@ class Archive:
 
 @contextmanager
 def _open_zstd(file: IO[bytes]) -> Iterator[IO[bytes] | None]:
-    """Python has no module for zstd before 3.14."""
+    """Decompress with the program zstd. Python has no module for zstd before 3.14."""
     if shutil.which("zstd") is None:
         raise ArchiveError(f"{file.name} is compressed with zstd, which is not installed", "apt-get install zstd")
     command = ["zstd", "--decompress", "--stdout", "--quiet", "--long=31"]

@@ -109,7 +109,10 @@ _Record = TypeVar("_Record", Check, Hold)
 
 
 def is_bad_status(status: int, status_max: int) -> bool:
-    """A login or a rate limit may be just what a release adds. 400 is Django's answer to an unknown host."""
+    """Whether an HTTP status fails the gate.
+
+    A login or a rate limit may be just what a release adds. 400 is Django's answer to an unknown host.
+    """
     return status > status_max and (status >= 500 or status in (400, 404, 410, 421, LOOP_STATUS))
 
 
@@ -183,7 +186,7 @@ def _given_fields(record: Check | Hold) -> dict[str, Any]:
 
 
 def _record(kind: type[_Record], entry: object, **known: Any) -> _Record | None:
-    """Unknown keys are ignored, because a later release may add some."""
+    """Parse one record. Unknown keys are ignored, because a later release may add some."""
     if not isinstance(entry, dict):
         return None
     defaults = {"port": 0, **kind._field_defaults}

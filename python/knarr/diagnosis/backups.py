@@ -110,7 +110,10 @@ class _Survey:
         return []
 
     def _add_unscheduled(self, claim: Object, volume: Object) -> None:
-        """While backups are off, no master tells the owner that the claim's interval is ignored."""
+        """Note a backup interval that has no effect.
+
+        While backups are off, no master tells the owner that the claim's interval is ignored.
+        """
         every, state = annotations_of(claim).get(EVERY_ANNOTATION), state_of(volume, self._inquiry.now)
         if every is not None and state and not (state.due or state.interval.notice or state.verdict == "excluded"):
             notice = f"{describe_request(every)} has no effect, because no backup is scheduled"

@@ -101,7 +101,7 @@ def _port_mistakes(table: Entrances, row: Entrance, used: set[int]) -> Iterator[
 
 
 def _is_service_port_mistake(row: Entrance, end: Obstacle, used: set[int]) -> bool:
-    """The number is right if the pods have such a port too."""
+    """Whether a policy names the Service's port by mistake. The number is right if the pods have such a port too."""
     if "servicePort" not in end.fields:
         return False
     declared = (port[1] for each in row.way.targets for port in each.replicas.sample.ports)

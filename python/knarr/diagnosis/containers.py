@@ -62,7 +62,10 @@ class Container:
 
     @property
     def restart_policy(self) -> str:
-        """A sidecar has the pod's policy here, because it is stopped when the main containers have ended."""
+        """The container's restart policy.
+
+        A sidecar has the pod's policy here, because it is stopped when the main containers have ended.
+        """
         own = None if self.is_init or self.is_sidecar else self.spec.get("restartPolicy")
         return str(own or self.pod["spec"].get("restartPolicy", ""))
 

@@ -171,8 +171,8 @@ class _Index:
 
 
 def _identity(volume: Object) -> str:
-    """The name of a provisioned local volume is unique, and stays when it is moved or comes back from the bin. Any
-    other PersistentVolume may be created again with the same name for another place."""
+    """The identity of a volume's data. The name of a provisioned local volume is unique, and stays when it is moved or
+    comes back from the bin. Any other PersistentVolume may be created again with the same name for another place."""
     spec = volume["spec"]
     if "csi" in spec:
         return f"{at(spec, 'csi', 'driver')}/{at(spec, 'csi', 'volumeHandle')}"

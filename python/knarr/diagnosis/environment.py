@@ -75,7 +75,7 @@ def has_own_lookup(spec: Object, host: str) -> bool:
 
 
 def _values(container: Object) -> dict[str, str]:
-    """The value is "" if it comes from another object, or is a long text."""
+    """A container's variables. A value is "" if it comes from another object, or is a long text."""
     values = {each["name"]: each.get("value") or "" for each in (container.get("env") or ())[:_VARIABLES_MAX]}
     return {name: "" if len(text) > _VALUE_LENGTH_MAX or "\n" in text else text for name, text in values.items()}
 

@@ -18,7 +18,10 @@ _TRIAL_PATH: Final = "/knarr/v1/webhook-trial"
 
 
 async def check_webhooks(inquiry: Inquiry, configuration: Object) -> Verdict:
-    """A webhook has no status, so this looks at its backend, and lets a master try a connection."""
+    """Check a configuration's webhooks.
+
+    A webhook has no status, so this looks at its backend, and lets a master try a connection.
+    """
     causes = [
         cause
         for each in configuration.get("webhooks") or ()

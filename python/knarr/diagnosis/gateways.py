@@ -93,7 +93,10 @@ def _is_accepted(item: Object) -> bool:
 
 
 def _backends(route: Object) -> list[tuple[str, Backend]]:
-    """Services of other namespaces are left to the conditions, because the user may not read them."""
+    """A route's backends in its own namespace.
+
+    Services of other namespaces are left to the conditions, because the user may not read them.
+    """
     found = (each for rule in entries_at(route, "spec", "rules") for each in rule_backends(route, rule))
     return [("requests", each) for each in found if each and each.namespace == namespace_of(route)]
 

@@ -18,8 +18,9 @@ _COMPARED_MAX: Final = 20  # releases, and Services
 
 
 async def mixed_release_causes(inquiry: Inquiry, service: Object, pods: list[Pod]) -> list[Cause]:
-    """One Service for two releases is a canary or a blue-green set-up, and a headless one may let them find each
-    other. It is suspect only if another release has its own Service with the same selector."""
+    """The causes for a Service that selects pods of several releases. One Service for two releases is a canary or a
+    blue-green set-up, and a headless one may let them find each other. It is suspect only if another release has its
+    own Service with the same selector."""
     if service["spec"].get("clusterIP") == "None":
         return []
     for label in _RELEASE_LABELS:

@@ -138,7 +138,10 @@ async def _is_shared(inquiry: Inquiry, pod: Pod, claim: str) -> bool:
 
 
 async def _stray_data_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause:
-    """A Job may work in its own layer, and store only the result. A shared claim may wait for another's files."""
+    """The cause for data beside a claim.
+
+    A Job may work in its own layer, and store only the result. A shared claim may wait for another's files.
+    """
     is_certain = trouble.state == "data-beside-claim" and not pod.runs_once and pod.controller[1:2] != ("Job",)
     severity: Severity = "error" if is_certain and not await _is_shared(inquiry, pod, trouble.claim) else "warning"
     text = f"container {trouble.container} writes outside its volumes, while claim {trouble.claim} has no data"
@@ -151,7 +154,7 @@ async def _stray_data_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where:
 
 
 def _image_volume_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause | None:
-    """A task's files are meant to end with it."""
+    """The cause for data in an image's VOLUME. A task's files are meant to end with it."""
     if pod.runs_once or pod.controller[1:2] == ("Job",):
         return None
     text = f"container {trouble.container} has data in its image's VOLUME {trouble.path}, which is in no claim"
@@ -165,7 +168,10 @@ def _image_volume_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: Obj
 
 
 async def _killed_process_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause:
-    """A single victim may have been a command that was to run only once."""
+    """The cause for a process that was killed for memory.
+
+    A single victim may have been a command that was to run only once.
+    """
     text = f"container {trouble.container} runs on, but a process of it was killed because memory ran out"
     evidence = f"the kernel has killed {trouble.detail or 'a process'} in pod {pod.name}"
     hint = "raise resources.limits.memory, or make it use less"
@@ -199,7 +205,10 @@ async def _unwritable_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where:
 
 
 async def _host_path_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause:
-    """The host may fill the directory for a container that only reads it, so only a complaint shows harm."""
+    """The cause for a hostPath that the container cannot write to.
+
+    The host may fill the directory for a container that only reads it, so only a complaint shows harm.
+    """
     with inquiry.reader.ignoring_denials():
         item = pod.stub() | {"spec": {"nodeName": pod.node}}
         lines = await inquiry.reader.log(item, trouble.container, previous=False, is_for_fault=True) or []

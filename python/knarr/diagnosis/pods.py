@@ -138,7 +138,10 @@ def _containers(inquiry: Inquiry, pod: Object) -> Iterator[Container]:
 
 
 async def _container_causes(inquiry: Inquiry, pod: Object, containers: Iterable[Container]) -> list[Cause]:
-    """Explaining one container may read the whole pod, so this stops after a limited number of causes."""
+    """The causes of a pod's containers.
+
+    Explaining one container may read the whole pod, so this stops after a limited number of causes.
+    """
     causes: list[Cause] = []
     for container in containers:
         causes += await check_container(container)

@@ -40,7 +40,10 @@ class _Use(NamedTuple):
 
 
 async def external_name_causes(inquiry: Inquiry, service: Object) -> list[Cause]:
-    """An ingress controller may use such an address without DNS, so only a workload's use of the name is an error."""
+    """The causes for an ExternalName that is an IP address.
+
+    An ingress controller may use such an address without DNS, so only a workload's use of the name is an error.
+    """
     target, name = service["spec"]["externalName"], name_of(service)
     try:
         ip_address(target.removesuffix("."))
@@ -55,7 +58,10 @@ async def external_name_causes(inquiry: Inquiry, service: Object) -> list[Cause]
 
 
 async def pod_name_causes(inquiry: Inquiry, stateful_set: Object) -> list[Cause]:
-    """Many StatefulSets have no Service and need none. It counts only if a workload uses the name of a pod."""
+    """The causes for pods that have no DNS names.
+
+    Many StatefulSets have no Service and need none. The lack counts only if a workload uses the name of a pod.
+    """
     namespace, domain = namespace_of(stateful_set), stateful_set["spec"].get("serviceName") or ""
     if not stateful_set["spec"]["replicas"] or not (flaw := await _why_nameless(inquiry, stateful_set, domain)):
         return []
@@ -76,7 +82,10 @@ async def pod_name_causes(inquiry: Inquiry, stateful_set: Object) -> list[Cause]
 
 
 async def _why_nameless(inquiry: Inquiry, stateful_set: Object, domain: str) -> str:
-    """The Service need not be headless: one with a cluster IP gives names to its pods too."""
+    """Why a StatefulSet's pods have no DNS names, or "".
+
+    The Service need not be headless: one with a cluster IP gives names to its pods too.
+    """
     if not domain:
         return "it has no serviceName"
     service = await inquiry.reader.get(SERVICES, domain, namespace_of(stateful_set), optional=True)
@@ -103,7 +112,10 @@ async def _uses(inquiry: Inquiry, namespace: str) -> list[_Use]:
 
 
 def _hosts_of(workload: Object) -> Iterator[str]:
-    """A variable in a host is taken for the name of the first pod, or for its ordinal."""
+    """The host names that a workload uses.
+
+    A variable in a host is taken for the name of the first pod, or for its ordinal.
+    """
     spec = at(workload, "spec", "template", "spec") or {}
     for container in (*(spec.get("initContainers") or ()), *(spec.get("containers") or ())):
         variables = (f"{each['name']}={each.get('value', '')}" for each in container.get("env") or ())

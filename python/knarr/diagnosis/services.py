@@ -155,7 +155,7 @@ async def _workload_causes(inquiry: Inquiry, service: Object, workload: Object) 
 
 
 def _severity_by_age(inquiry: Inquiry, service: Object) -> Severity:
-    """A Service is often created just before its backends."""
+    """The severity of a Service's fault. A Service is often created just before its backends."""
     return inquiry.severity(service["metadata"]["creationTimestamp"], REACTION_SECONDS, "error")
 
 

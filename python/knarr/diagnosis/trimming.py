@@ -54,7 +54,7 @@ def drop_unused_fields(resource: Resource, item: Object) -> Object:
 
 
 def count_ready_endpoints(endpoint_slice: Object) -> int:
-    """The slice may be whole or trimmed."""
+    """Count a slice's ready endpoints. The slice may be whole or trimmed."""
     if "ready" in endpoint_slice:
         return int(endpoint_slice["ready"])
     return sum(at(each, "conditions", "ready") is not False for each in endpoint_slice.get("endpoints") or ())

@@ -167,7 +167,10 @@ async def _pod_causes(inquiry: Inquiry, item: Object, pods: list[Pod] | None) ->
 
 
 def _failed_pod_causes(inquiry: Inquiry, item: Object, pods: list[Pod]) -> list[Cause]:
-    """Failed pods are replaced, so they are only a warning, unless their replacements keep failing too."""
+    """The causes for a workload's failed pods.
+
+    Failed pods are replaced, so they are only a warning, unless their replacements keep failing too.
+    """
     failed = [json_loads(pod.encoded) for pod in pods if pod.phase == "Failed" and not pod.deleted]
     if not failed:
         return []

@@ -2,7 +2,7 @@
 
 
 def encode_varint(number: int) -> bytes:
-    """A negative number is written as its two's complement in 64 bits."""
+    """Encode a number as a varint. A negative number is written as its two's complement in 64 bits."""
     if number < 0:
         number += 2**64
     out = bytearray()

@@ -80,7 +80,10 @@ def check_labels(name: str, labels: Mapping[str, Any] | None) -> None:
 
 
 def check_selector(selector: Mapping[str, Any] | None) -> None:
-    """A map of labels is not accepted, because an empty one selects nothing, and an empty LabelSelector everything."""
+    """Check a LabelSelector.
+
+    A map of labels is not accepted, because an empty one selects nothing, and an empty LabelSelector everything.
+    """
     if selector is None:
         return
     check_mapping("selector", selector)

@@ -97,7 +97,10 @@ def controller(
 
 
 def _refuse_takeover(plan: Plan, owner: Row, owned: Mapping[Resource, type[Row]], views: Views) -> None:
-    """Otherwise whoever may create an owner could overwrite another's object, and delete it with the owner."""
+    """Refuse to apply an object that the owner does not control.
+
+    Otherwise whoever may create an owner could overwrite another's object, and delete it with the owner.
+    """
     controlled = {each.uid for row in owned.values() for each in core_lens(views, row).controlled_by(owner.uid)}
     for write in plan.writes:
         if write.is_apply and write.resource in owned and (write.body.get("metadata") or {}).get("ownerReferences"):

@@ -53,14 +53,14 @@ class _Parent:
         return self.receive()
 
     def _exit_on_hangup(self) -> None:
-        """The main thread may be busy for a long time."""
+        """Exit when the parent closes the pipe. The main thread may be busy for a long time."""
         poller = select.poll()
         poller.register(sys.stdin.fileno(), select.POLLHUP)
         poller.poll()
         self.exit_now()
 
     def exit_now(self) -> NoReturn:
-        """Nothing of the copy is worth an orderly stop."""
+        """Remove the copy's folder and exit at once. Nothing of the copy is worth an orderly stop."""
         shutil.rmtree(self._folder, ignore_errors=True)
         os._exit(0)
 

@@ -62,7 +62,10 @@ def touched_workloads(before: Moment, after: Moment) -> set[Ref]:
 def path_harms(
     before: Moment, after: Moment, touched: set[Ref], takeovers: dict[Ref, list[Ref]]
 ) -> Iterator[Harm | Unknown]:
-    """A deleted claim is not reported here, because `claim-deleted` names its paths."""
+    """The harms to the data at the workloads' paths.
+
+    A deleted claim is not reported here, because `claim-deleted` names its paths.
+    """
     heirs = {
         _object_ref(before, ref): [_object_ref(after, each) for each in others] for ref, others in takeovers.items()
     }
@@ -95,7 +98,10 @@ def _has_kept_claim(before: State, after: State, key: Key) -> bool:
 
 
 def _possible_move(before: Moment, after: Moment, ref: Ref) -> Iterator[Unknown]:
-    """The copy's scheduler has left a pod with its host's directory, but the real one may choose another node."""
+    """The unknown for a pod that may leave its hostPath.
+
+    The copy's scheduler has left a pod with its host's directory, but the real one may choose another node.
+    """
     is_replaced = before.uids(ref) - after.uids(ref) and after.uids(ref) - before.uids(ref)
     if ref.kind == "DaemonSet" or not is_replaced or '"hostPath"' not in after.outlines.workloads.get(ref, ""):
         return

@@ -144,7 +144,7 @@ class _Replay:
             yield _line(failure, keys, self._impact(keys, is_lasting=is_lasting), is_lasting=is_lasting)
 
     def _impact(self, keys: Iterable[Key], *, is_lasting: bool) -> Impact:
-        """The pods of a lost node are replaced only after minutes."""
+        """Whether an outage is lasting or brief. The pods of a lost node are replaced only after minutes."""
         rows = (self._old_rows[each] for each in keys if each in self._old_rows)
         return "lasting" if is_lasting or any(each.way.nodes & self._lost_nodes for each in rows) else "brief"
 

@@ -93,7 +93,7 @@ class Inventory:
         self._revision = revision
 
     def written_since(self, revision: int, resource: Resource) -> set[Ref]:
-        """All objects count as written if the store no longer knows."""
+        """The objects that were written since a revision. All objects count as written if the store no longer knows."""
         changed = self.server.machinery.changed_keys(*place_of(resource), revision)
         if changed is None:
             changed = [f"{namespace_of(each)}/{name_of(each)}" for each in self.objects(resource)]
@@ -108,7 +108,7 @@ class Inventory:
     def request(
         self, verb: str, resource: Resource, key: Key, body: Object | None = None, subresource: str = ""
     ) -> Object:
-        """A patch is a strategic one. Raises StatusError."""
+        """Send a request to the copy. A patch is a strategic one. Raises StatusError."""
         content_type = "application/strategic-merge-patch+json" if verb == "patch" else "application/json"
         return self.server.local.request(verb, *place_of(resource), *key, subresource, None, body, content_type)
 

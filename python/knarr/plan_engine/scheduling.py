@@ -105,7 +105,10 @@ def _has_verdict(pod: Object | None) -> bool:
 
 
 def _is_decided(pod: Object | None) -> bool:
-    """A pod gets no verdict while it waits for a ResourceClaim from a template."""
+    """Whether the scheduler is done with a pod.
+
+    A pod gets no verdict while it waits for a ResourceClaim from a template.
+    """
     if pod is None or any(each.name is None for each in pod_claims(pod)):
         return True
     return _has_verdict(pod) or bool(pod["status"].get("nominatedNodeName"))

@@ -104,7 +104,10 @@ class WorkloadChecks:
         return takeovers
 
     def _doubtful_images(self, before: Moment, after: Moment, refs: set[Ref]) -> Iterator[Unknown]:
-        """The real scheduler may choose another node than the copy's, and a node may not tell all of its images."""
+        """The unknowns about images that a node may lack.
+
+        The real scheduler may choose another node than the copy's, and a node may not tell all of its images.
+        """
         for ref in sorted(refs & after.outlines.workloads.keys()):
             workload = after.outlines.workload(ref)
             spec = pod_spec_of(workload)

@@ -142,7 +142,10 @@ class Cleaner:
         return base64.b64decode(self._mask_encoded(_encode(text))).decode()
 
     def _mask_encoded(self, encoded: str) -> str:
-        """A mask is JSON, because some types of Secret require that. One that returns from the copy stays as it is."""
+        """Mask a value in base64.
+
+        A mask is JSON, because some types of Secret require that. One that returns from the copy stays as it is.
+        """
         encoded = "".join(encoded.split())  # Line breaks mean nothing in base64.
         if encoded not in self._masks:
             digest = hmac.digest(self._key, encoded.encode(errors="replace"), "sha256")
@@ -167,7 +170,7 @@ def _without(fields: Object, *names: str) -> Object:
 
 
 def _ready_to_bind(devices: Iterable[Object]) -> list[Object]:
-    """A copy has no driver that would report on the conditions."""
+    """The devices without their binding conditions. A copy has no driver that would report on the conditions."""
     return [_without(each, "bindingConditions", "bindingFailureConditions") for each in devices]
 
 

@@ -87,7 +87,10 @@ def _objects_sentence(report: Content) -> str:
 
 
 def _object_lines(report: Content) -> Iterator[str]:
-    """Deletions come first, and then updates, because a new object rarely does harm."""
+    """The lines that list the changed objects.
+
+    Deletions come first, and then updates, because a new object rarely does harm.
+    """
     ranked = sorted(report.objects, key=lambda each: ("delete", "update", "create").index(each.action))
     for each in ranked[:_OBJECTS_SHOWN_MAX]:
         fields = [field.replace(_POD_SPEC, "", 1) for field in each.fields[:_FIELDS_SHOWN_MAX]]
@@ -141,7 +144,10 @@ def _findings(report: Content) -> Iterator[_Finding]:
 
 
 def _finding_lines(report: Content) -> Iterator[str]:
-    """The worst come first. If not all fit, each label is shown once before any is shown twice."""
+    """The lines that list the findings.
+
+    The worst come first. If not all fit, each label is shown once before any is shown twice.
+    """
     seen: Counter[str] = Counter()
     turns = []
     for each in sorted(_findings(report)):

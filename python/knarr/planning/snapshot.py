@@ -179,7 +179,10 @@ class Snapshot:
         ]
 
     def _is_owner_copied(self, owner: Object, namespace: str) -> bool:
-        """A custom kind counts as copied: if it turns out to be unreadable, the copy does not serve it."""
+        """Whether the copy has an owner.
+
+        A custom kind counts as copied: if it turns out to be unreadable, the copy does not serve it.
+        """
         key = owner.get("apiVersion", "").rpartition("/")[0], owner["kind"]
         if key[0] not in BUILT_IN_GROUPS:
             self._referenced.add(key)

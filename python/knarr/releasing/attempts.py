@@ -131,7 +131,10 @@ def _discard_rest(connection: socket.socket) -> None:
 
 
 def _is_special(address: str) -> bool:
-    """Anybody may write an address into a Service, and a cloud's metadata service has a link-local one."""
+    """Whether an address is a special one that must not be tried.
+
+    Anybody may write an address into a Service, and a cloud's metadata service has a link-local one.
+    """
     try:
         parsed = ip_address(address)
     except ValueError:

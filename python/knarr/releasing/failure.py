@@ -309,7 +309,7 @@ def _has_gone(job: Write, seen: Collection[ObjectRef]) -> bool:
 
 
 def _is_same(known: ObjectRef, given: ObjectRef) -> bool:
-    """A caller's object may lack its namespace."""
+    """Whether two references mean the same object. A caller's object may lack its namespace."""
     return (known.kind, known.name) == (given.kind, given.name) and given.namespace in ("", known.namespace)
 
 

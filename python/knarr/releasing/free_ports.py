@@ -100,7 +100,10 @@ def _uses(node: Object, port: Port) -> bool:
 
 
 def _is_bound(node: Object, address: str, port: Port) -> bool:
-    """A node does not report its loopback address, so that is tried if the node is this machine."""
+    """Whether a port is in use on a node.
+
+    A node does not report its loopback address, so that is tried if the node is this machine.
+    """
     if address not in ("127.0.0.1", "::1") or port[0] != "TCP":
         return not address and _uses(node, port)
     own = (each["address"] for each in at(node, "status", "addresses") or () if each["type"] == "InternalIP")

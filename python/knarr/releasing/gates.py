@@ -92,7 +92,10 @@ class Gates:
         ]
 
     def _port_by_name(self, trial: Trial, declared: set[int]) -> list[int]:
-        """A port is still wanted if the new pod declares it. Without any declared port, a pod's only port is."""
+        """The ports to check for a Service without ports.
+
+        A port is still wanted if the new pod declares it. Without any declared port, a pod's only port is.
+        """
         if not trial.check:
             return []
         port = trial.check.port
@@ -111,7 +114,10 @@ def _is_published(service: Object) -> bool:
 
 
 def _check_at(trial: Trial, port: int) -> Check:
-    """A proxy may change a request, so only what the old pod itself answered is asked of the new one."""
+    """The check for a new pod's port.
+
+    A proxy may change a request, so only what the old pod itself answered is asked of the new one.
+    """
     status = trial.inside.status or (trial.outside.status if trial.key.kind == "published" else 0)
     if not (trial.check and 0 < status < 500):
         return Check(port)

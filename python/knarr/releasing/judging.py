@@ -114,7 +114,7 @@ def of_new(
 
 
 def is_bad_gateway(trial: Trial) -> bool:
-    """503 may be a page that announces maintenance."""
+    """Whether a trial got 502 or 504. 503 may be a page that announces maintenance."""
     return (trial.outside.status or trial.inside.status) in (502, 504)
 
 

@@ -103,7 +103,10 @@ class ManifestChange(Change):
         return [*self._writes.values(), *removals]
 
     def _check_successors(self) -> None:
-        """Removals come last, so a renamed workload would run beside its predecessor on the same data."""
+        """Refuse a new workload that shares a claim with a removed one.
+
+        Removals come last, so a renamed workload would run beside its predecessor on the same data.
+        """
         leaving = {claim: each.ref for each in self._removals for claim in _claims(each.item)}
         for ref, write in self._writes.items():
             for claim in (_claims(write.after) - _claims(write.before)) & leaving.keys():

@@ -31,7 +31,10 @@ _LASTING_DOUBTS: Final = ("data-at-risk", "finalizer", "not-read", "operator")
 
 
 def obstacles(report: PlanReport, writes: Sequence[Write]) -> list[Harm]:
-    """An address may stop answering only if the release removes that very route or port."""
+    """The harms that stop a release.
+
+    An address may stop answering only if the release removes that very route or port.
+    """
     mistyped = _routes_with_replaced_address(writes) | {each[1:] for each in unpublished_services(writes)}
 
     def is_obstacle(harm: Harm) -> bool:

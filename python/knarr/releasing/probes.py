@@ -215,7 +215,10 @@ class Probes:
         ]
 
     def _closed_ports(self, survey: Survey, after: dict[Key, Trial]) -> Iterator[Complaint]:
-        """A Service without ports has a row only while a pod listens, so a closed port leaves no row."""
+        """The complaints about ports that have closed.
+
+        A Service without ports has a row only while a pod listens, so a closed port leaves no row.
+        """
         for key, trial in self._before.items():
             if key in after or not (trial.check and trial.is_by_name) or trial.source not in survey.items:
                 continue

@@ -110,7 +110,7 @@ class Turn:
         self._ended.set()
 
     def drop(self) -> None:
-        """Nothing is left to continue."""
+        """Delete the record, because nothing is left to continue."""
         with self._lock, suppress(ApiError):
             self._ended.set()
             self._delete_own()

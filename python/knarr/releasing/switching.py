@@ -119,7 +119,7 @@ class Switching:
         self.wait(workloads)
 
     def follow(self, ref: ObjectRef) -> None:
-        """This workload has got another template."""
+        """Follow a workload that has got another template."""
         self._done.discard(ref)
         self.followed.add(ref)
 
@@ -142,7 +142,7 @@ class Switching:
         return [ref for ref in gated if any(map(is_untried, self.rollouts[ref].new_pods))]
 
     def _refs(self, workloads: Sequence[Object]) -> list[ObjectRef]:
-        """A caller's objects may lack their namespace."""
+        """The references of the followed workloads among these. A caller's objects may lack their namespace."""
         names = {(each["kind"], namespace_of(each), name_of(each)) for each in workloads if runs_now(each)}
         return [ref for ref in self.followed if ref[1:] in names or (ref.kind, "", ref.name) in names]
 

@@ -111,7 +111,10 @@ def _must_keep_running(pod: Object, name: str) -> bool:
 
 
 def _is_wrong_answer(hold: Hold, old_ports: Collection[int]) -> bool:
-    """A slow starter may open another port first, such as one for metrics. Its predecessor then had both."""
+    """Whether a held pod gives a wrong answer, and is not merely slow.
+
+    A slow starter may open another port first, such as one for metrics. Its predecessor then had both.
+    """
     if hold.reason is HoldReason.NOT_LISTENING:
         open_ports = {int(port) for each in hold.detail.split(", ") if (port := each.rpartition(":")[2]).isdecimal()}
         return bool(open_ports) and not {hold.port, *open_ports} <= set(old_ports)

@@ -153,6 +153,9 @@ class Verifying:
         return self._last.untried
 
     def unknowns(self) -> list[Unknown]:
-        """An error is no failure without a better answer from before, because other paths may work."""
+        """The unknowns for entrances that answer with an error.
+
+        An error is no failure without a better answer from before, because other paths may work.
+        """
         erring = [*self._last.erring, *(self._last.still_erring if self._change.is_strict else ())]
         return [unknown("entrance", ref_of(each.item), f"whether any path works: {each.text}") for each in erring]

@@ -262,7 +262,10 @@ def _read_objects(given: Any, typed: bool = False) -> list[Any]:
 
 
 def _check_pod(pod: Mapping[str, Any]) -> None:
-    """An object without a kind counts as a Pod, so reject those that would become a pod without any requests."""
+    """Check that an object is a Pod.
+
+    An object without a kind counts as a Pod, so reject those that would become a pod without any requests.
+    """
     spec = pod.get("spec")
     if "containers" in pod:
         raise InputError("expected a Pod with its containers under `spec`, not a pod's spec")

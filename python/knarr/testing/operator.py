@@ -114,7 +114,10 @@ class StrictOperator(Operator):
                 time.sleep(_POLL_SECONDS)
 
     def _finish(self, loop: asyncio.AbstractEventLoop) -> None:
-        """A short test would otherwise end before endless writes are recognized."""
+        """Let the operator come to rest at the end of a test.
+
+        A short test would otherwise end before endless writes are recognized.
+        """
         if self.has_test_failed or self._ended.done():
             return
         self._is_finishing = True

@@ -147,7 +147,10 @@ def _only_reads_volumes(entry: Entry) -> bool:
 
 
 def _refuse_later_gap(history: History, entry: Entry) -> None:
-    """The user may mean a change that was not recorded, and not this older one. Raises UndoFailed."""
+    """Refuse an entry that a gap follows.
+
+    The user may mean a change that was not recorded, and not this older one. Raises UndoFailed.
+    """
     if ends := [gap.until for gap in history.gaps if gap.until > entry.changes[-1].time]:
         until = local_time(max(ends), round_up=True)
         message = f"your last change may be missing, because the history has a gap until {until}"

@@ -101,7 +101,10 @@ def _with_status_guard(step: Step) -> Step:
 
 
 def _is_left_to_operator(step: Step, owners: set[str]) -> bool:
-    """A workload must not start while its operator does not know what it has done before."""
+    """Whether the operator is to create this object instead of the undo.
+
+    A workload must not start while its operator does not know what it has done before.
+    """
     is_owned = step.action == "create" and controller_uid(step.before) in owners
     return is_owned and recreation.is_replaceable(step.key, step.before)
 

@@ -49,7 +49,10 @@ def data_differences(facts: Facts, plan: UndoPlan, needs: Iterable[Need]) -> tup
 
 
 def suspect_deletions(facts: Facts, plan: UndoPlan) -> Iterator[Note]:
-    """An operator may delete claims that nothing ties to its object. That is a guess, so they stay deleted."""
+    """Notes about claims that an operator may have deleted.
+
+    An operator may delete claims that nothing ties to its object. That is a guess, so they stay deleted.
+    """
     planned = {step.key for step in plan.steps}
     custom = [step.key for step in plan.steps if step.key.is_custom and step.action in ("create", "update")]
     for claim in known_keys(facts, kinds.PERSISTENT_VOLUME_CLAIMS) if custom else ():
@@ -102,7 +105,7 @@ def _difference(facts: Facts, need: Need, bodies: dict[Key, Object]) -> _Differe
 
 
 def _hint_to_keep_data(facts: Facts, claim: Key, volume: Object | None) -> str:
-    """The deletion of a claim cannot be stopped, and ends with its pods."""
+    """The hint for a claim that is being deleted. The deletion of a claim cannot be stopped, and ends with its pods."""
     if volume is None or volumes.is_lost_with_claim(facts, volume):
         return f"its data may be lost for good when its pods stop. `knarr why {claim.arguments}` says how to keep it"
     user = claims_in_use(facts).get(claim, "its workload")

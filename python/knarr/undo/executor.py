@@ -151,8 +151,8 @@ class Executor:
                     raise
 
     async def _refresh_claims(self, dependents: list[tuple[Step, Object]], owner: Step) -> None:
-        """The binder has changed the claims since their creation. Read them before their owner is back, because
-        conflicts would lengthen the time in which its operator sees only some of them."""
+        """Read the dependent claims again. The binder has changed the claims since their creation. That is done before
+        their owner is back, because conflicts would lengthen the time in which its operator sees only some of them."""
         if (uid := uid_of(owner.before)) not in self._owner_uids:
             return
         for index, (step, written) in enumerate(dependents):
@@ -356,7 +356,10 @@ def _replanned(step: Step, live: Object) -> Step:
 
 
 def _with_owners(present: list[Object], former: list[Object]) -> list[Object]:
-    """A controller may have adopted the object meanwhile, and an object has only one."""
+    """The present owners and the former ones.
+
+    A controller may have adopted the object meanwhile, and an object has only one controller.
+    """
     uids = {each["uid"] for each in present}
     has_controller = find_controller(present) is not None
     return present + [

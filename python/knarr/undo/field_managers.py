@@ -40,7 +40,10 @@ def managers_at_creation(before: Object, body: Object, new_uids: Mapping[str, st
 
 
 def _with_new_owner(field: _Field, new_uids: Mapping[str, str]) -> _Field | None:
-    """An owner reference is known by its uid. Returns None for one that the object does not have."""
+    """A managed field with its owner's new uid.
+
+    An owner reference is known by its uid. Returns None for one that the object does not have.
+    """
     if field[:2] != _OWNERS:
         return field
     if len(field) == len(_OWNERS):

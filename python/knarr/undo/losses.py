@@ -99,7 +99,10 @@ def _scaled_away(facts: Facts, step: Step, operated: dict[Key, Object]) -> Itera
 
 
 def unasked_refusals(plan: UndoPlan) -> list[Note]:
-    """A script counts on the bin. Only a person may give up data that a full disk would push out of it."""
+    """The refusals of an undo that asks nobody.
+
+    A script counts on the bin. Only a person may give up data that a full disk would push out of it.
+    """
     hint = (
         "if the data is not needed, run the undo in a terminal without --yes, which asks; or make that change yourself"
     )

@@ -178,7 +178,10 @@ def _is_by_program(change: Change) -> bool:
 
 
 def _of_finalizers(effects: Sequence[Effect], of_workloads: Iterable[tuple[Key, Key]]) -> Iterator[tuple[Key, Key]]:
-    """An operator would make anew what it has deleted for its finalizer, although its object did not own that."""
+    """The claims that were deleted for an operator's finalizer.
+
+    An operator would make anew what it has deleted for its finalizer, although its object did not own that.
+    """
     taken_along = {each.key for each in effects if each.is_taken_along}
     claims = [each.key for each in effects if each.is_taken_along and each.key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS)]
     claims += [claim for workload, claim in of_workloads if workload in taken_along]

@@ -172,7 +172,10 @@ async def _data_differences(client: HttpClient, facts: Facts, plan: UndoPlan, ne
 
 
 async def _settled_claims(client: HttpClient, keys: Sequence[Key]) -> dict[Key, Object]:
-    """After a scale-down is taken back, it is open for a moment whether the claims go with their pods."""
+    """Read claims once their owners have settled.
+
+    After a scale-down is taken back, it is open for a moment whether the claims go with their pods.
+    """
     end = time.monotonic() + _RELEASE_SECONDS_MAX
     while True:
         found = await _read(client._patient(), ((_CLAIMS, key) for key in keys))

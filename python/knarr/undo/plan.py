@@ -155,7 +155,7 @@ def _note_lines(label: str, notes: list[Note]) -> list[str]:
 
 
 def _without_values(change: FieldChange) -> FieldChange:
-    """Annotations may have copies of the values."""
+    """A Secret's change with its values hidden. Annotations may have copies of the values."""
     if not change.path.startswith(("data", "metadata.annotations")):
         return change
     old, new = (None if value is None else HIDDEN for value in (change.old, change.new))

@@ -240,7 +240,7 @@ class _Planner:
         plan.warnings += [note] if note else []
 
     def _plan_rest_of_creation(self, effect: Effect, item: Object, live: Object) -> None:
-        """An earlier undo has created it, and may have been interrupted."""
+        """Finish an object that an earlier undo has created, because that undo may have been interrupted."""
         if effect.key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS):
             volumes.plan_data(self._facts, self._plan, effect)
         has = {(each.get("kind"), each.get("name")) for each in owners_of(live)}
@@ -272,7 +272,10 @@ class _Planner:
         return Note(f"{key} is another object now, which was created {author_of(change)}", hint, key)
 
     def _check_namespaces(self) -> None:
-        """An object must not come back into a namespace that is gone, or that has another owner now."""
+        """Check the namespaces of new objects.
+
+        An object must not come back into a namespace that is gone, or that has another owner now.
+        """
         facts, plan = self._facts, self._plan
         planned = {each.key for each in self._effects if each.deleted}
         for name in sorted({step.key.namespace for step in plan.steps if step.action == "create"} - {""}):
@@ -309,8 +312,9 @@ class _Planner:
                 self._plan_rest_of_creation(effect, claim, live)
 
     def _wait_for_doomed_claims(self, claims: list[Key]) -> None:
-        """An operator may be too slow to take claims back from pods that are stopping, and new pods would then start
-        empty. So these claims go first, and come back with their data. Waiting must not cost a pod that still runs."""
+        """Wait for claims that go with their pods. An operator may be too slow to take claims back from pods that are
+        stopping, and new pods would then start empty. So these claims go first, and come back with their data. Waiting
+        must not cost a pod that still runs."""
         facts = self._facts
         present = {key: claim for key in claims if (claim := present_object(facts, key))}
         if not any(map(volumes.pod_owning, present.values())):
@@ -360,8 +364,8 @@ class _Planner:
         plan.steps = steps
 
     def _order_steps(self) -> None:
-        """Deletions come last, when nothing needs their objects any more, unless the name is needed. An undo that only
-        takes rights away does that before it changes their limits."""
+        """Sort the steps. Deletions come last, when nothing needs their objects any more, unless the name is needed. An
+        undo that only takes rights away does that before it changes their limits."""
         created = {step.key for step in self._plan.steps if step.action == "create"}
         bindings = [step for step in self._plan.steps if step.key.is_a(*limits.BINDINGS)]
         only_revokes = bool(bindings) and not any(limits.step_widens(step) for step in self._plan.steps)

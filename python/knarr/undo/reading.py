@@ -250,7 +250,7 @@ class Reader:
                     self.facts.late_statuses.add(uid)
 
     async def _read_beginning(self, effect: Effect) -> None:
-        """An earlier entry has begun this deletion."""
+        """Read the beginning of a deletion that an earlier entry has begun."""
         uid = uid_of(effect.deleted)
         self.facts.late_statuses.add(uid)
         with suppress(Forbidden):

@@ -64,7 +64,7 @@ _JOB_ENDS: Final = ("Complete", "Failed", "SuccessCriteriaMet", "FailureTarget")
 
 
 def rank(key: Key) -> int:
-    """Objects are created in this order, and deleted in the opposite one."""
+    """The rank of an object's kind. Objects are created in this order, and deleted in the opposite one."""
     default = len(_FIRST) + (2 if key.is_a(*_LAST) else key.is_custom)
     return _RANKS.get((key.group, key.plural), default)
 

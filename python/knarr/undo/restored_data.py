@@ -48,7 +48,10 @@ def data_in_successor(facts: Facts, key: Key, former: Object) -> str:
 
 
 def _is_from_deletion(facts: Facts, key: Key, former: Object, source: Object) -> bool:
-    """A task does not record which volume an entry of the bin was. It is that of the claim's last deletion before."""
+    """Whether a restore's source is the former claim's data.
+
+    A task does not record which volume an entry of the bin was. It is that of the claim's last deletion before.
+    """
     if (source.get("kind"), source.get("note"), source.get("claim")) != ("bin", "deleted", key.full_name):
         return False
     deletions = (each for each in facts.later.get(key, ()) if each.operation == "delete")

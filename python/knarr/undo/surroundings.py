@@ -96,7 +96,10 @@ class _Reader:
         return True
 
     async def read_erasures(self, effects: Sequence[Effect]) -> None:
-        """reading.py has read all changes of the namespaces in which the entry has deleted something."""
+        """Read the erasures that concern these effects.
+
+        reading.py has read all changes of the namespaces in which the entry has deleted something.
+        """
         facts = self._facts
         followed = {each.key.namespace for each in effects if each.deleted} - {""}
         namespaces = {each.key.namespace for each in effects}
@@ -202,7 +205,10 @@ class _Reader:
                 await self._read_restores()
 
     def _find_owners(self, claims: dict[Key, Object]) -> None:
-        """A needed claim gets back the owners that the undo has read, such as its StatefulSet or custom object."""
+        """Find the owners of needed claims.
+
+        A needed claim gets back the owners that the undo has read, such as its StatefulSet or custom object.
+        """
         known = {(key.kind, key.namespace, key.name): key for key in self._facts.live} if claims else {}
         for claim, former in claims.items():
             for owner in owners_of(former):
@@ -227,7 +233,7 @@ class _Reader:
                     facts.bins[claim] = await bins.search(claim, key.name, volume, deleted)
 
     async def _read_restores(self) -> None:
-        """A restore may have put the former data into a claim's new volume."""
+        """Read the restore tasks. A restore may have put the former data into a claim's new volume."""
         selector = f"{volume_tasks.LABEL}=restore"
         self._facts.live |= await list_by_key(self._client, kinds.CONFIG_MAPS, volume_tasks.NAMESPACE, selector)
         changes = await self._changes(namespace=volume_tasks.NAMESPACE, label_selector=selector)

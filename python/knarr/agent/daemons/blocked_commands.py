@@ -75,7 +75,10 @@ def _open_file_names(pid: int) -> set[str]:
 
 
 def _is_full_pipe(path: Path) -> bool:
-    """A container can replace its files at any time, so the type is checked before the file is really opened."""
+    """Whether a path is a pipe that is full.
+
+    A container can replace its files at any time, so the type is checked before the file is really opened.
+    """
     try:
         handle = os.open(path, os.O_PATH)
     except OSError:

@@ -78,6 +78,6 @@ class StrayShims:
 
 
 def _has_running_child(parent: Process) -> bool:
-    """A container's first process is a child of its shim."""
+    """Whether a shim has a living child. A container's first process is a child of its shim."""
     processes = (stat_fields(f"/proc/{name}/stat") for name in os.listdir("/proc") if name.isdecimal())
     return any(fields[0] not in "ZX" and int(fields[1]) == parent.pid for fields in processes if fields)

@@ -112,7 +112,10 @@ def make(config: AgentConfig) -> str:
 
 
 async def report_lost_paths(config: AgentConfig) -> None:
-    """A silent repair would not be enough, because running DaemonSets would keep the old directory."""
+    """Report host paths that were lost.
+
+    A silent repair would not be enough, because running DaemonSets would keep the old directory.
+    """
     while True:
         await asyncio.sleep(CHECK_SECONDS)
         if lost := await asyncio.to_thread(find_lost_path, config):

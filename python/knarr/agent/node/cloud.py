@@ -25,6 +25,6 @@ def owns_addresses(config: AgentConfig, node: Mapping[str, Any]) -> bool:
 
 
 def spec_patch(config: AgentConfig, node: Mapping[str, Any]) -> dict[str, str]:
-    """A provider ID can be set only once."""
+    """The patch that gives the Node its provider ID. A provider ID can be set only once."""
     is_missing = config.provider_id and not (node.get("spec") or {}).get("providerID")
     return {"providerID": config.provider_id} if is_missing else {}

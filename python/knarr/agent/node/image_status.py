@@ -19,7 +19,10 @@ MORE_IMAGES_ANNOTATION: Final = "knarr.dev/more-loaded-images"
 
 
 def listed_images(images: Iterable[Image], loaded: Mapping[str, str]) -> list[dict[str, Any]]:
-    """Loaded images come first, then the largest. loaded: the names with digests by tag, newest first."""
+    """The images for the Node's status.
+
+    Loaded images come first, then the largest. loaded: the names with digests by tag, newest first.
+    """
     ranks = {tag: rank for rank, tag in enumerate(loaded)}
 
     def rank(tag: str) -> int:

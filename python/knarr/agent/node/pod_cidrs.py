@@ -117,7 +117,7 @@ class PodCidrs:
             node.set_link(link.annotation())
 
     def _read_link(self) -> None:
-        """While the link is gone, as when a VPN restarts, its last values stay."""
+        """Read the values of the node's link. While the link is gone, as when a VPN restarts, its last values stay."""
         config = self._config
         if ip_address(config.node_ip).is_loopback:
             return

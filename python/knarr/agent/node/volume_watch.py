@@ -167,7 +167,10 @@ class VolumeWatch:
 
 
 def _is_unchanged(directory: _Directory) -> bool:
-    """An inode's number is not reused while a container has it mounted."""
+    """Whether the path still leads to the same directory.
+
+    An inode's number is not reused while a container has it mounted.
+    """
     try:
         return os.stat(directory.path).st_ino == directory.inode_number
     except OSError:

@@ -31,7 +31,10 @@ def read(file: Path) -> set[str]:
 
 
 def write(file: Path, container_ids: Iterable[str]) -> None:
-    """A failure is only logged, so that a full disk does not keep containers from stopping."""
+    """Record the ids of the containers.
+
+    A failure is only logged, so that a full disk does not keep containers from stopping.
+    """
     try:
         write_atomic(file, "\n".join(container_ids).encode())
     except OSError as error:

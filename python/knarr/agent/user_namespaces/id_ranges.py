@@ -30,7 +30,10 @@ def read_host_ranges() -> tuple[list[range], list[range]]:
 
 
 def _existing_ids(pools: Collection[range]) -> list[range]:
-    """A node in an unprivileged container can pass on only the ids that it has itself."""
+    """The parts of the pools whose ids exist on this node.
+
+    A node in an unprivileged container can pass on only the ids that it has itself.
+    """
     return [range(max(pool.start, own.start), min(pool.stop, own.stop)) for pool in pools for own in own_ids()]
 
 

@@ -83,7 +83,10 @@ async def _run_restic(node: Node, job: Job[messages.FetchRequest], target: Path,
 
 
 def _take_restored_directory(scratch: Path, copy: Path) -> None:
-    """restic has created the volume's directory under its former name."""
+    """Take the restored directory out of the scratch directory.
+
+    restic has created the volume's directory under its former name.
+    """
     names = os.listdir(scratch)
     if len(names) != 1 or not stat.S_ISDIR((scratch / names[0]).lstat().st_mode):
         raise JobError("this snapshot is not the backup of a volume", "restore it with restic itself")

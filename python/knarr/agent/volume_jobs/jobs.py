@@ -111,7 +111,10 @@ class VolumeJobs:
 
 
 def _for_terminal(message: str) -> str:
-    """A message may have a pod's output or file names. A long one loses its middle, because the reason is last."""
+    """A message that is safe to print.
+
+    A message may have a pod's output or file names. A long one loses its middle, because the reason is last.
+    """
     if len(message) > MESSAGE_CHARACTERS_MAX:
         message = f"{message[: MESSAGE_CHARACTERS_MAX // 2]} ... {message[-MESSAGE_CHARACTERS_MAX // 2 :]}"
     return "".join(each if each.isprintable() else " " for each in message)

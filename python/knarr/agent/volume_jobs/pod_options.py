@@ -55,7 +55,10 @@ async def run_hook(runtime: Runtime, worker: PodWorker) -> None:
 
 
 def _command(text: str) -> list[str]:
-    """A list in JSON is the command itself, as in a Dockerfile. Other text is for the container's shell."""
+    """The words of a command.
+
+    A list in JSON is the command itself, as in a Dockerfile. Other text is for the container's shell.
+    """
     try:
         words = json.loads(text)
     except (ValueError, RecursionError):

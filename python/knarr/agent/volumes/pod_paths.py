@@ -46,8 +46,9 @@ def _shows(target: Path, source: Path) -> bool:
 
 
 def _bind_privately(source: Path, target: Path, staging: Path, read_only: bool) -> None:
-    """The mount must not be a peer of its source, or unmounting the pod would also unmount the host's mounts in the
-    volume. It is prepared at `staging`, because a later change would not reach its propagated copies."""
+    """Bind a source to a target. The mount must not be a peer of its source, or unmounting the pod would also unmount
+    the host's mounts in the volume. It is prepared at `staging`, because a later change would not reach its propagated
+    copies."""
     staging.mkdir(DIRECTORY_MODE, parents=True, exist_ok=True)
     mounts.mount(str(source), str(staging), flags=mounts.MS_BIND)
     try:

@@ -55,7 +55,7 @@ def _extend_default_range(local: Local, wanted: Ipv6Ranges) -> None:
 
 
 def _write_unchanged(local: Local, name: str) -> None:
-    """A Node gets its range with a write."""
+    """Write a Node without changing it, because a Node gets its range with a write."""
     with suppress(NotFound):
         local.request("patch", *_NODES, name=name, body={}, content_type="application/merge-patch+json")
 

@@ -88,7 +88,7 @@ class Filler:
         threading.Thread(target=self._run, name="knarr-filling", daemon=True).start()
 
     def stop(self) -> None:
-        """No piece is added once this has returned."""
+        """Stop filling. No piece is added once this has returned."""
         with self._filling:
             self._stopped.set()
 

@@ -103,7 +103,7 @@ def parse_seconds(name: str, text: str) -> float:
 
 
 def _choice(given: Mapping[str, str], name: str, choices: tuple[str, ...]) -> str:
-    """The first choice is the default."""
+    """A parameter's value, which must be one of `choices`. The first choice is the default."""
     text = given.get(name) or choices[0]
     if text not in choices:
         raise StatusError.bad_request(f"{name} must be one of {', '.join(choices)}, not {text!r}")

@@ -114,7 +114,10 @@ def _find(local: Local, plural: str, namespace: str, name: str) -> Object | None
 
 
 def _pull_secrets(local: Local, namespace: str, spec: Object, given: Sequence[Object]) -> list[Object]:
-    """A given one has no uid, because that would prove that the pod has an earlier pull's Secret."""
+    """A pod's pull secrets.
+
+    A given Secret has no uid, because that would prove that the pod has an earlier pull's Secret.
+    """
     replacements = {name_of(each): {"data": each.get("data")} for each in given}
     names = dict.fromkeys(each.get("name", "") for each in spec.get("imagePullSecrets") or ())
     return list(filter(None, (replacements.get(name) or _find(local, "secrets", namespace, name) for name in names)))

@@ -107,7 +107,7 @@ def _tls_error(host: str, ca: bytes, address: Address) -> str:
 
 
 def _failure(code: int, body: bytes, _retry_after: int | None) -> ConnectionError:
-    """The body of a response is never passed on."""
+    """The error for a failed trial. The body of a response is never passed on."""
     return ConnectionError("" if code else body.decode(errors="replace"))
 
 

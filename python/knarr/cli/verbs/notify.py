@@ -37,7 +37,10 @@ def test(data_dir: str | None) -> None:
 
 
 def _require_current_settings(saved: Config, configured: Config) -> None:
-    """A test of the earlier receivers would pass for one of the new ones."""
+    """Refuse settings that are newer than the start.
+
+    A test of the earlier receivers would be taken for a test of the new ones.
+    """
     for field in ("notify_url", "notify_command", "heartbeat_url"):
         if getattr(saved, field) != getattr(configured, field):
             message = f"the configuration file has another {field.replace('_', '-')} than knarr was started with"

@@ -61,7 +61,7 @@ class LogPosition:
         return format_time((_time_of(self._stamp) - _DISORDER_NANOSECONDS) // 10**9) if self._stamp else ""
 
     def forget_line(self) -> None:
-        """The log no longer has the line. Continue with the first one that has a later timestamp."""
+        """Forget the last line, which the log no longer has. Continue with the first one that has a later timestamp."""
         self._line = b""
         self._counts.clear()
 

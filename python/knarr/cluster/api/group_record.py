@@ -105,7 +105,10 @@ def _with_progress(config: Config, record: GroupRecord) -> GroupRecord:
 
 
 def _progress_line(record: GroupRecord) -> bytes:
-    """All lines have the same length, so that each overwrites the previous one."""
+    """The line that records the applied index.
+
+    All lines have the same length, so that each overwrites the previous one.
+    """
     checksum = zlib.crc32(f"{record.group.id} {record.member} {record.applied}".encode())
     return f"{record.applied:020} {checksum:08x}\n".encode()
 

@@ -220,7 +220,7 @@ class HostRestore:
         return replaced
 
     async def _restore_all(self, host: LostHost, restores: Sequence[ClaimRestore]) -> None:
-        """One claim's failure does not stop the others."""
+        """Restore the claims. One claim's failure does not stop the others."""
         claims = {each.claim for each in restores}
         for task in await tasks.list_tasks(self._client):
             if task.request.operation == "backup" and not task.has_ended and claims & set(task.request.claims):

@@ -96,7 +96,10 @@ class SilenceCheck:
         self._began = time.monotonic()
 
     async def require_no_answer(self) -> None:
-        """A refused connection is an answer too: the kernel runs, and so may containers whose agent is dead."""
+        """Refuse if the host still answers.
+
+        A refused connection is an answer too: the kernel runs, and so may containers whose agent is dead.
+        """
         host = self._host
         nodes = (await self._client.list(NODES))["items"]
         is_reused = any(name_of(each) != host.name and host.address in node_addresses(each) for each in nodes)

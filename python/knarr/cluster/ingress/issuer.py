@@ -62,8 +62,9 @@ class _Certificate:
     is_retried_early: bool = False  # whether the last order came before its time
 
     def hasten(self, now: float) -> None:
-        """Traefik has returned. The last order may have failed before its loss was known, so the back-off ends. That
-        happens only every other time, so that a flapping Traefik does not use up the ACME server's limits."""
+        """Retry sooner, because Traefik has returned. The last order may have failed before its loss was known, so the
+        back-off ends. That happens only every other time, so that a flapping Traefik does not use up the ACME server's
+        limits."""
         self.check_at = 0
         if self.order_at > now and not self.is_retried_early:
             self.order_at = 0

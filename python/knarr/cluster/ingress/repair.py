@@ -140,7 +140,7 @@ def _without_allocations(fields: Object) -> Object:
 
 
 async def _replace_pods(client: HttpClient) -> None:
-    """The tokens of the running pods are those of the deleted ServiceAccount."""
+    """Replace Traefik's pods, because their tokens belong to the deleted ServiceAccount."""
     uid = (await client.get(resources.SERVICE_ACCOUNTS, NAME, NAMESPACE))["metadata"]["uid"]
     patch = {"spec": {"template": {"metadata": {"annotations": {"knarr.dev/account": uid}}}}}
     await client.patch(resources.DAEMON_SETS, NAME, patch, NAMESPACE)

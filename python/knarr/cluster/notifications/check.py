@@ -97,7 +97,10 @@ class Check:
         state.watch = watch.observe(state.watch, sighting, state.ledger.faults, self._elapsed)
 
     def _handicap(self, is_sound: bool) -> int | None:
-        """A master without a working receiver is the last choice. Before it comes one that sees or is seen badly."""
+        """How unfit this master is to send.
+
+        A master without a working receiver is the last choice. Before it comes a master that sees or is seen badly.
+        """
         if not self._host.receivers:
             return None
         failures = [self._state.report.failures.get(each) for each in self._host.receivers]

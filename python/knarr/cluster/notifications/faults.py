@@ -169,7 +169,10 @@ def fault_of(finding: Finding) -> Fault:
 
 
 def _plain(ref: ObjectRef) -> ObjectRef:
-    """A reference to an owner or a missing object can have any text as its kind and name."""
+    """A reference that is safe to show.
+
+    A reference to an owner or a missing object can have any text as its kind and name.
+    """
     kind = ref.kind if _PLAIN_KIND.fullmatch(ref.kind) else "KIND"
     return ref._replace(kind=kind, namespace=ref.namespace and plain_name(ref.namespace), name=plain_name(ref.name))
 

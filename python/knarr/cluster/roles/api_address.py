@@ -72,7 +72,10 @@ class ApiAddress:
             self._announcer = None
 
     def _listen(self) -> None:
-        """A socket can be bound only while the host has the address, but stays bound when it is gone."""
+        """Listen on the API address.
+
+        A socket can be bound only while the host has the address, but stays bound when it is gone.
+        """
         address, pki = self._config.api_address, self._config.paths.pki
         if address not in self._listening:
             self._server.gateway.serve(address, self._config.port, pki / "apiserver.crt", pki / "apiserver.key")

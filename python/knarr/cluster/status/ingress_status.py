@@ -95,7 +95,7 @@ def problem(ingress: IngressStatus) -> Refusal | None:
 
 
 def faults(ingress: IngressStatus) -> Iterator[Finding]:
-    """The faults of routes are left to `why`."""
+    """The faults of ingress. The faults of routes are left to `why`."""
     fault = INGRESS_NOT_READY if ingress.get("waitsForPods") else INGRESS_DOWN
     yield from from_refusal(fault, CLUSTER, problem(ingress))
     for text in ingress.get("warnings", ()):
@@ -103,7 +103,10 @@ def faults(ingress: IngressStatus) -> Iterator[Finding]:
 
 
 def outdated_faults(ingress: IngressStatus, is_upgrade_held: bool) -> Iterator[Finding]:
-    """An old Traefik is only a warning if its image was chosen, or while the cluster keeps its way back."""
+    """The fault of an outdated Traefik.
+
+    An old Traefik is only a warning if its image was chosen, or while the cluster keeps its way back.
+    """
     if outdated := ingress.get("outdated"):
         fault = INGRESS_WARNING if outdated["isPinned"] or is_upgrade_held else INGRESS_OUTDATED
         yield fault.finding(CLUSTER, outdated["message"], outdated["hint"])

@@ -132,7 +132,7 @@ def _describe_conflict(parts: Parts, part: str) -> tuple[str, str]:
 
 
 def faults(parts: Parts, host: ObjectRef) -> Iterator[Finding]:
-    """The pods' traffic is left to the Nodes' findings."""
+    """The faults of the built-in parts. The pods' traffic is left to the Nodes' findings."""
     for part in parts["conflicts"]:
         yield PART_REPLACED.finding(CLUSTER, *_describe_conflict(parts, part), fields={"part": part})
     if parts["tooOld"]:

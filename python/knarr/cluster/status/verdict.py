@@ -92,7 +92,10 @@ def _stopped_hosts(survey: Survey, findings: Sequence[Finding]) -> set[ObjectRef
 
 
 def excuse_planned_stops(findings: Sequence[Finding], stopped: Collection[ObjectRef]) -> list[Finding]:
-    """The absence of these hosts is a change in progress. So is what it explains, unless another host is absent."""
+    """Count the absence of the stopped hosts as a change in progress.
+
+    The faults that it explains count so too, unless another host is absent.
+    """
     absences = [each for each in findings if each.reason in planned_stops.ABSENCES]
     is_only_absence = bool(stopped) and all(each.object in stopped for each in absences if is_lasting(each))
 

@@ -85,7 +85,10 @@ def _states(survey: VolumeSurvey, now: float) -> list[VolumeBackupState]:
 
 
 def _expects_backups(config: Config, states: Sequence[VolumeBackupState]) -> bool:
-    """A restored copy of a cluster has the schedule `none`, and its volumes still have the original's due times."""
+    """Whether any backup is scheduled.
+
+    A restored copy of a cluster has the schedule `none`, and its volumes still have the original's due times.
+    """
     return config.volume_backup_schedule_cron != NEVER and any(each.due for each in states)
 
 

@@ -16,7 +16,10 @@ log = logging.getLogger(__name__)
 
 
 def announce(config: Config) -> None:
-    """Nothing may keep the host from stopping. Without the notice, its absence counts as a fault at once."""
+    """Announce a planned stop on the Node.
+
+    Nothing may keep the host from stopping. Without the notice, the host's absence counts as a fault at once.
+    """
     try:
         run_in_child(partial(_annotate_node, config), "the Node could not be annotated")
     except (Refusal, OSError) as error:

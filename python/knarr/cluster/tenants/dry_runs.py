@@ -79,7 +79,10 @@ def _as_new(resource: Resource, existing: Object) -> Object:
 
 
 def _new_pod_spec(existing: Object) -> Object:
-    """A new pod has no node yet, and cannot have ephemeral containers, so these are checked as ordinary ones."""
+    """The spec of a new pod like an existing one.
+
+    A new pod has no node yet, and cannot have ephemeral containers, so these are checked as ordinary ones.
+    """
     spec = {key: value for key, value in existing.items() if key not in ("nodeName", "ephemeralContainers")}
     debuggers = [dict(each) for each in existing.get("ephemeralContainers") or ()]
     for each in debuggers:

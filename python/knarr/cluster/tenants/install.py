@@ -105,7 +105,10 @@ def _host_conflicts(client: HttpClient, name: str, wanted: Sequence[str], route_
 
 
 def _require_enforced_hosts(client: HttpClient, name: str, existing: Object | None) -> None:
-    """The test needs a Namespace with the annotation. If it fails, the Namespace is left as it was."""
+    """Test that the server enforces a tenant's host names.
+
+    The test needs a Namespace with the annotation. If it fails, the Namespace is left as it was.
+    """
     before = (existing["metadata"].get("annotations") or {}).get(HOSTS) if existing else None
     metadata = {"name": name, "annotations": {HOSTS: before or ""}}
     if existing:

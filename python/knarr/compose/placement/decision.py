@@ -87,7 +87,10 @@ class _Decision:
         return self._result
 
     def _recorded_host(self, group: Group) -> str:
-        """A local port stays on its node while that is down or cordoned, because its clients are there."""
+        """The node that a group's local ports are pinned to.
+
+        A local port stays on its node while that is down or cordoned, because its clients are there.
+        """
         survey = self._survey
         for member in filter(local_ports, group.members):
             host = templates.pinned_host(survey.running_template(member))

@@ -18,7 +18,10 @@ class Group:
 
 
 def find_groups(components: Sequence[Component], shared: frozenset[str] = frozenset()) -> list[Group]:
-    """Each component is in one group. shared: the claims that several nodes can mount at once."""
+    """Divide the components into groups.
+
+    Each component is in one group. shared: the claims that several nodes can mount at once.
+    """
     order = {each.title: index for index, each in enumerate(components)}
     groups: list[Group] = []
     for component in components:

@@ -95,7 +95,10 @@ def _create_claim(views: Views, plan: Plan, pod: Pod, wanted: PodClaim) -> str |
 
 
 def _possible_names(pod: Pod, wanted: PodClaim) -> Iterator[str]:
-    """The name in the pod's status comes first, because that claim may be missing only in the view."""
+    """The names that a pod's claim may have.
+
+    The name in the pod's status comes first, because that claim may be missing only in the view.
+    """
     if wanted.name:
         yield wanted.name
     for attempt in itertools.count():

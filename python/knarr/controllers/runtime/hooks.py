@@ -29,13 +29,13 @@ class Hooks:
         return Election(client, lease, identity, self.namespace)
 
     def on_failure(self, controller: str, key: str, error: BaseException) -> None:
-        """A reconcile has raised, or one of its requests has failed."""
+        """Called when a reconcile has raised, or one of its requests has failed."""
 
     def on_woken(self, controller: str, resource: Resource, keys: list[str]) -> None:
-        """Changes of this kind have woken the keys."""
+        """Called when changes of this kind have woken the keys."""
 
     def on_executed(self, controller: str, key: str, writes: list[Write], outcomes: Outcomes) -> None:
-        """The writes of a key have had these results."""
+        """Called with the results of a key's writes."""
 
     def on_written(self, client: HttpClient) -> None:
-        """The writes of a plan have been sent with this client."""
+        """Called when the writes of a plan have been sent with this client."""

@@ -58,7 +58,10 @@ class PoolService(ObjectRow):
 
     @property
     def families(self) -> list[Family]:
-        """IPv4 comes first, because release 0.4 looks for the pool's address only at the start of the status."""
+        """The Service's families.
+
+        IPv4 comes first, because release 0.4 looks for the pool's address only at the start of the status.
+        """
         return [each for each in FAMILIES if each.name in (self.family_names or ())] or [IPV4]
 
     @property

@@ -158,7 +158,10 @@ def _needs(service: Service, family: Family) -> bool:
 
 
 def _lacks_ipv6_nodes(service: Service, nodes: BalancerNodes, addresses: list[str]) -> bool:
-    """Nodes need no IPv6 address for their pods' traffic, so only an event can explain why none is listed."""
+    """Whether a Service needs IPv6, and no usable node has it.
+
+    Nodes need no IPv6 address for their pods' traffic, so only an event can explain why none is listed.
+    """
     if not _needs(service, IPV6) or IPV6.select(addresses) or not nodes.usable:
         return False
     return not any(map(IPV6.select, nodes.usable.values()))
@@ -191,7 +194,11 @@ def _grant_pool(
 
 
 def _grant_nodes(views: Views, service: Service, nodes: BalancerNodes, requests: list[str]) -> NodeGrant:
-    """A Service gets all its new ports or none of them. It keeps those that it has. requests: of nodes' addresses."""
+    """Grant a Service the nodes' addresses.
+
+    A Service gets all its new ports or none of them. It keeps those that it has. requests: the addresses of nodes that
+    it asks for.
+    """
     wanted, held = service.wanted, service.held
     kept = wanted & held
     if problem := _node_request_problem(service, nodes, requests):

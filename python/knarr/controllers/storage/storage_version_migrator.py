@@ -199,7 +199,10 @@ def _advance(state: _ReconcileState, progress: _Progress) -> Plan:
 
 
 def _list_page(views: Views, progress: _Progress) -> None:
-    """All names are listed before any is patched, because a continue token would expire during a long migration."""
+    """List the next page of names.
+
+    All names are listed before any is patched, because a continue token would expire during a long migration.
+    """
     query = urlencode({"limit": _PAGE, "continue": progress.token})
     (page,) = views.ask(MetadataList(f"{progress.resource.path()}?{query}"))
     if isinstance(page, Expired):

@@ -50,7 +50,10 @@ def update_gates(pods: Iterable[GatedPod], gate: str | None) -> list[Write]:
 
 
 def request_drain(owner: Object, pods: Iterable[GatedPod], group: int) -> list[Write]:
-    """The pods' deletions must be in a later group. owner: the object that gets the Events."""
+    """The writes that mark ready pods for draining.
+
+    The pods' deletions must be in a later group. owner: the object that gets the Events.
+    """
     failed = Event(owner, "FailedDelete", "Error marking a pod for draining: {error}", "Warning")
     return [_annotate(pod, {DRAIN: "true"}, group, failed) for pod in pods if pod.ready == "True"]
 

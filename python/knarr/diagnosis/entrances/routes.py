@@ -229,7 +229,7 @@ class Routes:
         return controller._replace(way=way.behind(controller.way))
 
     def _permission(self, user: Object, kind: str, namespace: str, name: str) -> Way:
-        """A reference to another namespace needs a ReferenceGrant there."""
+        """Whether a reference is permitted. A reference to another namespace needs a ReferenceGrant there."""
         if namespace == namespace_of(user):
             return Way()
         wanted = (GATEWAY_GROUP, user["kind"], namespace_of(user))

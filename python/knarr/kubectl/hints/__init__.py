@@ -59,7 +59,7 @@ def add_hints(session: Session, source: str, document: Any, error: Exception) ->
 
 
 def _syntax_hints(name: str, data: bytes) -> Iterator[str]:
-    """kubectl's error counts lines from the last `---`, so the file is read again."""
+    """The hints for a syntax error. kubectl's error counts lines from the last `---`, so the file is read again."""
     try:
         list(documents(data))
     except YamlError as error:

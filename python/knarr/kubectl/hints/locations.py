@@ -64,7 +64,10 @@ def _likeness(written: Any, document: Any) -> tuple[bool, ...]:
 
 @lru_cache(maxsize=1)
 def _locations(data: bytes) -> list[Location]:
-    """Each document is parsed alone, so that a mistake in a later one does not matter."""
+    """The locations of a file's objects.
+
+    Each document is parsed alone, so that a mistake in a later one does not matter.
+    """
     locations: list[Location] = []
     lines_before = 0
     for part in SEPARATOR.split(data):

@@ -87,7 +87,7 @@ def changed_mounts(old: Object, former: Object, new: Object, container: Object) 
 
 
 def _is_lasting(volume: Object | None) -> bool:
-    """A mount without a volume has a StatefulSet's own claim."""
+    """Whether a volume outlasts its pod. A mount without a volume has a StatefulSet's own claim."""
     if volume is None or "persistentVolumeClaim" in volume:
         return True
     directory = at(volume, "hostPath", "path")

@@ -202,7 +202,10 @@ def _probe_gap(old: Object, new: Object, changed: Iterable[str], services: list[
 
 
 def _unready_gap(change: Change, namespace: str, services: list[Object]) -> str:
-    """A headless Service beside a regular one is taken to be for peers, unless something is seen to call it."""
+    """The doubt about a Service that sends requests to unready pods.
+
+    A headless Service beside a regular one is taken to be for peers, unless something is seen to call it.
+    """
     has_regular = any(each["spec"].get("clusterIP") != "None" for each in services)
     for each in services:
         spec = each["spec"]

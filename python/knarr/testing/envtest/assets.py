@@ -20,7 +20,10 @@ _IMPORT_PATH: Final = str(package_file("").parent)
 
 
 def write_to_cache() -> Path:
-    """Each installation has its own directory. A user without a writable home gets a temporary one."""
+    """Write the programs into the user's cache.
+
+    Each installation has its own directory. A user without a writable home gets a temporary one.
+    """
     cache = os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache")
     if os.path.isabs(cache):
         try:

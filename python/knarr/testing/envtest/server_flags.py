@@ -38,7 +38,7 @@ _SECURITY_PREFIXES: Final = ("admission-control-config-file", "audit-", "authent
 
 
 def read_options(flags: Flags, bind_address: str) -> Options:
-    """The directories are left empty."""
+    """Read the server's options from the flags. The directories are left empty."""
     for name, value in _FIXED.items():
         flags.accept_only(name, value)
     flags.text("insecure-bind-address")  # The insecure port is closed.
