@@ -54,20 +54,11 @@ def measure(directory: Path) -> list[Figure]:
     return isolated(measure_here, directory)
 
 
-def measure_large(directory: Path) -> list[Figure]:
-    program("kube-proxy")
-    return isolated(measure_large_here, directory)
-
-
-def measure_large_here(directory: Path) -> list[Figure]:
-    return measure_here(directory, 3 * NODES)
-
-
-def measure_here(directory: Path, nodes: int = NODES) -> list[Figure]:
+def measure_here(directory: Path) -> list[Figure]:
     with Knarr(directory / "knarr", FLAGS).running(node=True) as side, ExitStack() as stack:
         pids = {KNARR: side.node()[0], KUBERNETES: stack.enter_context(kube_proxy(side.kubeconfig, directory))}
         arrivals = {name: stack.enter_context(Arrivals(pid)) for name, pid in pids.items()}
-        return asyncio.run(run(side.kubeconfig, nodes, pids, arrivals))
+        return asyncio.run(run(side.kubeconfig, NODES, pids, arrivals))
 
 
 def measure_families(directory: Path) -> list[Figure]:

@@ -15,7 +15,7 @@ from statistics import median
 from knarr import Client
 from knarr.releasing.change import WATCH_SECONDS
 
-from bench import why
+from bench.harness.commands import time_command
 from bench.harness.isolation import isolated
 from bench.harness.results import KNARR, RELEASE, Figure, Unavailable
 from bench.release import compile_python, release
@@ -44,7 +44,7 @@ def time_release(side: Knarr, shop: Shop, version: Version) -> list[float]:
             [each for each in words if each != "--atomic"],
             ["rollout", "status", "deploy/web", f"-n{shop.name}"],
         ]
-    usages = [why.time_command(side.command, "--kubeconfig", side.kubeconfig, *each)[1] for each in commands]
+    usages = [time_command(side.command, "--kubeconfig", side.kubeconfig, *each)[1] for each in commands]
     with Client.sync(side.kubeconfig, namespace=shop.name) as client:
         eventually(lambda: len(client.list("pods")) == len(version.services), step=0.5)
     seconds, cpu_seconds = (sum(each[index] for each in usages) for index in range(2))

@@ -18,7 +18,6 @@ import tempfile
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from bench.cost import LEASES
 from tests.support import objects
 from tests.support.http2 import Connection, Request
 from tests.support.processes import exit_on_sigterm
@@ -86,11 +85,11 @@ def renew(client: Connection, turn: int) -> Work:
 
     def work() -> int:
         for name in names * RENEWALS:
-            versions[name] = write("PUT", f"{LEASES}/{name}", name, versions[name])
+            versions[name] = write("PUT", f"{objects.LEASES}/{name}", name, versions[name])
         return len(names) * RENEWALS
 
     names = [f"l{turn}-{number}" for number in range(REQUESTS // RENEWALS)]
-    versions = {name: write("POST", LEASES, name, "") for name in names}
+    versions = {name: write("POST", objects.LEASES, name, "") for name in names}
     return work
 
 

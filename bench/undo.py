@@ -10,7 +10,7 @@ from statistics import median
 
 from knarr import Client
 
-from bench import why
+from bench.harness.commands import time_command
 from bench.harness.results import KNARR, RELEASE, Figure
 from bench.release import compile_python, release
 from tests.support import plans
@@ -42,8 +42,8 @@ def time_undo(side: Knarr, namespace: str) -> list[float]:
         client.create(plans.core("Namespace", namespace))
         client.create([each for number in range(APPLICATIONS) for each in application(number)])
         eventually(lambda: len(client.list("pods", fields="status.phase=Running")) == APPLICATIONS // 10)
-        why.time_command(*command, "delete", "namespace", namespace)
-        _, usage = why.time_command(*command, "undo", "--yes")
+        time_command(*command, "delete", "namespace", namespace)
+        _, usage = time_command(*command, "undo", "--yes")
         assert [len(client.list(kind, labels=LABELS)) for kind in KINDS] == [APPLICATIONS] * len(KINDS)
     return usage
 

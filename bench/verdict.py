@@ -11,17 +11,19 @@ import os
 import time
 from pathlib import Path
 from statistics import median
+from typing import Any
 
 from knarr import Client
 from knarr.client import HttpClient, load_kubeconfig
 from knarr.load.nodes import HollowNodes
 
-from bench import why
+from bench.harness.commands import time_command
 from bench.harness.results import KNARR, Figure, Unavailable, column
 from tests.support import processes
 from tests.support.sides import Knarr
 
 NODES, PODS_PER_NODE, REPLICAS = 1000, 10, 10
+BROKEN_EVERY = 100
 ROUNDS = 3
 LOOK_SECONDS = 2.0
 SECONDS_MAX = 600.0
@@ -29,11 +31,19 @@ CALM_SECONDS = 10
 LABELS = {"hollow": "true"}
 
 
+def deployment(number: int) -> dict[str, Any]:
+    labels, cpu = {"app": f"web-{number}"}, "10m" if number % BROKEN_EVERY else "100"
+    container = {"name": "c", "image": "web:1", "resources": {"requests": {"cpu": cpu}}}
+    template = {"metadata": {"labels": labels}, "spec": {"containers": [container]}}
+    spec = {"replicas": REPLICAS, "selector": {"matchLabels": labels}, "template": template}
+    return {"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": labels["app"]}, "spec": spec}
+
+
 async def fill(client: Client, pods: int) -> int:
     """Create the Deployments, and wait for their pods. Returns how many of those cannot run."""
     numbers = range(pods // REPLICAS)
-    broken = REPLICAS * len(numbers[:: why.BROKEN_EVERY])
-    deployments = [why.deployment(number, REPLICAS) for number in numbers]
+    broken = REPLICAS * len(numbers[::BROKEN_EVERY])
+    deployments = [deployment(number) for number in numbers]
     for each in deployments:
         each["spec"]["template"]["spec"]["nodeSelector"] = LABELS
     await client.create(deployments)
@@ -49,7 +59,7 @@ def time_verdict(side: Knarr, broken: int) -> tuple[float, ...]:
     """Seconds; CPU seconds of the command and of the master's processes; the command's peak MiB."""
     master = side.control() + side.node()
     before = processes.cpu_seconds_with_ended_children(master)
-    output, (seconds, own, peak) = why.time_command(
+    output, (seconds, own, peak) = time_command(
         side.command, "status", "--all", "-o", "json", "--data-dir", side.folder
     )
     served = processes.cpu_seconds_with_ended_children(master) - before

@@ -15,8 +15,8 @@ SETTLE_SECONDS = 11
 """Longer than the server waits before it compresses and writes what it has recorded."""
 
 
-def send(client: Connection, requests: Iterable[Request], in_flight: int = IN_FLIGHT) -> None:
-    outcome = client.many(requests, in_flight)
+def send(client: Connection, requests: Iterable[Request]) -> None:
+    outcome = client.many(requests, IN_FLIGHT)
     assert not outcome.failed, outcome.first_error
 
 

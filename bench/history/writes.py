@@ -2,26 +2,18 @@
 
 Both servers run at once, and get small batches in turn, so that a machine's drift affects both alike. The time runs
 until the history has been compressed and written.
-
-    python -m bench.history.writes    # counts instructions under Valgrind instead, which other load does not disturb
 """
 
 from __future__ import annotations
 
 import json
 import random
-import sys
-import tempfile
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from bench import instructions
-from bench.cost import LEASES, renewals
-from bench.harness import report
 from bench.harness.results import HISTORY_OFF, HISTORY_ON, Figure
 from bench.history.requests import SETTLE_SECONDS, read_history, send
 from tests.support import objects, processes
@@ -29,7 +21,6 @@ from tests.support.http2 import Connection, Request
 from tests.support.servers import Composed
 
 BATCH, BATCHES = 200, 30
-COUNTED_BATCHES = 2  # under Valgrind
 CORE = f"/api/v1/namespaces/{objects.NAMESPACE}"
 DEPLOYMENTS = f"/apis/apps/v1/namespaces/{objects.NAMESPACE}/deployments"
 STRATEGIC = "application/strategic-merge-patch+json"
@@ -83,6 +74,16 @@ def edit_deployments(_client: Connection, turn: int) -> list[Request]:
     return [Request("PATCH", f"{DEPLOYMENTS}/d{number}", body, STRATEGIC) for number in range(BATCH)]
 
 
+def renewals(client: Connection) -> Iterator[Request]:
+    """An update of each Lease that changes only its time, as a kubelet sends it."""
+    code, body = client.request("GET", objects.LEASES)
+    assert code == 200, body
+    for lease in json.loads(body)["items"]:
+        lease |= {"apiVersion": "coordination.k8s.io/v1", "kind": "Lease"}
+        lease["spec"]["renewTime"] = objects.now()
+        yield Request("PUT", f"{objects.LEASES}/{lease['metadata']['name']}", json.dumps(lease).encode())
+
+
 def renew_leases(client: Connection, _turn: int) -> list[Request]:
     """This lists the Leases for their versions, at the same cost for both servers."""
     return list(renewals(client))
@@ -111,20 +112,20 @@ def prepare(client: Connection) -> None:
         spec = {"selector": {"matchLabels": labels}, "template": template}
         requests += [
             Request("POST", DEPLOYMENTS, encoded({"metadata": {"name": f"d{number}"}, "spec": spec})),
-            Request("POST", LEASES, encoded(objects.lease(f"l{number}", objects.now()))),
+            Request("POST", objects.LEASES, encoded(objects.lease(f"l{number}", objects.now()))),
         ]
     send(client, requests)
 
 
 @contextmanager
-def both_servers(directory: Path, wrapper: Callable[[Path], Sequence[str]]) -> Iterator[dict[str, Composed]]:
-    """wrapper: the command that runs the server of a folder. Afterwards, this checks that the history is complete."""
+def both_servers(directory: Path) -> Iterator[dict[str, Composed]]:
+    """Afterwards, this checks that the history is complete."""
     with ExitStack() as stack:
         servers = {}
         for name in (HISTORY_OFF, HISTORY_ON):
             folder = directory / name.replace(" ", "-")
             folder.mkdir()
-            server = Composed(folder / "server", wrapper=wrapper(folder), history=name == HISTORY_ON)
+            server = Composed(folder / "server", history=name == HISTORY_ON)
             servers[name] = stack.enter_context(server)
             with server.connect() as client:
                 prepare(client)
@@ -145,7 +146,7 @@ def take_turns(servers: dict[str, Composed], workload: Workload, turns: range) -
 
 def measure(directory: Path) -> list[Figure]:
     figures = []
-    with both_servers(directory, lambda _: ()) as servers:
+    with both_servers(directory) as servers:
         time.sleep(SETTLE_SECONDS)
         for workload in WORKLOADS:
             before = {name: processes.cpu_precise(server.pid) for name, server in servers.items()}
@@ -155,36 +156,3 @@ def measure(directory: Path) -> list[Figure]:
             each = {name: seconds / (BATCH * BATCHES) * 1e6 for name, seconds in used.items()}
             figures.append(Figure(workload.label, "us/request", each))
     return figures
-
-
-def count_instructions(directory: Path) -> list[Figure]:
-    def work(server: Composed, workload: Workload) -> int:
-        with server.connect(workload.user) as client:
-            for turn in range(1, COUNTED_BATCHES + 1):
-                send(client, workload.batch(client, turn), in_flight=1)
-        time.sleep(SETTLE_SECONDS)
-        return BATCH * COUNTED_BATCHES
-
-    figures = []
-    with both_servers(directory, instructions.callgrind) as servers:
-        time.sleep(SETTLE_SECONDS)
-        for server in servers.values():
-            instructions.control(server, "instrumentation", "on")
-        for workload in WORKLOADS:
-            counts = {
-                name: instructions.count(server, partial(work, server, workload), directory / "profile")
-                for name, server in servers.items()
-            }
-            figures.append(Figure(workload.label, "instructions", counts))
-    return figures
-
-
-def main() -> int:
-    processes.exit_on_sigterm()
-    with tempfile.TemporaryDirectory(prefix="knarr-instructions-") as directory:
-        print(report.table(count_instructions(Path(directory))))
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())

@@ -25,7 +25,6 @@ from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
 from pathlib import Path
 
-from bench.harness.results import Figure
 from bench.limits import shapes
 from bench.limits.api import Request, Session, User, encode, post
 from bench.limits.shapes import MAPS, MERGE, NAMESPACE, PROTOBUF, SHAPES
@@ -153,18 +152,6 @@ def outcomes(side: Side, seconds: float, only: str = "") -> Iterator[Outcome]:
             failed = sum(result.result()[1] for result in probes.values())
             yield Outcome(label, p99, failed, dict(codes.result()) if codes else {})
     admin.close()
-
-
-def measure(directory: Path) -> list[Figure]:
-    """For each workload, the highest p99 of the three probes."""
-    rows: dict[str, dict[str, float]] = {}
-    for make in (Peer, Knarr):
-        with make(directory / make.name).running() as side:
-            for one in outcomes(side, SECONDS):
-                rows.setdefault(one.workload, {})[side.name] = max(one.p99_ms.values())
-                if one.failed_probes:
-                    rows.setdefault(f"{one.workload}: failed probes", {})[side.name] = one.failed_probes
-    return [Figure(label, "" if label.endswith("probes") else "ms", values) for label, values in rows.items()]
 
 
 def main() -> int:

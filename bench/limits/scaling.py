@@ -11,7 +11,6 @@ from __future__ import annotations
 import argparse
 import http.client
 import json
-import statistics
 import sys
 import tempfile
 import time
@@ -19,7 +18,6 @@ from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from pathlib import Path
 
-from bench.harness.results import Figure, column
 from bench.limits import node
 from bench.limits.api import Session, User
 from bench.limits.fields import generated
@@ -76,33 +74,6 @@ def growths(side: Side, only: str = "") -> Iterator[Growth]:
             code, large = cost(session, pids, shape, f"large{number}", 10 * ITEMS)
             yield Growth(label, code, small, large)
     session.close()
-
-
-def measure(directory: Path) -> list[Figure]:
-    with Knarr(directory / "cluster").running() as side:
-        found = list(growths(side))
-    factors = [one.factor for one in found]
-    rows = [
-        ("shapes of requests", "", float(len(found))),
-        ("CPU time for ten times the input, median", "times", statistics.median(factors)),
-        ("CPU time for ten times the input, worst", "times", max(factors)),
-    ]
-    return [Figure(label, unit, {side.name: value}) for label, unit, value in rows]
-
-
-def measure_node(_directory: Path) -> list[Figure]:
-    found, figures = list(node.growths()), []
-    for part in node.shapes():
-        own = [one for one in found if one.part == part]
-        rows = [
-            ("shapes of input", "", float(len(own))),
-            ("CPU time for ten times the input, median", "times", statistics.median(one.factor for one in own)),
-            ("CPU time for ten times the input, worst", "times", max(one.factor for one in own)),
-            ("CPU time at the limit, worst", "ms", max(one.large_ms for one in own)),
-            ("added memory at the limit, worst", "MB", max(one.memory_mb for one in own)),
-        ]
-        figures += column(part, rows)
-    return figures
 
 
 def print_node(only: str, rounds: int) -> int:

@@ -7,7 +7,6 @@ usage: python -m tests.support.composed DATA_DIR ADDRESS PORT [history]
     remove G V P stop serving the kind of this group, version and plural
     hook         add a Python hook to Pod that checks each new one
     hold         hold the GIL, in a thread, until the next line
-    rows         print how often the hook was called
     quit
 
 It answers each command with one line. The first line says that the server is ready.
@@ -30,13 +29,9 @@ from knarr.cluster.config import Config, resolve_config
 from knarr.cluster.pki.prepare import prepare
 from knarr.declare import Kind
 
-calls = 0
-
 
 def judge(request: dict[str, Any], new: dict[str, Any], old: dict[str, Any] | None) -> list[dict[str, Any]]:
     """What a site's own rule looks like: every container names its registry."""
-    global calls
-    calls += 1
     errors = []
     for index, container in enumerate(new["spec"]["containers"]):
         if "/" not in container["image"]:
@@ -90,8 +85,6 @@ def run(server: ApiServer, command: str, argument: str) -> str:
         holder.start()
         holder.join()
         return "released"
-    if command == "rows":
-        return str(calls)
     return f"unknown command {command}"
 
 

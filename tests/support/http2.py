@@ -128,18 +128,14 @@ def huffman_digits(data: bytes) -> int:
 
 
 class Connection:
-    """One connection. pki: folder with ca.crt and, if a user is given, USER.crt and USER.key. If ca is None, the server
-    is not verified.
+    """One connection. pki: folder with ca.crt and, if a user is given, USER.crt and USER.key.
 
     Raises OSError if the server cannot be reached, and ConnectionError if it closes the connection.
     """
 
-    def __init__(self, address: str, port: int, pki: Path | None, user: str = "admin", timeout: float = 30.0) -> None:
-        context = ssl.create_default_context(cafile=str(pki / "ca.crt") if pki else None)
-        if pki is None:
-            context.check_hostname = False
-            context.verify_mode = ssl.CERT_NONE
-        elif user:
+    def __init__(self, address: str, port: int, pki: Path, user: str = "admin", timeout: float = 30.0) -> None:
+        context = ssl.create_default_context(cafile=str(pki / "ca.crt"))
+        if user:
             context.load_cert_chain(pki / f"{user}.crt", pki / f"{user}.key")
         context.set_alpn_protocols(["h2"])
         tcp = socket.create_connection((address, port), timeout)

@@ -9,6 +9,7 @@ from typing import Any
 from tests.support.http2 import Connection, Request
 
 NAMESPACE = "bench"
+LEASES = f"/apis/coordination.k8s.io/v1/namespaces/{NAMESPACE}/leases"
 
 
 def pod(number: int, prefix: str = "p") -> dict[str, Any]:

@@ -1,8 +1,7 @@
-"""Starts servers for measurements: an assembled one with a command pipe, and the floor."""
+"""Starts an assembled server with a command pipe, for tests and measurements."""
 
 from __future__ import annotations
 
-import os
 import random
 import socket
 import subprocess
@@ -90,40 +89,3 @@ class Composed:
 
     def __exit__(self, *_: object) -> None:
         self.stop()
-
-
-def floor_program() -> Path:
-    """The example `floor` of knarr-gateway, which is built if necessary. Raises CalledProcessError if the build
-    fails."""
-    target = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target"))
-    program = target / "release" / "examples" / "floor"
-    if not program.exists():
-        command = ["cargo", "build", "--release", "--locked", "-q", "-p", "knarr-gateway", "--example", "floor"]
-        subprocess.run(command, cwd=ROOT, check=True, env=os.environ | {"CARGO_TARGET_DIR": str(target)})
-    return program
-
-
-class Floor:
-    """The lower bound: a server that returns a fixed Pod, with the gateway's hyper and rustls but none of knarr's own
-    code."""
-
-    def __init__(self, address: str = "127.0.0.1") -> None:
-        self.process = subprocess.Popen([floor_program(), f"{address}:0"], stdout=subprocess.PIPE, text=True)
-        assert self.process.stdout is not None
-        listening = self.process.stdout.readline().split()
-        self.address, _, port = listening[1].rpartition(":")
-        self.port = int(port)
-
-    @property
-    def pid(self) -> int:
-        return self.process.pid
-
-    def connect(self) -> Connection:
-        return Connection(self.address, self.port, None)
-
-    def __enter__(self) -> Floor:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.process.kill()
-        self.process.wait()

@@ -1,5 +1,4 @@
-//! The gateway with an in-memory store, for measurements and for trying out clients. It serves a few kinds without
-//! rules, and has its own CA.
+//! The gateway with an in-memory store, for trying out clients. It serves a few kinds without rules, and has its own CA.
 //!
 //! Usage: `serve FOLDER [ADDRESS]` writes `admin.conf` (a kubeconfig) into FOLDER, prints `listening ADDRESS pid PID`
 //! and runs until it is killed.

@@ -1,1 +1,0 @@
-"""The installation of a package on a fresh host."""
