@@ -1,7 +1,7 @@
 #!/bin/sh
-# Measures and records each figure of the manual that is not yet recorded at this code. Goes on after a failure, and
+# Measures and records the named figures of the manual, or else the missing ones. Goes on after a failure, and
 # then exits with 1. Needs root, 20 GiB of memory, and an idle machine. See docs/maintainers/measuring.md.
-# usage: sh bench/capacity.sh [--list] [NAME ...]
+# usage: sh bench/capacity.sh [--list] [--all | NAME ...]
 set -eu
 cd "$(dirname "$0")/.."
 . deploy/lib.sh

@@ -1,4 +1,7 @@
-"""Records each published section that is not yet recorded at this code. bench/capacity.sh runs it."""
+"""Records the published sections that are named, or else those that are missing. bench/capacity.sh runs it.
+
+A figure stays valid until a change touches what it measures. Only the author of that change can tell, and names it.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,7 @@ BUILD = ("env", "BUILD_ONLY=1", "UNOPTIMIZED=", "sh", "deploy/up.sh")
 
 def is_recorded(name: str) -> bool:
     section = results.load().get(name)
-    if section is None or not section.origin.is_current():
+    if section is None:
         return False
     return not any(figure.values.get("failed") for figure in section.figures)  # conformance records its failures
 
@@ -57,21 +60,26 @@ def record(names: Sequence[str]) -> int:
             failed.append(name)
         print(f"{name}: {'failed' if name in failed else 'recorded'} in {time.monotonic() - began:.0f} s", flush=True)
     if failed:
-        print(f"error: failed: {shlex.join(failed)}\nhint: run this again to repeat only those", file=sys.stderr)
+        words = shlex.join(failed)
+        print(f"error: failed: {words}\nhint: repeat them with `sh bench/capacity.sh {words}`", file=sys.stderr)
     return 1 if failed else 0
 
 
 def main(argv: Sequence[str]) -> int:
     parser = argparse.ArgumentParser(prog="sh bench/capacity.sh", description="Record the figures of the manual.")
-    parser.add_argument("names", nargs="*", metavar="NAME", help="only these sections or series, as --list prints them")
-    parser.add_argument("--list", action="store_true", help="only print what is not yet recorded at this code")
+    parser.add_argument("names", nargs="*", metavar="NAME", help="sections or series; default: the missing ones")
+    parser.add_argument("--list", action="store_true", help="only print what would be recorded")
+    parser.add_argument("--all", action="store_true", help="record every section again")
     options = parser.parse_args(argv)
     aliases = {name: {name, name.partition("/")[0]} for name in SECTIONS}
     if unknown := set(options.names).difference(*aliases.values()):
         parser.error(f"unknown {shlex.join(sorted(unknown))}; there is {shlex.join(SECTIONS)}")
-    names = [name for name in SECTIONS if aliases[name] & set(options.names or SECTIONS) and not is_recorded(name)]
+    if options.all or options.names:
+        names = [name for name in SECTIONS if options.all or aliases[name] & set(options.names)]
+    else:
+        names = [name for name in SECTIONS if not is_recorded(name)]
     if options.list or not names:
-        print("\n".join(names) or "nothing is left to record at this code")
+        print("\n".join(names) or "no section is missing; name those that a change has touched")
         return 0
     if results.has_changes():
         parser.error("the product has uncommitted changes; commit them, so that each table can name its code")

@@ -67,22 +67,32 @@ def test_a_benchmark_gets_only_an_optimised_peer(tmp_path, directory, code):
     assert ("ETCD" in os.environ) == (code == 0)
 
 
-def test_a_section_counts_as_recorded_until_the_product_changes(tmp_path):
-    results.record("rates", FIGURES, Origin.now("bench rates"))
+def test_an_origin_is_current_until_the_product_changes(tmp_path):
+    first = Origin.now("bench rates")
+    results.record("rates", FIGURES, first)
     commit(tmp_path)
-    assert capacity.is_recorded("rates")
+    assert first.is_current()
     (tmp_path / "python" / "new.py").touch()
-    assert not capacity.is_recorded("rates")
-    results.record("node", FIGURES, Origin.now("bench node"))
+    assert not first.is_current()
+    second = Origin.now("bench node")
     commit(tmp_path)
-    assert not any(map(capacity.is_recorded, ("rates", "node")))
+    assert not first.is_current() and not second.is_current()
 
 
-def test_capacity_skips_what_is_recorded_and_goes_on_after_a_failure(tmp_path, monkeypatch):
+@pytest.mark.parametrize(
+    ("arguments", "measured", "code"),
+    [([], "node memory", 1), (["rates"], "rates", 0), (["--all"], "rates node memory", 1)],
+    ids=["missing", "named", "all"],
+)
+def test_capacity_records_what_is_named_or_missing_and_goes_on_after_a_failure(
+    tmp_path, monkeypatch, arguments, measured, code
+):
     log = tmp_path / "log"
+    monkeypatch.setattr(capacity, "SECTIONS", ("rates", "node", "memory"))
     monkeypatch.setattr(capacity, "BUILD", ["true"])
     monkeypatch.setattr(capacity, "commands", lambda name: [["sh", "-c", f"echo {name} >>{log}; [ {name} != node ]"]])
     results.record("rates", FIGURES, Origin.now("bench rates"))
-    assert capacity.main(["rates", "node", "memory"]) == 1
-    assert log.read_text().split() == ["node", "memory"]
-    assert capacity.main(["memory"]) == 0
+    (tmp_path / "python" / "new.py").touch()
+    commit(tmp_path)
+    assert capacity.main(arguments) == code
+    assert log.read_text().split() == measured.split()
