@@ -304,8 +304,7 @@ test_user_namespaces() {
 use_verdicts_site() {
     use_traefik
     install_packages cc=gcc
-    compose=$(program_path docker-compose)
-    PATH=$(dirname "$compose"):$PATH
+    get_programs docker-compose
 }
 
 test_releases() {

@@ -1,4 +1,4 @@
-"""Headless Chromium and a running `knarr dashboard`, for the dashboard's benchmark and tests."""
+"""Headless Chromium and a running `knarr dashboard`, for the dashboard's tests."""
 
 from __future__ import annotations
 

@@ -4,6 +4,8 @@
 
 # The tests start thousands of Python processes. Without cached bytecode, each would compile its modules again.
 unset PYTHONDONTWRITEBYTECODE
+# With this variable, knarr would also read the kubeconfig of the user who called sudo, and print other hints.
+unset SUDO_USER
 
 # need_root WHAT
 need_root() { [ "$(id -u)" = 0 ] || fail "$1 needs root" "run it as root"; }

@@ -24,6 +24,7 @@ from tests.chaos.releases.series import busy_host, run_series
 from tests.chaos.releases.trial import load_images
 from tests.chaos.verdicts.site import Site, running_site
 from tests.support import forked_commands
+from tests.support.compose import search_path
 from tests.support.processes import exit_on_sigterm
 
 GOOD = "good"
@@ -88,6 +89,7 @@ def main() -> int:
     arguments = parse()
     exit_on_sigterm()
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+    os.environ["PATH"] = search_path()
     sizes = [arguments.hosts] if arguments.hosts else [1, 3] if arguments.causes else [3]
     folder = Path(tempfile.mkdtemp(prefix="releases-")).resolve()
     failed = []

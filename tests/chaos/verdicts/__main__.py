@@ -18,6 +18,7 @@ from tests.chaos.verdicts.runner import describe, run_seeds, totals
 from tests.chaos.verdicts.site import running_site
 from tests.chaos.verdicts.trial import Setting
 from tests.support import forked_commands
+from tests.support.compose import search_path
 from tests.support.processes import exit_on_sigterm
 
 SEED_COUNT = 400
@@ -47,6 +48,7 @@ def main() -> int:
     arguments = parse()
     exit_on_sigterm()
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+    os.environ["PATH"] = search_path()
     settings = [Setting.of(seed) for seed in arguments.seeds or range(arguments.first, arguments.last + 1)]
     if arguments.make_all:
         settings = [replace(each, is_sampled=True) for each in settings]

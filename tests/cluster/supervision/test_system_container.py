@@ -4,9 +4,11 @@ Method: a user namespace with 65,536 ids, and mount and network namespaces that 
 from __future__ import annotations
 
 import os
+import shlex
 import subprocess
 import sys
 from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -65,14 +67,23 @@ class Container(HostCluster):
         return run(*self.prefix, sys.executable, "-c", code)
 
 
-@pytest.fixture
-def container(tmp_path: Path) -> Iterator[Container]:
-    command = ["unshare", "--user", "--net", "--mount", "sh", "-c", "echo; exec cat"]
+@contextmanager
+def new_container(tmp_path: Path, host_setup: str = "true") -> Iterator[Container]:
+    """host_setup: a command that changes the mounts which the container inherits.
+
+    With only id 0 mapped, its root could not reach a checkout below another user's home."""
+    script = f"{host_setup} && exec unshare --user --net --mount sh -c 'echo; exec cat'"
+    command = ["unshare", "--mount", "sh", "-c", script]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
-        holder.stdout.readline()
+        assert holder.stdout.readline(), "the namespaces were not created"
         for name in ("uid_map", "gid_map"):
             Path(f"/proc/{holder.pid}/{name}").write_text("0 0 65536")
-        made = Container(tmp_path / "data", ADDRESS, 6443, "cri", holder=holder.pid)
+        yield Container(tmp_path / "data", ADDRESS, 6443, "cri", holder=holder.pid)
+
+
+@pytest.fixture
+def container(tmp_path: Path) -> Iterator[Container]:
+    with new_container(tmp_path) as made:
         assert run(*made.prefix, "sh", "-ec", BOOT).code == 0
         yield made
 
@@ -104,13 +115,13 @@ def test_a_pod_gets_no_ids_that_the_container_lacks(container: Container) -> Non
 
 
 def test_an_image_is_mounted_from_a_disk_that_the_host_has_restricted(tmp_path: Path) -> None:
-    script = 'mount -t tmpfs -o nosuid tmpfs "$0" && exec unshare --map-root-user --mount "$@" "$0"'
-    done = run("unshare", "--mount", "sh", "-c", script, tmp_path, sys.executable, "-c", MOUNT_IMAGE)
+    with new_container(tmp_path, f"mount -t tmpfs -o nosuid tmpfs {shlex.quote(str(tmp_path))}") as made:
+        done = run(*made.prefix, sys.executable, "-c", MOUNT_IMAGE, tmp_path)
     assert done.code == 0, done.err
 
 
 def test_the_check_names_a_container_without_nesting(tmp_path: Path) -> None:
     """Such a container hides a part of /proc. The kernel then refuses a new mount, which would show that part."""
-    script = 'mount -t tmpfs tmpfs /proc/fs && exec unshare --map-root-user --mount --net "$@"'
-    check = (KNARR, "check", "--node-ip", "127.0.0.1", "--data-dir", tmp_path)
-    assert "nesting=1" in run("unshare", "--mount", "sh", "-c", script, "sh", *check).out
+    with new_container(tmp_path, "mount -t tmpfs tmpfs /proc/fs") as made:
+        done = run(*made.prefix, KNARR, "check", "--node-ip", "127.0.0.1", "--data-dir", tmp_path)
+    assert "nesting=1" in done.out

@@ -80,8 +80,8 @@ stage_arm64() {
     copy=$scratch/arm64
     for deb in "$root"/var/cache/apt/archives/*.deb "$dist"/knarr_*_arm64.deb; do dpkg-deb --extract "$deb" "$copy"; done
     cp tests/manual/packages/smoke.py "$copy"
-    offline unshare --map-root-user --mount --pid --kill-child sh "$checkout/tests/manual/packages/emulate.sh" "$copy" \
-        /usr/lib/knarr/bin/python /smoke.py
+    cp tests/manual/packages/emulate.sh "$scratch" # That namespace's root cannot enter another user's home.
+    offline unshare --map-root-user --mount --pid --kill-child sh "$scratch/emulate.sh" "$copy" /usr/lib/knarr/bin/python /smoke.py
 }
 
 stage_source() {
