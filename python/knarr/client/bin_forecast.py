@@ -30,7 +30,7 @@ class BinProblem(NamedTuple):
 
 
 async def bin_problems(client: HttpClient, volume_names: Iterable[str]) -> dict[str, BinProblem]:
-    """The problems of those volumes that are meant to go to a bin, by name. It omits those that cannot be read."""
+    """The problems of the volumes that are meant to go to a bin, by name. It omits those that cannot be read."""
     inventories: dict[str, Object] = {}
     problems = {}
     for name in volume_names:

@@ -107,7 +107,7 @@ def _split(release: Release, writes: Sequence[Change]) -> list[Command]:
     preparation: list[Change] = []
     for index, write in enumerate(writes):
         last = commands[-1] if commands else None
-        if _prepares(writes, index):
+        if _only_makes_room(writes, index):
             preparation.append(write)
             continue
         verb = _verb_of(write)
@@ -139,7 +139,7 @@ def _verb_of(write: Change) -> str:
     return "test" if status == former and is_helm_itself(write.program) else ""
 
 
-def _prepares(writes: Sequence[Change], index: int) -> bool:
+def _only_makes_room(writes: Sequence[Change], index: int) -> bool:
     """Whether a write only makes room for the next revision: `--history-max` deletes, and `--replace` supersedes."""
     for position in range(index, len(writes) - 1):
         write, following = writes[position : position + 2]

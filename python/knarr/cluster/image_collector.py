@@ -57,7 +57,7 @@ def _choose(unused: UnusedImages, node: Object) -> list[Entry]:
 
 
 def _sizes(node: Object, images: Iterable[Entry]) -> dict[Entry, int]:
-    """The sizes of those images that the node has. An entry has the size of its archive, which may have held others."""
+    """The sizes of the images that the node has. An entry has the size of its archive, which may have held others."""
     listed = node.get("status", {}).get("images") or ()
     sizes = {name: image.get("sizeBytes", 0) for image in listed for name in image["names"]}
     present = (entry for entry in images if reports_image(node, entry.name, entry.reference))

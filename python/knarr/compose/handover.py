@@ -26,7 +26,7 @@ def keep_port_names(component: Component, present: Mapping[str, Object]) -> None
 
 
 def _same_ports(component: Component, present: Mapping[str, Object]) -> Iterator[tuple[Object, Object]]:
-    """Each port of its Services that exists already, as it will be and as it is."""
+    """Each port of a service's Services that exists already, as it will be and as it is."""
     for service in (each for each in component.routes if each["kind"] == "Service"):
         earlier = {each["name"]: each for each in at(present.get(reference_to(service)), "spec", "ports") or ()}
         yield from ((each, earlier[each["name"]]) for each in service["spec"]["ports"] if each["name"] in earlier)

@@ -48,7 +48,7 @@ from knarr.kits.objects import (
 )
 from knarr.releasing.images import ImageFinder
 
-#: On a claim, until the files are in it.
+#: An annotation on a claim, until the files are in it.
 AWAITS_FILES: Final = "knarr.dev/awaits-files"
 _READY_SECONDS: Final = 60.0
 
@@ -120,7 +120,7 @@ def _mounted_paths(pod: Object) -> Collection[str]:
 
 
 def _declared_volumes(workload: Object) -> Collection[str] | None:
-    """The VOLUMEs of its image; None if that has not been read."""
+    """The VOLUMEs of a workload's image; None if that has not been read."""
     known = recorded_image(workload)
     return None if known is None or known.config is None else known.config.volumes
 

@@ -36,7 +36,7 @@ from knarr.kits.objects import (
 from knarr.releasing.images import ImageFinder
 
 _RESTARTED_AT: Final = "kubectl.kubernetes.io/restartedAt"
-#: The server adds these to a Job's template. They name that one Job.
+#: The server adds these labels to a Job's template. They name that one Job.
 _JOB_LABELS: Final = (
     "controller-uid",
     "job-name",

@@ -18,7 +18,7 @@ from knarr.kits.objects import Object
 
 #: Compose gives no size. A local volume may grow beyond it.
 CLAIM_SIZE: Final = "2Gi"
-#: Every node has these, so a service that mounts them can run anywhere.
+#: Every node has these paths, so a service that mounts them can run anywhere.
 _SYSTEM_PATHS: Final = (
     *("/dev", "/proc", "/sys", "/run", "/var/run", "/var/log", "/lib/modules", "/usr/src", "/usr/share/zoneinfo"),
     *("/etc/localtime", "/etc/timezone", "/etc/passwd", "/etc/group", "/etc/machine-id", "/etc/os-release"),

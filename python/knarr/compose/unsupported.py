@@ -8,7 +8,7 @@ GENERAL_WAY: Final = f"remove it, or {EDIT_MANIFESTS} without it"
 #: These values ask for what happens without the key.
 DEFAULTS: Final = {"isolation": "default", "pids": -1, "pids_limit": -1, "userns_mode": "host"}
 
-#: An application works without these, and is no less safe. They get a warning.
+#: An application works without these keys, and is no less safe. They get a warning.
 HARMLESS: Final = {
     "attach": "`knarr compose up` prints no logs",
     "cache_from": "the builder uses its local cache",

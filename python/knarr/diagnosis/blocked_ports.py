@@ -27,7 +27,7 @@ from knarr.kits.text.wording import command, format_names
 #: These kinds cannot close an entrance by a policy, and other checks report them.
 _NOT_NEEDED: Final = ("Secret", "EndpointSlice", "ReferenceGrant")
 _PARENT_KINDS: Final = ("GatewayClass", "Gateway", "ListenerSet")
-_WHY: Final = {
+_EVIDENCE_BY_CODE: Final = {
     "Isolated": "no policy of these pods has an ingress rule",
     "PortNotAllowed": "the ingress rules of these pods allow only other ports or protocols",
     "ClientNotAllowed": "the ingress rules for this port match none of its clients",
@@ -145,7 +145,7 @@ def _blocked_cause(inquiry: Inquiry, severity: Severity, row: Entrance, end: Obs
     if end.code in ("EgressNotAllowed", "DnsNotAllowed"):
         wanted = "port 53/UDP" if end.code == "DnsNotAllowed" else f"port {port} of these pods"
         hint = f"if {end.fields['client']} should reach it, give it an egress rule for {wanted}"
-    evidence = _WHY[end.code].format_map(end.fields), detail
+    evidence = _EVIDENCE_BY_CODE[end.code].format_map(end.fields), detail
     where = ref_to(NETWORK_POLICIES, names[0], namespace)
     cause = inquiry.cause(severity, "BlockedByPolicy", text, where, *evidence, hint=hint)
     cause.fields = {**end.fields, "entrance": str(row.key), "code": end.code}

@@ -47,7 +47,10 @@ async def dead_address_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where
 
 
 async def cluster_dns_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause | None:
-    """Nothing shows that the pod looks the name up. It may only tell it to others, above all its own Service's."""
+    """The cause for a pod whose DNS servers do not know a Service.
+
+    Nothing shows that the pod looks the name up. It may only tell it to others, above all its own Service's.
+    """
     name, _, namespace = trouble.detail.partition(".")
     if namespace == pod.namespace and (service := await inquiry.reader.get(SERVICES, name, namespace, optional=True)):
         selector = service["spec"].get("selector")

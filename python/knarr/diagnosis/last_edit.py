@@ -152,7 +152,7 @@ async def _related(inquiry: Inquiry, cause: Cause) -> Related:
         related.keys |= used_by(pod)
         related.all_nodes = not pod["spec"].get("nodeName") and not cause.missing
     elif where.kind == "Service" and not cause.missing and cause.reason != "NoLoadBalancer":
-        # That cause needs no pods.
+        # NoLoadBalancer needs no pods.
         await _add_backends(inquiry, where, related)
     elif cause.reason in ("PodSecurity", "Rejected"):  # A namespace's labels select its policies and webhooks.
         related.keys.add(("", "Namespace", "", where.namespace))

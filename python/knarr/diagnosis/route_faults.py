@@ -62,7 +62,7 @@ REPORTED: Final = {
     "UnknownEntryPoint": ("it names an entry point that Traefik lacks", "use web or websecure in router.entrypoints"),
     "UnknownReference": ("an annotation names something that Traefik lacks", "remove or correct the annotation"),
 }
-#: The leading master reports these too, but `why` finds them itself.
+#: The leading master reports these faults too, but `why` finds them itself.
 _FOUND_BY_WHY: Final = (
     *("AcmeWithoutTls", "HostWithoutTls", "TlsHostMismatch", "MissingPort", "MissingSecret", "MissingService"),
     *("IgnoredBackend", "InvalidAnnotation", "InvalidRule", "LiteralPath", "MiddlewareWithoutProvider"),
@@ -96,7 +96,7 @@ class Fault(NamedTuple):
         return shorten(self.text, _TEXT_CHARACTERS_MAX)
 
     def to_message(self) -> str:
-        """The message of its Event."""
+        """The message of the fault's Event."""
         text = self.to_detail()
         hint = REPORTED[self.reason][1] if self.reason in REPORTED else shorten(self.hint, _HINT_CHARACTERS_MAX)
         return f"{text}{_HINT}{hint}" if hint else text

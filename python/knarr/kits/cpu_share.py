@@ -21,7 +21,7 @@ DELAY_SECONDS_MAX = 5.0
 
 class _Debt(NamedTuple):
     repaid_at: float
-    work_began_at: float  # of the work that was charged last
+    work_began_at: float  # the start of the work that was charged last
 
 
 class TenantRate:

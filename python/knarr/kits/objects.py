@@ -80,7 +80,7 @@ def title(item: _Readable) -> str:
 
 
 def controller_of(item: _Readable) -> Object:
-    """The ownerReference of its controller; empty if it has none."""
+    """The ownerReference of an object's controller; empty if it has none."""
     return find_controller(item["metadata"].get("ownerReferences")) or {}
 
 

@@ -77,7 +77,7 @@ class FairSlots:
             await granted
             yield
         finally:
-            granted.cancel()  # no effect once it has the slot
+            granted.cancel()  # no effect once the task has the slot
             if not granted.cancelled():
                 self._queues.finish(tenant)
                 self._grant()
@@ -119,7 +119,7 @@ class FairThreads(ThreadPoolExecutor):
             if result.set_running_or_notify_cancel():
                 try:
                     result.set_result(work())
-                except BaseException as error:  # noqa: BLE001 - the caller gets it
+                except BaseException as error:  # noqa: BLE001 - the caller gets the error
                     result.set_exception(error)
             with self._queues_lock:
                 self._queues.finish(tenant)

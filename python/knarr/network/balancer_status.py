@@ -75,7 +75,7 @@ def is_foreign(
     if matches_record(ingress, conditions):
         return False
     own = own_addresses()
-    if any(each.get("ip") in own for each in ingress):  # An earlier release wrote them.
+    if any(each.get("ip") in own for each in ingress):  # An earlier release wrote these addresses.
         return False
     if _record(conditions):
         return True

@@ -39,7 +39,8 @@ def repair(name: str, attachments: Sequence[Attachment]) -> None:
         # Restore the old MAC address, which the pods have cached for their gateway.
         commands.append(f"link add {name} address {attached[-1].bridge_mac} type bridge")
     elif existing[name]["address"] != attached[-1].bridge_mac and not list_links("show", "master", name):
-        commands.append(f"link set {name} address {attached[-1].bridge_mac}")  # `prepare_ipv6` has created it again.
+        # `prepare_ipv6` has created the bridge again.
+        commands.append(f"link set {name} address {attached[-1].bridge_mac}")
     if name not in existing or "UP" not in existing[name]["flags"]:
         commands.append(f"link set {name} up")
     for each in attached:
@@ -53,7 +54,7 @@ def repair(name: str, attachments: Sequence[Attachment]) -> None:
 
 
 def _restore_gateway(name: str, gateway: IPv4Interface | IPv6Interface) -> bool:
-    """Returns whether the address or its route was missing."""
+    """Restore the bridge's address and route. Returns whether the address or its route was missing."""
     network = str(gateway.network)
     if any(route["dst"] == network for route in ip_json(f"-{gateway.version}", "route", "show", "dev", name)):
         return False
@@ -63,5 +64,6 @@ def _restore_gateway(name: str, gateway: IPv4Interface | IPv6Interface) -> bool:
     else:
         ipv6.prepare_own_link(name)
         ip("address", "replace", str(gateway), "dev", name, "nodad")
-        ip("route", "replace", network, "dev", name, "proto", "kernel", "metric", "256")  # as the kernel adds it
+        # As the kernel adds this route.
+        ip("route", "replace", network, "dev", name, "proto", "kernel", "metric", "256")
     return True

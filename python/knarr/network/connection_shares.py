@@ -41,7 +41,7 @@ log = logging.getLogger("knarr.network")
 SHARES = {"outbound": 7 / 8, "remote": 7 / 8, "subnet": 29 / 32, "inbound": 15 / 16}
 """A single remote client is stopped before the rest of its subnet, and that before its server's other clients."""
 SUBNET_BITS, SUBNET_MASK = 64, "ffff:ffff:ffff:ffff::"
-"""With IPv6, a host can use all addresses of its subnet."""
+"""The subnet that counts as one client. With IPv6, a host can use all addresses of its subnet."""
 SHARE_MIN = 1 / 64
 """A namespace gets this part of the table in each direction, even on a full node."""
 OUTBOUND_RESERVE = 1 / 16
@@ -65,7 +65,10 @@ SHORT_TIMEOUTS = """
     chain output { type filter hook output priority 20; udp dport 53 meta nfproto @lease ct timeout set "query"; }
 """
 """Pods can cause connections that look like a node's own and must not be dropped: forwarded DNS queries, and
-masqueraded connections to the cluster's ports. A busy node forgets these early."""
+masqueraded connections to the cluster's ports. A busy node forgets these early.
+
+The timeout policies need a kernel with CONFIG_NF_CONNTRACK_TIMEOUT.
+"""
 
 
 class Account(NamedTuple):
@@ -274,7 +277,7 @@ class ConnectionShares:
         is_busy = used > size * BUSY_FRACTION > 0
         is_sampled = used > size * SAMPLED_FRACTION > 0
         sample = await asyncio.to_thread(conntrack.sample, SAMPLE_ENTRIES) if is_sampled else []
-        used, _ = kernel.connection_usage()  # Read it again: sampling takes time, and removes expired entries.
+        used, _ = kernel.connection_usage()  # Read the usage again: sampling takes time, and removes expired entries.
         usage = ConnectionUsage(sample, used, size, self._namespaces)
         elements = Elements()
         rate = int(size * BUSY_FRACTION)

@@ -43,7 +43,7 @@ Server = tuple[str, int]
 
 class Response(NamedTuple):
     code: int
-    records: int  # in the answer section
+    records: int  # the number of records in the answer section
 
 
 class Forwarder(Protocol):

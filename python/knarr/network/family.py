@@ -24,7 +24,7 @@ class Family:
     bits: int
     socket_family: socket.AddressFamily  # netlink uses the same numbers
     ip: str  # nftables' word for the family of a table, and for the header: `ip6 saddr`
-    address_type: str  # in nftables
+    address_type: str  # the type of an address in nftables
     icmp: str  # after `meta l4proto`
     iptables: str
     loopback: str  # a range

@@ -41,7 +41,7 @@ def accepted_matches(cluster_cidr: str, bridge: str, dns_address: str, api_addre
     """Return the packets to accept. bridge: "" if the runtime has its own network. Each Service IP may be ""."""
     ranges = cluster_cidr.split(",")
     family = family_of(cluster_cidr)
-    path_probes = (PING[family], f"-p tcp --dport {probes.PORT}")  # Other nodes send them to the pods' gateway.
+    path_probes = (PING[family], f"-p tcp --dport {probes.PORT}")  # Other nodes send these probes to the pods' gateway.
     discovery = DISCOVERY if bridge and family is IPV6 else ()
     link = f" -i {bridge}" if bridge else ""
     services = [(address, port) for address, port in ((dns_address, 53), (api_address, 443)) if address]

@@ -86,7 +86,10 @@ def is_forwarded(bridge: str, source: IPv4Address, destination: IPv4Address) -> 
 
 
 def _returns(connection: socket.socket, source: IPv4Address, destination: IPv4Address) -> bool:
-    """The frame is addressed to its sender, so the bridge returns it and floods no pod."""
+    """Whether a probe frame comes back.
+
+    The frame is addressed to its sender, so the bridge returns it and floods no pod.
+    """
     own_mac = connection.getsockname()[4]
     payload = os.urandom(32)
     source_port = 32768 + payload[0] * 64  # A new flow each time, which no earlier verdict covers.

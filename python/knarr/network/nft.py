@@ -325,7 +325,10 @@ class Table(ABC):
         return not self._written and self._is_known_intact()
 
     def _is_known_intact(self) -> bool:
-        """This does not wait for other threads, so the event loop may ask, which is cheaper than a thread's turn."""
+        """Whether the table is known to be intact.
+
+        This does not wait for other threads, so the event loop may ask, which is cheaper than a thread's turn.
+        """
         if not LOCK.acquire(blocking=False):
             return False
         try:
@@ -375,7 +378,7 @@ class FamilyTable(ClusterTable):
 
     @property
     def pod_ranges(self) -> str:
-        """Empty if the cluster lacks this family. Then the table cannot be loaded."""
+        """The pod ranges of this family; empty if the cluster lacks this family. Then the table cannot be loaded."""
         return self.address_family.ranges(self.cluster_cidr)
 
 
@@ -487,7 +490,7 @@ def render_commands(changes: Difference, table: str = f"ip {TABLE}") -> list[str
     """The nftables commands for a difference: new chains, then deletions, then additions."""
     commands = [f"add chain {table} {chain.name}" for chain in changes.chains]
     for chain in changes.chains:
-        name = chain.name  # Compute it once: it may be a hash of all the rules.
+        name = chain.name  # Compute the name once: it may be a hash of all the rules.
         commands += [f"add rule {table} {name} {rule}" for rule in chain.rules()]
     added = ((name, f"{key} : {value}" if value else key) for name, key, value in changes.add)
     return commands + element_commands("delete", table, changes.delete) + element_commands("add", table, added)

@@ -291,13 +291,16 @@ class NodeNetwork:
         await self._enforcer.secure_pod(uid, new)
 
     async def _wait_for_ipv6(self, uid: str) -> None:
-        """A sandbox can get its IPv6 address before this process has loaded any rule for that family."""
+        """Wait for the IPv6 rules.
+
+        A sandbox can get its IPv6 address before this process has loaded any rule for that family.
+        """
         if self._has_ipv6_rules():
             return
         if not any(each.pod["metadata"]["uid"] == uid and IPV6.select(each.ips) for each in self._local.pods()):
             return
         if not self._uses_bridge() and not IPV6.ranges(self.cluster_cidr):
-            return  # Another network has given it an address that the cluster knows nothing of.
+            return  # Another network has given the pod an address that the cluster knows nothing of.
         if ipv6.why_disabled():
             return  # The host has lost IPv6, and its older pods go on with IPv4.
         deadline = time.monotonic() + stretch(IPV6_RULES_SECONDS)
@@ -358,7 +361,7 @@ class NodeNetwork:
             await asyncio.to_thread(self._masquerade.ensure_removed)
         elif cidrs := self._pod_cidrs():
             await asyncio.to_thread(self._masquerade.configure, cidrs)
-            if cidrs != self._pod_cidrs():  # This may have replaced the table that the agent loaded for the new ones.
+            if cidrs != self._pod_cidrs():  # This may have replaced the table that the agent loaded for the new ranges.
                 self._masquerading_due.set()
 
     async def _guard_link_local(self) -> None:

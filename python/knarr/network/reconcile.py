@@ -26,7 +26,8 @@ FAILURES_TOLERATED = 2
 """Failed rounds before the node is NotReady. A round can collide with a firewall reload or a pod's removal."""
 REASON_CHARACTERS_MAX = 300
 SHORTAGE_HINTS = {
-    errno.ENFILE: "close other programs' files, or raise the sysctl fs.file-max",  # Its text contains the next one's.
+    # This error's text contains the next one's.
+    errno.ENFILE: "close other programs' files, or raise the sysctl fs.file-max",
     errno.EMFILE: "raise knarr's hard limit of open files, which is LimitNOFILE with systemd, and restart it",
     errno.ENOMEM: "free some memory",
 }

@@ -63,15 +63,15 @@ class Service:
     external_local: bool = False
     publish_not_ready: bool = False
     proxied: bool = True
-    balanced: bool = False  # the nodes are its load balancer
+    balanced: bool = False  # the nodes are the Service's load balancer
     sources: tuple[str, ...] = ()  # loadBalancerSourceRanges
     guarded: tuple[str, ...] = ()  # the addresses to which the source ranges apply
     health_port: int = 0  # healthCheckNodePort, or 0
-    balancers: frozenset[str] = NO_ADDRESSES  # the external addresses from its status
-    granted: frozenset[tuple[str, int]] | None = None  # the ports in its status; None allows all
+    balancers: frozenset[str] = NO_ADDRESSES  # the external addresses from the Service's status
+    granted: frozenset[tuple[str, int]] | None = None  # the ports in the Service's status; None allows all
     created: str = ""
-    virtual: tuple[str, ...] = ()  # its addresses from the pool, at most one of each family
-    candidates: tuple[tuple[str, ...], ...] = ()  # for each of these, the nodes that may hold it
+    virtual: tuple[str, ...] = ()  # the Service's addresses from the pool, at most one of each family
+    candidates: tuple[tuple[str, ...], ...] = ()  # for each virtual address, the nodes that may hold it
     kept: tuple[tuple[str, str, int], ...] = ()  # see kept_sockets
     underscore_name: str = ""
     is_healthy_first: bool = False
@@ -86,7 +86,10 @@ class Service:
 
     @property
     def families(self) -> tuple[Family, ...]:
-        """Those of its cluster IPs. As in kube-proxy, its node ports and external addresses work only in these."""
+        """The families of the Service's cluster IPs.
+
+        As in kube-proxy, its node ports and external addresses work only in these.
+        """
         return tuple(map(family_of, self.cluster_addresses)) or (IPV4,)
 
     def addresses_for(self, port: ServicePort) -> list[str]:
@@ -95,7 +98,7 @@ class Service:
         return [each for each in self.external_addresses if each in self.virtual or each not in withheld]
 
     def with_external(self, addresses: Iterable[str]) -> Service:
-        """A copy with only these of its external addresses."""
+        """A copy with only the given external addresses."""
         kept = dict.fromkeys(addresses)
         return replace(self, external_addresses=tuple(kept), guarded=tuple(a for a in self.guarded if a in kept))
 
@@ -108,9 +111,9 @@ class Endpoint(NamedTuple):
     ready: bool = True
     serving: bool = True
     terminating: bool = False
-    local: bool = False  # it is on this node
-    zones: tuple[str, ...] = ()  # the zones in its topology hints
-    for_this_node: bool | None = None  # whether its hints name this node; None if they name no node
+    local: bool = False  # the endpoint is on this node
+    zones: tuple[str, ...] = ()  # the zones in the endpoint's topology hints
+    for_this_node: bool | None = None  # whether the endpoint's hints name this node; None if they name no node
     node: str = ""
 
 
@@ -120,12 +123,12 @@ class Slice:
 
     namespace: str
     name: str
-    service: str  # "" if it names none
+    service: str  # "" if the slice names no Service
     family: int
     ports: tuple[tuple[str, str, int], ...] = ()  # name, protocol and number
     endpoints: tuple[Endpoint, ...] = ()
-    headless: bool = False  # it has the headless label, so only DNS uses it
-    builtin_dns: bool = False  # its endpoints are the DNS servers of knarr's nodes
+    headless: bool = False  # the slice has the headless label, so only DNS uses it
+    builtin_dns: bool = False  # the slice's endpoints are the DNS servers of knarr's nodes
     numbers: dict[tuple[str, str], int] = field(init=False, compare=False, repr=False)
 
     def __post_init__(self) -> None:

@@ -67,7 +67,7 @@ class Watch:
         self.handlers: list[Callable[[Key, Object | None], None]] = [
             self._handle if pacer is None else self._handle_or_delay
         ]
-        """Each gets every change. Others can add theirs before the informer runs, and so need no watch of their own."""
+        """Each handler gets every change. Other parts can add one before the informer runs, and so need no watch."""
         self.sink = VersionSink(self._dispatch)
         self.informer = Informer(client, resource, self.sink, on_error_change=changed.set, paced=True, **selection)
 
@@ -104,7 +104,7 @@ class Watch:
         self._conflicts = conflicts
 
     def _dispatch(self, key: Key, item: Object | None) -> None:
-        for handler in reversed(self.handlers):  # Ours is last, because it may change the object.
+        for handler in reversed(self.handlers):  # This watch's own handler is last, because it may change the object.
             handler(key, item)
 
     def _handle_or_delay(self, key: Key, item: Object | None) -> None:
@@ -116,7 +116,7 @@ class Watch:
                 return
             self._delayed[namespace] = OrderedDict()
             self._resume_timer.set(self._delayed)
-        self._delayed[namespace][key] = marshal.dumps(item)  # Serialized, it takes a tenth of the memory.
+        self._delayed[namespace][key] = marshal.dumps(item)  # Serialized, the object takes a tenth of the memory.
         if item is None:  # Queue a deletion last, after any object that replaces the deleted one.
             self._delayed[namespace].move_to_end(key)
 

@@ -11,7 +11,7 @@ from knarr.kits.objects import is_terminating
 from knarr.plan_engine.inventory import Inventory
 from knarr.planning.kinds import Coverage
 
-#: The cluster puts these into each namespace.
+#: The cluster puts these ConfigMaps into each namespace.
 _PUBLISHED: Final = ("kube-root-ca.crt", "openshift-service-ca.crt")
 
 

@@ -16,7 +16,7 @@ from knarr.client.protocol import Object
 from knarr.client.wire import finish
 from knarr.planning.guard import Target
 
-# Only the message tells these apart. Source: apiserver `pkg/endpoints/handlers`, `pkg/admission/plugin`.
+# Only the message tells these refusals apart. Source: apiserver `pkg/endpoints/handlers`, `pkg/admission/plugin`.
 _NO_RIGHT: Final = re.compile(r'forbidden: User ".*" cannot \w+ resource')
 _NO_DRY_RUN: Final = re.compile(r'admission webhook ".*" does not support dry run')
 _BY_EXTENSION: Final = re.compile(r"admission webhook|failed calling webhook|AdmissionPolicy")

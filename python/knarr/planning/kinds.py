@@ -60,7 +60,7 @@ COPIED: Final[dict[Resource, str]] = {
 }
 #: No plan is possible without these kinds.
 REQUIRED: Final = (resources.PODS, resources.REPLICA_SETS)
-#: A test's copy also has these, and all custom objects.
+#: A test's copy also has these kinds, and all custom objects.
 COPIED_FOR_TESTS: Final = (
     resources.HORIZONTAL_POD_AUTOSCALERS,
     resources.ROLES,

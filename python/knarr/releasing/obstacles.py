@@ -24,7 +24,7 @@ _UNFINISHED: Final = (
     "stuck",
 )
 _DEAD_ENTRANCES: Final = ("address-lost", "entrance-closed", "no-endpoints")
-#: The user has asked for these in so many words.
+#: The user has asked for these harms explicitly.
 _INTENDED: Final = ("pod-lost", "stopped", *_DEAD_ENTRANCES)
 #: The release itself finds out about the other types of unknown.
 _LASTING_DOUBTS: Final = ("data-at-risk", "finalizer", "not-read", "operator")

@@ -179,7 +179,9 @@ class Probes:
     def _complaints(
         self, survey: Survey, after: dict[Key, Trial], is_strict: bool, start_seconds: float
     ) -> list[Complaint]:
-        trials = [each for each in after.values() if not self._is_resting(each) or self._must_not_rest(each)]
+        trials = [
+            each for each in after.values() if not self._is_resting(each) or self._was_served_until_scaled_down(each)
+        ]
         compared = (judging.regression(self._before[each.key], each) for each in trials if each.key in self._before)
         complaints = [each for each in compared if each]
         groups: defaultdict[tuple[ObjectRef, str], list[Trial]] = defaultdict(list)
@@ -190,7 +192,7 @@ class Probes:
             complaints += judging.of_new(group, self._before, is_strict, start_seconds)
         return [*complaints, *self._closed_ports(survey, after), *self._unpublished_ports(after)]
 
-    def _must_not_rest(self, trial: Trial) -> bool:
+    def _was_served_until_scaled_down(self, trial: Trial) -> bool:
         """Whether an entrance's address stays and answered before, while its workloads are scaled to zero."""
         earlier = self._before.get(trial.key)
         is_scaled = all(map(_is_scaled_to_zero, self._workloads_behind(trial)))

@@ -73,7 +73,7 @@ def _is_whole_seconds(value: Any) -> bool:
 
 
 def _is_seconds_ago(value: Any) -> bool:
-    """A Unix time would be taken for decades ago."""
+    """Whether a value is a number of seconds ago. A Unix time would be taken for decades ago."""
     return _is_number(value) and 0 <= value < math.inf and abs(value - time.time()) > _DECADE_SECONDS
 
 

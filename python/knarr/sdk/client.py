@@ -38,7 +38,7 @@ class Client(AsyncClient):
         namespace: str = "",
         field_manager: str = "knarr-client",
     ) -> SyncClient:
-        """The same methods without `await`."""
+        """A client with the same methods, without `await`."""
         from knarr.sdk.sync import SyncClient
 
         return SyncClient(kubeconfig, context=context, namespace=namespace, field_manager=field_manager)

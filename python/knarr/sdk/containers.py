@@ -230,7 +230,10 @@ class Containers:
 
 
 async def _read_pod(http: HttpClient, pod: Target) -> Any:
-    """None if that is forbidden. A role can allow a pod's logs or commands without the pod itself."""
+    """Read a pod, or return None if that is forbidden.
+
+    A role can allow a pod's logs or commands without the pod itself.
+    """
     try:
         return await http.get(PODS, pod.name, pod.namespace)
     except Forbidden:

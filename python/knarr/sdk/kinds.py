@@ -20,7 +20,7 @@ _POLL_SECONDS: Final = 0.05
 _PREFIXED_CLASSES: Final = {
     "AutoscalingHorizontalPodAutoscaler": "autoscaling/v1/HorizontalPodAutoscaler",
     "EventsEvent": "events.k8s.io/v1/Event",
-    "ResourceResourceClaim": "ResourceClaim",  # its name in earlier releases
+    "ResourceResourceClaim": "ResourceClaim",  # the kind's name in earlier releases
 }
 
 
@@ -63,7 +63,7 @@ class Kinds:
         if found is not None:
             return found
         found = find_by_name(self._served, word)
-        if found is None:  # its CRD may be newer than the list
+        if found is None:  # the kind's CRD may be newer than the list
             # A client that has never reached its server fails at once: its address or certificate may be wrong.
             self._served, _ = await discover(self._client._patient() if self._served else self._client)
             found = find_by_name(self._served, word)

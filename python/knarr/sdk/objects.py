@@ -65,7 +65,7 @@ def reject_model(value: object) -> None:
     cls = type(value)
     if not isinstance(value, Mapping) and (hasattr(cls, "to_dict") or hasattr(cls, "model_dump")):
         hint = "convert it to one with the API's field names"
-        if cls.__module__.startswith("kubernetes"):  # Its to_dict() has other names.
+        if cls.__module__.startswith("kubernetes"):  # That library's to_dict() uses other field names.
             hint = "convert it with kubernetes.client.ApiClient().sanitize_for_serialization(...)"
         raise InputError(f"an object is a dict, not a {cls.__name__}: {hint}")
 

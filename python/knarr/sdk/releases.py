@@ -100,7 +100,7 @@ async def apply_atomically(
         import asyncio
 
         def run() -> Outcome | None:
-            with suppress(KeyboardInterrupt):  # It would end the event loop.
+            with suppress(KeyboardInterrupt):  # The interrupt would end the event loop.
                 return release(client, change, options)
             return None
 
@@ -127,7 +127,7 @@ async def _manifest_of(kinds: Kinds, item: Object, items: Sequence[Object], name
 
 
 def _defined_resource(item: Object, items: Sequence[Object]) -> Resource | None:
-    """The server may not know it yet."""
+    """An object's resource, if a CRD among the items defines it. The server may not know that resource yet."""
     group, _, version = item.apiVersion.rpartition("/")
     for spec in (each.spec for each in items if each.kind == "CustomResourceDefinition"):
         if (spec.group, spec.names.kind) == (group, item.kind):

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 def _entry(name: str, value: Any) -> None:
     entry_id = getattr(value, "id", value)
-    if entry_id == "":  # It must not be taken for the last entry.
+    if entry_id == "":  # An empty id must not be taken for the last entry.
         raise InputError(f"{name} is empty: pass an id from the history, or nothing for your last entry")
     ENTRY_ID(name, entry_id)
 

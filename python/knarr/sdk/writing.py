@@ -279,7 +279,10 @@ class Writing:
         await self._replace_taints(node, parse_taint(taint), [])
 
     async def _replace_taints(self, node: object, pattern: dict[str, Any], new: Items) -> None:
-        """Taints are written as a whole list. The resourceVersion protects those that others add meanwhile."""
+        """Replace the taints that match a pattern.
+
+        Taints are written as a whole list. The resourceVersion protects those that others add meanwhile.
+        """
         name = (await self._kinds.target_of_kind(NODES, node)).name
         for attempts_left in reversed(range(_TAINT_ATTEMPTS)):
             current = await self._http.get(NODES, name)
@@ -334,8 +337,8 @@ class Writing:
                 await self._kinds.wait_for(item, _PREREQUISITE_SECONDS)
 
     async def _retry_in_new_namespace(self, write: Callable[[], Awaitable[Any]]) -> Any:
-        """A pod is rejected until a controller has created its namespace's default ServiceAccount. Retrying needs no
-        right to read that. Only the message tells this error from other denials."""
+        """Retry a write in a new namespace. A pod is rejected until a controller has created its namespace's default
+        ServiceAccount. Retrying needs no right to read that. Only the message tells this error from other denials."""
         start, pause, is_logged = time.monotonic(), 0.02, False
         while True:
             try:

@@ -15,7 +15,8 @@ from knarr.kits.objects import annotations_of, at, controller_uid, is_terminatin
 from knarr.kits.text.timestamps import seconds_or_zero
 
 _ACCOUNT_PREFIX: Final = "system:serviceaccount:"
-#: The cluster's own controllers remove these, and delete only what owners, namespaces and definitions explain.
+#: The cluster's own controllers remove these finalizers, and delete only what owners, namespaces and definitions
+#: explain.
 _OWN_FINALIZERS: Final = ("foregroundDeletion", "orphan", "kubernetes", "customresourcecleanup.apiextensions.k8s.io")
 _OWN_DOMAINS: Final = (".kubernetes.io", ".knarr.dev")
 

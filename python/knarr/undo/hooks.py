@@ -13,7 +13,7 @@ from knarr.undo.objects import Key
 
 
 def ran_hooks(entry: Entry) -> list[str]:
-    """The names of those that an entry has created."""
+    """The names of the hooks that an entry has created."""
     created = (each for each in entry.changes if each.operation == "create" and _is_of_hook(each))
     return list(dict.fromkeys(str(Key.of_change(each)) for each in created))
 

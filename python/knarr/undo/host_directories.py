@@ -25,7 +25,8 @@ from knarr.undo.plan import Note, UndoPlan
 from knarr.undo.surroundings import list_by_key
 
 _SCHEDULING_SECONDS_MAX: Final = 10.0
-#: The scheduler chooses the nodes of these. A DaemonSet has all nodes, and a Job's next pod may run anywhere.
+#: The scheduler chooses the nodes of these kinds' pods. A DaemonSet has all nodes, and a Job's next pod may run
+#: anywhere.
 _KINDS: Final = (kinds.DEPLOYMENTS, kinds.STATEFUL_SETS, kinds.REPLICA_SETS, kinds.REPLICATION_CONTROLLERS, kinds.PODS)
 
 

@@ -19,7 +19,7 @@ from knarr.conventions.release_gate import GATE, current_gate
 from knarr.kits.objects import annotations_of, at
 
 LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
-#: The server or a controller counts these up.
+#: The server or a controller increments these annotations.
 COUNTERS: Final = ("deployment.kubernetes.io/revision", "deprecated.daemonset.template.generation")
 _EDITABLE_METADATA: Final = ("labels", "annotations", "finalizers", "ownerReferences")
 #: The fields that identify the items of a list, by the list's name. Other lists of objects are merged by `name`.

@@ -100,7 +100,7 @@ class DeviceManager:
         return {name: counts for name in sorted(resources) if (counts := requested_counts(pod, name))}
 
     async def _reserve(self, pod: v1.Pod, resource: str, counts: Mapping[str, int], replace_unhealthy: bool) -> None:
-        """Choose devices for those of the containers that have none. Either all get theirs, or nothing changes."""
+        """Choose devices for the containers that have none. Either all get theirs, or nothing changes."""
         uid = pod["metadata"]["uid"]
         async with self._locks[resource]:
             chosen = dict(self._pods.get(uid, {}).get(resource, {}))

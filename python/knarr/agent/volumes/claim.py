@@ -106,7 +106,7 @@ class Claim(Volume):
 
     @property
     def source(self) -> Mapping[str, Any]:
-        """The spec of its PersistentVolume; empty until that is known."""
+        """The spec of the claim's PersistentVolume; empty until that is known."""
         spec: Mapping[str, Any] = self._volume.get("spec", {})
         return spec
 

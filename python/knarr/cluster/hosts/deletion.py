@@ -247,7 +247,7 @@ def _move_volumes_to_bin(data_dir: Path) -> list[Path]:
     if not bin_entries_in(data_dir)[0]:
         return []
     tree.remove(local.records)
-    local.records.mkdir(0o700)  # It marks the directory as knarr's.
+    local.records.mkdir(0o700)  # The records' folder marks the directory as knarr's.
     return [data_dir / DEFAULT_DIRECTORY / BIN_DIRECTORY, data_dir / RECORDS_DIRECTORY]
 
 

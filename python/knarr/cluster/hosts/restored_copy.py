@@ -23,8 +23,8 @@ from knarr.errors import NotFound
 # With these settings, a copy would take the original's addresses, send its own clients there, or mix its logs with
 # theirs.
 ORIGINALS_FIELDS: Final = ("api_address", "load_balancer_pool", "control_plane_endpoint", "logs_store", "logs_forward")
-# A snapshot lacks these, but the original's configuration file has them. A copy would write to its bucket, report to
-# its receivers, and keep its heartbeat alive.
+# A snapshot lacks these settings, but the original's configuration file has them. A copy would write to its bucket,
+# report to its receivers, and keep its heartbeat alive.
 FILE_FIELDS: Final = ("snapshot_dir", "notify_url", "notify_command", "heartbeat_url")
 # These objects name the original's masters. The copy's own master writes them anew.
 MASTER_LISTS: Final = (

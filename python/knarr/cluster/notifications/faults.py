@@ -19,7 +19,7 @@ NO_MAJORITY: Final = "NoMajority"
 _PLAIN_KIND: Final = re.compile(r"[A-Za-z][-A-Za-z0-9]{0,62}")
 #: A host is gone, so its other faults cannot be seen.
 ABSENCES: Final = planned_stops.ABSENCES | {"ApiNotReady", "MasterStopping", "NotRunning"}
-#: One cause often gives these to several hosts, which notice it at different times.
+#: One cause often gives these faults to several hosts, which notice it at different times.
 SHARED_BY_HOSTS: Final = frozenset(
     {
         "ClockDiffers",
@@ -32,7 +32,7 @@ SHARED_BY_HOSTS: Final = frozenset(
 )
 #: Several nodes see a broken path, each from its own side.
 BROKEN_PATHS: Final = frozenset({"ForwardingDropped", "PodsUnreachable"})
-#: One bad disk gives a host several of these. The verdict shows them all, because each has its own hint.
+#: One bad disk gives a host several of these faults. The verdict shows them all, because each has its own hint.
 DISK_FAULTS: Final = frozenset(
     {
         "DiskFailing",

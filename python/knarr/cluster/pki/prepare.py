@@ -37,7 +37,7 @@ STAMP_VERSION = 3  # Raise this when a release needs different certificates, to 
 CHECKED_SUFFIXES = (".crt", ".key", ".pub", ".required", ".state", ".address")
 KEPT_VOLUMES = ("volumes", "volume-records")  # `knarr leave` keeps these entries; see agent/local_volumes.py.
 LOST_AND_FOUND = "lost+found"  # This folder exists if a disk is mounted as the data directory.
-# An interrupted first start, join or restore leaves these, including the temporary files of atomic writes.
+# An interrupted first start, join or restore leaves these entries, including the temporary files of atomic writes.
 PARTIAL_START_FILES = re.compile(
     r"pki|run|store|history|replaced"
     r"|\.?(invitation|(masters|config|group)\.json|config\.copy|(agent|proxy)\.conf)(\..+)?"

@@ -49,10 +49,10 @@ def unusable_backups(survey: Survey) -> list[Finding]:
     Raises ApiError, Refusal."""
     if not survey.is_ready_master or not survey.config.volume_backup_dir:
         return []
-    return _look_into_target(survey.config, partial(_unusable_findings, volumes=survey.volumes.volumes))
+    return _look_into_target(survey.config, partial(_find_unusable_backups, volumes=survey.volumes.volumes))
 
 
-def _unusable_findings(config: Config, location: str, volumes: Sequence[Object]) -> Iterator[Finding]:
+def _find_unusable_backups(config: Config, location: str, volumes: Sequence[Object]) -> Iterator[Finding]:
     from knarr.cluster.volumes import password, target
     from knarr.cluster.volumes.storage import open_storage, read_or_none
 

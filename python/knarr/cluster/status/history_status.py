@@ -23,7 +23,7 @@ def status(config: Config) -> HistoryStatus:
 
 
 def lines(history: HistoryStatus) -> Iterator[str]:
-    """Nothing while the history is complete."""
+    """The history's lines in the status; none while the history is complete."""
     if text := history.get("problem"):
         yield f"history     {text}"
     elif history.get("copying"):

@@ -47,7 +47,7 @@ def open_names(config: Config, upgrade: Upgrade | None) -> Iterator[Finding]:
     """Warn of the tokens that the end of an upgrade will shut out."""
     if upgrade is None or not (config.authentication_config or config.oidc_issuer_url):
         return
-    from knarr.apiserver.upgrade import RESERVED_NAMES_LEVEL  # These load the core.
+    from knarr.apiserver.upgrade import RESERVED_NAMES_LEVEL  # These imports load the core.
     from knarr.cluster.settings import authentication, security
 
     login = authentication.login_options(config, security.saved_file_contents(config))

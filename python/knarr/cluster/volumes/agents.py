@@ -134,7 +134,7 @@ class Agent:
     async def _serve(self, secret: str, key: str, on_channel: ChannelHandler) -> None:
         upgrade = "Connection: Upgrade\r\nUpgrade: knarr-channel"
         head = f"GET /volumeJobs/channels/{secret} HTTP/1.1\r\nHost: node\r\n{upgrade}\r\n\r\n"
-        with suppress(LookupError):  # The program that wanted it has ended meanwhile.
+        with suppress(LookupError):  # The program that wanted the channel has ended meanwhile.
             async with self._connect(head.encode(), 101) as channel:
                 await on_channel(key, channel)
 

@@ -247,7 +247,10 @@ class _GroupBackup:
             self._failures[claim] = Refusal(message, LIVE_HINT)
 
     async def _apply_retention(self, target: Target, newest: dict[str, str]) -> None:
-        """newest: the new snapshots of the claims whose repositories have passed their check."""
+        """Delete the backups that the retention does not keep.
+
+        newest: the new snapshots of the claims whose repositories have passed their check.
+        """
         config = self._context.config
         snapshots: dict[str, list[Snapshot]] = {}
         for claim in newest:

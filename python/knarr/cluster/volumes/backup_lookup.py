@@ -47,7 +47,7 @@ async def look_up(context: Context, name: str) -> None:
         return
     result = BackupResult.of(volume)
     source = None
-    with suppress(ValueError, TypeError):  # Somebody has edited it.
+    with suppress(ValueError, TypeError):  # Somebody has edited the annotation.
         source = Source(**json.loads(annotations_of(volume)[LOOKUP_ANNOTATION]))
     if source is not None and not result.id:
         try:

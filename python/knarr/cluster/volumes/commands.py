@@ -45,7 +45,7 @@ async def run(client: Client, request: Request, agrees: Callable[[str], bool] | 
         if answer is None or ("options" in answer and not (agrees and agrees(f"{task.state.error}.\nGo on?"))):
             follow.raise_if_failed(task)
             return
-        await tasks.cancel_task(client, task)  # It is no failure that `status` should report.
+        await tasks.cancel_task(client, task)  # This outcome is no failure that `status` should report.
         options = task.request.options | answer.get("options", {})
         request = Request(request.operation, answer.get("claims", task.request.claims), options)
 
@@ -95,7 +95,7 @@ async def move(
     accepted: Sequence[str] = (),
     agrees: Callable[[str], bool] | None = None,
 ) -> None:
-    """A pod's volumes must be on one node, so they move together. Each such group is a task."""
+    """Move claims to a node. A pod's volumes must be on one node, so they move together. Each such group is a task."""
     under_way = {
         claim for task in await tasks.list_tasks(client) if not task.has_ended for claim in task.request.claims
     }

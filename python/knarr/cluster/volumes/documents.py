@@ -12,7 +12,7 @@ Options = TypedDict(
     "Options",
     {
         "scheduled": bool,  # backup
-        "of": str,  # restore: the claim whose data it is
+        "of": str,  # restore: the claim whose data is restored
         "from": str,  # restore
         "stop_pods": bool,  # restore
         "only": bool,  # restore: without the claims of the same moment. A command of release 0.5 leaves it out.
@@ -38,7 +38,7 @@ Tag = Literal[
 class Answer(TypedDict, total=False):
     """What a request needs to get past a `Question`."""
 
-    options: Options  # The user must agree to these.
+    options: Options  # The user must agree to these options.
     claims: list[str]
 
 

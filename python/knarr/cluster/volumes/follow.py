@@ -50,7 +50,10 @@ async def run_to_end(client: Client, request: Request) -> Task:
 
 
 def _is_same(task: Task, request: Request) -> bool:
-    """The answers to questions do not count, and neither do the claims that a restore has taken along."""
+    """Whether a task does what a request asks for.
+
+    The answers to questions do not count, and neither do the claims that a restore has taken along.
+    """
 
     def essence(each: Request) -> tuple[object, ...]:
         options = {key: value for key, value in each.options.items() if value and key not in ("accept", "again")}

@@ -12,12 +12,12 @@ from knarr.kits.text.human_time import duration
 
 FROZEN_FRACTION_MAX: Final = 0.01
 SECONDS_MAX: Final = 365 * 86400
-TEXT_LENGTH_MAX: Final = 64  # A tenant writes it, and the controllers' process parses it at every step.
+TEXT_LENGTH_MAX: Final = 64  # A tenant writes the text, and the controllers' process parses it at every step.
 
 
 class Interval(NamedTuple):
     asked: float = 0  # 0 if the claim follows the schedule
-    seconds: int = 0  # what it gets
+    seconds: int = 0  # the interval that the claim gets
     notice: str = ""
     hint: str = ""
 

@@ -63,7 +63,10 @@ def describe(inventory: Inventory, config_maps: list[Object], is_wanted: Callabl
 
 
 def _facts(inventory: Inventory, config_maps: list[Object]) -> VolumeFacts:
-    """The agents have just been asked. A Node tells the same some seconds later, but never for an agent of 0.5."""
+    """The facts for a listing.
+
+    The agents have just been asked. A Node tells the same some seconds later, but never for an agent of 0.5.
+    """
     facts = VolumeFacts(inventory.nodes.values(), volume_tasks.summarize(config_maps))
     binned = {(entry["node"], entry["volume"]) for entry in inventory.bin}
     for name, item in inventory.claimed.items():
@@ -125,7 +128,7 @@ def _entry(item: BinItem) -> EntryRow:
 
 
 def _tasks_of_interest(tasks: Sequence[Task], facts: VolumeFacts) -> Iterator[TaskRow]:
-    """Those under way, unresolved restores, and a claim's last one if it failed after it had begun."""
+    """The tasks under way, unresolved restores, and a claim's last task if it failed after it had begun."""
     unresolved = {each.name for each in facts.failed_restores.values()}
     last = {claim: task for task in tasks for claim in task.request.claims}
     for task in tasks:

@@ -30,7 +30,7 @@ _REMOTE_DEVICE: Final = re.compile(r"/dev/(rbd|nbd|drbd).*")
 
 class Mount(NamedTuple):
     is_remote: bool
-    server: str  # its address, if the kernel tells
+    server: str  # the server's address, if the kernel tells it
 
 
 def holder_of(config: Config) -> str:

@@ -78,11 +78,14 @@ async def _neighbors(context: Context, inventory: Inventory, choice: SourceChoic
 
 
 async def _require_none_missing(context: Context, source: Source, claims: set[str], on_nodes: Sequence[Source]) -> None:
-    """claims: the neighbors with neither a local volume nor data of that moment. Their pod would get empty ones."""
+    """Refuse a restore after which a pod would get empty volumes.
+
+    claims: the neighbors with neither a local volume nor data of that moment.
+    """
     for claim in sorted(claims):
         found = await objects.find_claim(context.client, claim)
         if at(found, "status", "phase") == "Bound":
-            continue  # Another storage system has it.
+            continue  # Another storage system has this claim's volume.
         message = f"{source.claim} was used together with {claim}, which has no volume, and no data of the same moment"
         if others := [each for each in on_nodes if each.claim == claim]:
             message += f", only {others[-1]}"
@@ -91,7 +94,10 @@ async def _require_none_missing(context: Context, source: Source, claims: set[st
 
 
 def _require_deleted_alone(source: Source, on_nodes: Sequence[Source]) -> None:
-    """For a source whose pod is unknown, as in a bin of release 0.5."""
+    """Refuse a source that was deleted with other claims, if its pod is unknown.
+
+    A bin of release 0.5 does not record the pod.
+    """
     unknown = (each for each in on_nodes if each.note == "deleted" and not each.group_claims)
     if names := ", ".join(sorted({each.claim for each in unknown if _is_same_deletion(source, each)})):
         message = f"{source.claim} was deleted together with {names}, and it is not known whether one pod used them"

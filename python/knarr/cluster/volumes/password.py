@@ -48,7 +48,7 @@ class PasswordUnknown(Refusal):
 class Note(NamedTuple):
     created: int = 0
     cluster: str = ""  # the id of the cluster that created the password
-    secret: str = ""  # the name of its Secret, once it has moved
+    secret: str = ""  # the name of the password's Secret, once the password has moved
 
 
 def read_note(storage: Storage) -> Note:
@@ -64,8 +64,11 @@ def _write_note(storage: Storage, note: Note) -> None:
 
 
 def create_password(config: Config, storage: Storage) -> None:
-    """A new or emptied target gets the password that the owner has saved, if there is one, so the copy stays valid."""
-    if read_note(storage).secret:  # It can move before the first backup.
+    """Create a target's password.
+
+    A new or emptied target gets the password that the owner has saved, if there is one, so the copy stays valid.
+    """
+    if read_note(storage).secret:  # The password can move before the first backup.
         return
     if not (secret := _newest_secret(config)):
         storage.create(PASSWORD_FILE, f"{secrets.token_urlsafe(32)}\n".encode())
@@ -119,7 +122,10 @@ def is_file_beside_backups(config: Config) -> bool:
 
 
 def move_to_secret(config: Config, storage: Storage, password: str) -> None:
-    """The caller has checked the password. The file goes last, so an interruption loses nothing."""
+    """Move the password into a Secret.
+
+    The caller has checked the password. The file goes last, so an interruption loses nothing.
+    """
     note = read_note(storage)
     name = note.secret or PASSWORD_SECRET_PREFIX + secrets.token_hex(4)
     data = {"password": base64.b64encode(password.encode()).decode()}

@@ -70,7 +70,7 @@ def _require_equal(copy: str, right: str) -> None:
 
 
 async def _opens_a_repository(config: Config, target: Target) -> bool:
-    """False if there is none to try. Raises Refusal for a wrong password."""
+    """Whether the password opens a repository; False if there is none to try. Raises Refusal for a wrong password."""
     for claim in target.claims():
         with suppress(RepositoryDamaged):
             if await (repository := Repository(config, target, claim)).exists():

@@ -92,7 +92,10 @@ class ClaimPlan(_Record):
 
 @dataclass(kw_only=True)
 class RestorePlan(Plan, ClaimPlan):
-    """This is also the first claim's plan, because release 0.5 restores one claim and stores its fields at the top."""
+    """The plan of a restore.
+
+    It is also the first claim's plan, because release 0.5 restores one claim and stores its fields at the top.
+    """
 
     node: str = ""
     others: list[ClaimPlan] = field(default_factory=list)  # the claims after the first

@@ -51,7 +51,7 @@ class Snapshot:
 
     @property
     def moment(self) -> float:
-        """When its group's backup began, by the master's clock. Release 0.5 records only the node's time."""
+        """When the group's backup began, by the master's clock. Release 0.5 records only the node's time."""
         return self.number("moment") or self.time
 
     @property
@@ -61,7 +61,7 @@ class Snapshot:
 
 
 class Repository:
-    """Its methods raise Refusal."""
+    """The restic repository of one claim. The methods raise Refusal."""
 
     def __init__(self, config: Config, target: Target, claim: str) -> None:
         self._config, self._target, self.claim = config, target, claim
@@ -86,7 +86,8 @@ class Repository:
                 if claim != self.claim and await (other := Repository(self._config, self._target, claim)).exists():
                     await other.snapshots()
                     break
-        for key in await asyncio.to_thread(self._target.storage.sizes, f"{self.claim}/keys"):  # of a killed attempt
+        # The keys of a killed attempt.
+        for key in await asyncio.to_thread(self._target.storage.sizes, f"{self.claim}/keys"):
             if not await asyncio.to_thread(self._target.storage.sizes, f"{self.claim}/data"):
                 await asyncio.to_thread(self._target.storage.remove, f"{self.claim}/keys/{key}")
         await self._restic("init", "--repository-version=2")

@@ -187,7 +187,10 @@ class Restore:
         await self._context.save()
 
     async def _publish(self, parts: Sequence[Part]) -> None:
-        """The last steps need only the API, so that no lost node can keep the task from its end."""
+        """Publish the restored volumes.
+
+        The last steps need only the API, so that no lost node can keep the task from its end.
+        """
         context = self._context
         for part in parts:
             await binding.publish(self._client, part.volume)
@@ -203,7 +206,7 @@ class Restore:
             await backup_lookup.look_up(context, part.name)
 
     async def _annotations(self, part: Part) -> dict[str, str | None]:
-        """The claim's earlier backups may be of other data than it has now."""
+        """The annotations of a restored volume. The claim's earlier backups may be of other data than it has now."""
         source = part.source
         result = BackupResult()
         lookup = None
@@ -228,7 +231,7 @@ class Restore:
             old = await self._context.agent(part.plan.old_node)
             await old.release({"volume": part.name, "claim": part.claim, "forget": True})
         if source.kind == "directory" and source.node != node:
-            try:  # It would stay on that node as an outdated twin.
+            try:  # The directory would stay on that node as an outdated twin.
                 await short_tasks.discard_directory(self._context, self._plan, source.id, source.node)
             except Refusal as refusal:
                 self._context.say(f"warning: {source.id} stays on node {source.node}: {refusal.message}")

@@ -41,7 +41,10 @@ class Part:
         return name_of(self.volume)
 
     def is_renamed_on(self, node: str) -> bool:
-        """On its own node, an entry of the bin is simply renamed. Under another name it is copied, and so stays."""
+        """Whether the source is renamed rather than copied.
+
+        On its own node, an entry of the bin is simply renamed. Under another name it is copied, and so stays.
+        """
         source = self.source
         return source.node == node and (
             source.kind == "directory" or (source.kind, source.claim) == ("bin", self.claim)

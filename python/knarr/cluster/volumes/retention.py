@@ -24,7 +24,7 @@ def periods_of(cron: str) -> list[Period]:
     if cron == NEVER:
         return periods
     schedule = parse_schedule(cron)
-    if "@every" in cron:  # It counts from any time that it is given.
+    if "@every" in cron:  # `@every` counts from any time that it is given.
         return [*periods, _fixed_period(schedule.after(0) or 1)]
     return [*periods, lambda time: schedule.after(int(time)) or 0]
 

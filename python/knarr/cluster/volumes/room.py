@@ -38,10 +38,10 @@ class Need:
     """What a task is about to do to one node."""
 
     node: str
-    amount: Amount = field(default_factory=Amount)  # at its peak, beyond what is on the disk now
-    copies: Sequence[str] = ()  # the entries that it builds
-    sources: Sequence[str] = ()  # the entries that it reads
-    keeps_sources: bool = False  # whether those stay in the bin afterwards
+    amount: Amount = field(default_factory=Amount)  # the space at the task's peak, beyond what is on the disk now
+    copies: Sequence[str] = ()  # the entries that the task builds
+    sources: Sequence[str] = ()  # the entries that the task reads
+    keeps_sources: bool = False  # whether the sources stay in the bin afterwards
     replaced: Mapping[str, str] = field(default_factory=dict)  # the claims of the volumes that go into the bin
     advice: str = ""  # another way to need less
 

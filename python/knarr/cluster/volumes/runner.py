@@ -90,7 +90,10 @@ async def run_task(config: Config, client: HttpClient, task_id: str) -> None:
 
 
 def _require_current_group(context: Context) -> None:
-    """A task in a restored snapshot may have ended long ago, and its data may be newer than the task knows."""
+    """Refuse a task of an earlier group of masters.
+
+    A task in a restored snapshot may have ended long ago, and its data may be newer than the task knows.
+    """
     record = group_record.read(context.config)
     group = record.group.id if record else ""
     if context.plan.group is None:
@@ -103,7 +106,7 @@ def _require_current_group(context: Context) -> None:
 async def _run_or_undo(context: Context, operation: Operation) -> None:
     """Raises Refusal after the operation was undone, as far as the nodes respond."""
     try:
-        if failure := context.plan.failure:  # An earlier runner died while it was undoing this.
+        if failure := context.plan.failure:  # An earlier runner died while it was undoing the operation.
             raise Refusal(*failure)
         await _run_until_cancelled(context, operation)
     except Refusal as refusal:

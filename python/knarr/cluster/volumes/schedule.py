@@ -18,7 +18,7 @@ from knarr.kits.text.timestamps import format_time, seconds_or_zero
 FIRST_BACKUP_SECONDS: Final = 600  # A new volume gets this long to be filled, unless the schedule comes first.
 RETRY_SECONDS: Final = 300
 SETTLE_SECONDS: Final = 3.0  # After a task has ended, the watch of volumes needs a moment to show its result.
-PARALLEL_BACKUPS: Final = 2  # on different nodes
+PARALLEL_BACKUPS: Final = 2  # the most backups at once, on different nodes
 TURN_SECONDS: Final = 120.0
 """A backup that has run this long no longer keeps others waiting, so one tenant's hook or data cannot stop them."""
 NAMESPACE_BACKUPS_MAX, BACKUPS_MAX = 2, 12

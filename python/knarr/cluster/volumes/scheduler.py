@@ -46,7 +46,7 @@ if TYPE_CHECKING:
 
 PRESENCE_SECONDS: Final = 50.0  # a little less than the service's period, so that each of its rounds checks
 PRESENCE_WAIT_SECONDS: Final = 1.0
-RETURN_SECONDS: Final = 10.0  # how often it looks whether an absent node is back
+RETURN_SECONDS: Final = 10.0  # how often the scheduler checks whether an absent node is back
 NOTICE_SECONDS: Final = 1800.0  # An Event lasts an hour, and a tenant can read nothing else about a volume.
 
 
@@ -147,7 +147,7 @@ class Scheduler:
         return bound
 
     async def _interval_of(self, claim: Object, volume: Object) -> Interval:
-        """Also tells the claim's owner if it is not the one that was asked for."""
+        """A claim's backup interval. The claim's owner is told if it differs from the one that was asked for."""
         text = None if objects.is_excluded(claim) else annotations_of(claim).get(EVERY_ANNOTATION)
         interval = choose_interval(text, self._floor, BackupResult.of(volume))
         if interval.notice and (key := (claim["metadata"]["uid"], text, interval.hint)) not in self._noticed:

@@ -29,7 +29,7 @@ class LastRestore(NamedTuple):
     """The restore that gave a volume its data."""
 
     time: float = 0.0
-    source: str = ""  # its id
+    source: str = ""  # the source's id
     wanted: str = ""  # the option `from`
 
     @classmethod
@@ -44,7 +44,10 @@ class LastRestore(NamedTuple):
 
 
 class SourceChoice:
-    """Its methods raise Refusal and ResticError. `warnings` are for the user if the restore goes ahead."""
+    """Chooses the source of a restore.
+
+    The methods raise Refusal and ResticError. `warnings` are for the user if the restore goes ahead.
+    """
 
     def __init__(self, context: Context, inventory: Inventory) -> None:
         self._context = context

@@ -35,10 +35,10 @@ class Source:
     time: float  # 0 for a directory
     used: int
     origin: str  # see `Lineage` in agent/local_volumes.py
-    note: str  # why it is in the bin, or the consistency of a backup
+    note: str  # why the source is in the bin, or the consistency of a backup
     cluster: str = ""
     series: str = ""
-    length: int = 0  # of a backup, with the holes of sparse files
+    length: int = 0  # the length of a backup, with the holes of sparse files
     details: dict[ClaimDetail, str] = field(default_factory=dict)  # the `CLAIM_DETAILS`, which may be ""
     # Only the planning needs the rest, which is not saved.
     files: int = 0

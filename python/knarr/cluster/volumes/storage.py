@@ -75,7 +75,7 @@ class DirectoryStorage:
                         elif not entry.name.startswith("."):
                             found[entry.name] = entry.stat().st_size
                         elif time.time() - entry.stat().st_mtime > STALE_SECONDS:
-                            with suppress(OSError):  # A killed `write` has left it. The disk may be read-only.
+                            with suppress(OSError):  # A killed `write` has left this file. The disk may be read-only.
                                 os.unlink(entry.path)
         return found
 
@@ -96,7 +96,7 @@ class DirectoryStorage:
     def write(self, key: str, data: bytes) -> None:
         path = self._root / key
         with self._translate_errors():
-            disk = shutil.disk_usage(self._root)  # This fails if its disk was unmounted meanwhile.
+            disk = shutil.disk_usage(self._root)  # This fails if the directory's disk was unmounted meanwhile.
             reserve = disk.total * RESERVE_FRACTION
             if self._root.stat().st_dev != self._data_dir.stat().st_dev:
                 reserve = min(reserve, RESERVE_BYTES_MAX)

@@ -31,7 +31,7 @@ def backups_of_volume(volume: Object, backups: Sequence[Source], cluster: str) -
     created = seconds_or_zero(volume["metadata"].get("creationTimestamp"))
     since = max(created, LastRestore.of(volume).time, recorded.time if recorded else seconds_or_zero(result.time))
     own = sorted((each for each in backups if each.cluster == cluster), key=lambda each: -each.time)
-    unrecorded = [each for each in own if each.time > since]  # The master died before it could record them.
+    unrecorded = [each for each in own if each.time > since]  # The master died before it could record these backups.
     if recorded is None:
         if result.id and not unrecorded:
             raise Refusal(f"its newest backup, {result.id} of {result.time}, is gone or cannot be read")
@@ -58,7 +58,7 @@ def as_of(volume: Object, backup: Source) -> tuple[float, bool]:
 
 
 class BackupReader:
-    """Its methods raise Refusal and ResticError."""
+    """Reads the backups of stranded volumes. The methods raise Refusal and ResticError."""
 
     def __init__(self, config: Config) -> None:
         self._config = config
@@ -68,7 +68,7 @@ class BackupReader:
         if (target := await asyncio.to_thread(open_target, self._config, False)) is None:
             return False
         for claim in (await asyncio.to_thread(target.claims))[:1]:
-            with suppress(RepositoryDamaged):  # That matters only if this claim is to be restored.
+            with suppress(RepositoryDamaged):  # The damage matters only if this claim is to be restored.
                 await sources.backups_of(self._config, claim)
         return True
 

@@ -188,7 +188,7 @@ class StrandedPlanner:
         for pod in (*self._pods_on(node), *users):
             requested.update(pod_total(pod["spec"], "requests"))
         allocatable = at(self._inventory.nodes[node], "status", "allocatable") or {}
-        units = {"cpu": 1000, "memory": 1}  # of `pod_total`
+        units = {"cpu": 1000, "memory": 1}  # the units of `pod_total`
         return all(requested[key] <= quantity(allocatable[key]) * units[key] for key in units.keys() & allocatable)
 
     async def _reserve(self, name: str, users: Sequence[Object], backups: Sequence[Source]) -> None:

@@ -49,7 +49,7 @@ class State:
     progress: str = ""
     messages: list[str] = field(default_factory=list)  # for the user, in order
     plan: dict[str, object] = field(default_factory=dict)  # see plans.py
-    result: list[SavedSource] | None = None  # of list-backups
+    result: list[SavedSource] | None = None  # the result of list-backups
     error: str = ""
     hint: str = ""
     ended: float = 0.0
@@ -65,7 +65,7 @@ class Task:
 
     @classmethod
     def parse(cls, config_map: Object) -> Task | None:
-        """None if the ConfigMap is not a task."""
+        """The task in a ConfigMap; None if the ConfigMap is not a task."""
         metadata, data = config_map["metadata"], config_map.get("data") or {}
         try:
             request, state = Request(**json.loads(data["request"])), State(**json.loads(data.get("state", "{}")))

@@ -73,7 +73,7 @@ class Service(pool_rules.PoolService):
 
     @property
     def listed(self) -> set[Port]:
-        """The ports in its status. They are the same for all addresses."""
+        """The ports in the Service's status. They are the same for all addresses."""
         ports = self.ingress[0].get("ports") if self.ingress else None
         return {(port["protocol"], port["port"]) for port in ports or ()}
 
@@ -261,8 +261,8 @@ def _port_conflicts(views: Views, service: Service) -> Iterator[tuple[Port, str]
 
 
 def _port_ranks(service: Service) -> dict[Port, tuple[bool | str, ...]]:
-    """The rank of its claim to each port; the lowest wins. A served port comes before a recorded one, because the
-    controller of an earlier release may have given that away."""
+    """The rank of a Service's claim to each port; the lowest wins. A served port comes before a recorded one, because
+    the controller of an earlier release may have given that away."""
     served, held = service.served, service.held
     is_tenant = service.namespace not in _SYSTEM_NAMESPACES
     seniority = is_tenant, service.created or "", service.namespace, service.name

@@ -15,7 +15,7 @@ from knarr.kubectl.hints.field_names import SPLIT_ITEM_CURE, is_split_item, same
 from knarr.kubectl.hints.slip import Slip
 from knarr.kubectl.session import Object, Session
 
-#: A command in a hint repeats these, so that it reaches the same cluster.
+#: A command in a hint repeats these flags, so that it reaches the same cluster.
 _CLUSTER_FLAGS: Final = ("kubeconfig", "context", "cluster", "server")
 _IMMUTABLE: Final = "immutable|may not change|may not be changed|cannot change|updates to statefulset spec"
 #: Patterns for `Kind field` and for the message, and the cure. The first match counts. {delete} is a command.

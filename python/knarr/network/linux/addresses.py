@@ -33,7 +33,8 @@ class LinkAddress(NamedTuple):
     prefix: int
     link: int
     is_virtual: bool
-    is_stable: bool = True  # whether other hosts can rely on it: it is usable, not link-local, and not about to go
+    # Whether other hosts can rely on the address: it is usable, not link-local, and not about to go.
+    is_stable: bool = True
 
 
 def _parse(body: bytes) -> LinkAddress:
@@ -99,5 +100,5 @@ def remove_virtual(only: set[str] | None = None) -> None:
             try:
                 _request(DELETE_ADDRESS, netlink.ACK, _identify(each.link, each.address))
             except OSError as error:
-                if error.errno not in (errno.EADDRNOTAVAIL, errno.ENODEV):  # It may just have expired.
+                if error.errno not in (errno.EADDRNOTAVAIL, errno.ENODEV):  # The address may just have expired.
                     raise

@@ -38,7 +38,7 @@ DESTINATION_NAT = 0x20  # another bit of STATUS
 TIMEOUT, STATUS_MASK = 7, 26  # further attributes
 IP, PROTO = 1, 2  # parts of a tuple
 SOURCE, DESTINATION = 1, 2  # addresses of IP
-IPV6_OFFSET = 2  # what to add to these two for IPv6
+IPV6_OFFSET = 2  # what to add to these two attribute types for IPv6
 NUMBER, SOURCE_PORT, DESTINATION_PORT = 1, 2, 3  # fields of PROTO
 
 
@@ -50,7 +50,7 @@ class Flow:
     answered_by: Address  # the destination after DNAT
     original: bytes = b""  # the netlink attribute that identifies the flow
     client: str = ""
-    stranded: bool = False  # it has no reply and no masquerading, as if it began while our rules were missing
+    stranded: bool = False  # the flow has no reply and no masquerading, as if it began while our rules were missing
 
 
 class Connection(NamedTuple):
@@ -70,7 +70,7 @@ class Attempt(NamedTuple):
 
 
 def unanswered_attempts(count: int) -> list[Attempt]:
-    """Those by IPv4 that no rule has redirected, among the first `count` entries. Raises OSError."""
+    """The unanswered IPv4 attempts that no rule has redirected, among the first `count` entries. Raises OSError."""
     excluded = SEEN_REPLY | DESTINATION_NAT
     wanted = encode_attribute(STATUS, bytes(4)) + encode_attribute(STATUS_MASK, excluded.to_bytes(4))
     attempts = []

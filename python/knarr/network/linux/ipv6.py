@@ -28,7 +28,7 @@ MTU_MIN = 1280
 GET_MTU = 0x8921  # SIOCGIFMTU
 MTU_REQUEST = struct.Struct("16si20x")
 FAR_AWAY = "2001:db8:ffff:ffff::1"
-OWN_LINKS = "knarr"  # how their names begin
+OWN_LINKS = "knarr"  # the prefix of the names of knarr's links
 UNLESS_FORWARDING, ALWAYS = "1", "2"  # values of accept_ra
 
 
@@ -41,7 +41,7 @@ def _read(link: str, name: str) -> str:
 
 
 def set_link_settings(link: str, **values: str) -> None:
-    """Write those of a link's IPv6 sysctls that differ, in order. Raises OSError."""
+    """Write a link's IPv6 sysctls where they differ, in order. Raises OSError."""
     for name, value in values.items():
         if _read(link, name) != value:
             (_settings() / link / name).write_text(value)

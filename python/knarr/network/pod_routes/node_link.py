@@ -68,7 +68,7 @@ def parse_link(node: Mapping[str, Any]) -> NodeLink | None:
 
 
 def _parse_next_hop(text: object) -> IPv6Interface | None:
-    """None for what the kernel would refuse as a gateway. Raises ValueError."""
+    """Parse an IPv6 next hop. Returns None for what the kernel would refuse as a gateway. Raises ValueError."""
     if not text or "%" in str(text):
         return None
     hop = IPv6Interface(str(text))

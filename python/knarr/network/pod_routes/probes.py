@@ -42,7 +42,7 @@ class Target(NamedTuple):
 
 class Answers(NamedTuple):
     large: bool  # to a ping of the largest size
-    small: bool = False  # to a small ping
+    small: bool = False  # whether a small ping was answered
     tcp: bool = False  # to a connection to the gateway, in case the peer ignores pings
     host: bool = False  # to a connection to the node's address, which does not take the pods' path
     agent: bool = False  # whether that connection was accepted

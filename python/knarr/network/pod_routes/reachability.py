@@ -33,11 +33,14 @@ PEERS_MAX = 5
 ROUNDS = 3
 """How many rounds in a row must show a fault. A new peer needs a moment for its routes."""
 SILENT_ROUNDS = 8
-"""The same for a host that does not answer at all. If it is dead, its Node is NotReady by then."""
+"""How many rounds must show a fault for a host that does not answer at all.
+
+If it is dead, its Node is NotReady by then.
+"""
 
 
 class Plan(NamedTuple):
-    gateway: str = ""  # of this node
+    gateway: str = ""  # this node's gateway
     targets: Sequence[Target] = ()
     ipv6_gateway: str = ""
 

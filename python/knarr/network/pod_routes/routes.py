@@ -66,15 +66,15 @@ class LocalNode(NamedTuple):
     """This node's position in the network."""
 
     address: IPv4Address
-    ranges: tuple[IPv4Network, ...]  # its pod CIDRs
-    segment: IPv4Network  # the subnet of its address
-    mtu: int  # of the link with its address
+    ranges: tuple[IPv4Network, ...]  # the node's pod CIDRs
+    segment: IPv4Network  # the subnet of the node's address
+    mtu: int  # the MTU of the link with the node's address
     always_tunnel: bool = False
     links: tuple[int, ...] = ()  # the indexes of all links in the subnet
     is_on_vpn: bool = False
-    ipv6_ranges: tuple[IPv6Network, ...] = ()  # empty unless it routes IPv6
-    ipv6: IPv6Interface | None = None  # as other nodes know it
-    link: int = 0  # the index of the link with its addresses
+    ipv6_ranges: tuple[IPv6Network, ...] = ()  # empty unless the node routes IPv6
+    ipv6: IPv6Interface | None = None  # the node's IPv6 address, as other nodes know it
+    link: int = 0  # the index of the link with the node's addresses
 
     @property
     def families(self) -> tuple[Family, ...]:

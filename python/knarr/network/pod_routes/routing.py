@@ -59,7 +59,7 @@ class Router:
         self._peers: dict[str, Peer] = {}
         self._local_node: LocalNode | None = None
         self._cluster: list[Network] = []
-        self._families: Sequence[Family] = (IPV4,)  # of the cluster
+        self._families: Sequence[Family] = (IPV4,)  # the cluster's address families
         self._announcements: socket.socket | None = None
         self._desired: MergedMaps[str] = MergedMaps()
         self._skipped: dict[str, str] = {}
@@ -144,7 +144,7 @@ class Router:
             else:
                 if self._local_node.ipv6_ranges and (why := why_outside(peer.ipv6_ranges, self._cluster)):
                     self._skipped[name] = why
-                    peer = peer._replace(ipv6_ranges=())  # Its IPv4 pods stay reachable.
+                    peer = peer._replace(ipv6_ranges=())  # The peer's IPv4 pods stay reachable.
                 entries = route_entries(self._local_node, peer)
         self._desired.put((name,), entries)
         self._probe_plan = None

@@ -79,7 +79,7 @@ class Enforcer:
         self._guards_ports = True
         self._watch = watch = partial(Watch, client, record=record, changed=changed)
         self.policies = PolicyWatch(client, record, changed, state, self._needed_namespaces)
-        self._bound_pods: set[Key] = set()  # those in the pod network, also before they have a sandbox
+        self._bound_pods: set[Key] = set()  # the pods in the pod network, also before they have a sandbox
         self._labels: dict[Key, tuple[str, dict[str, str]]] = {}
         own = f"spec.nodeName={node}"
         self.pods = watch(
@@ -273,7 +273,7 @@ class Enforcer:
         ports = port_elements(self._local.attachments(), state.isolated)
         changed_count = await self._tables[IPV4].follow(state.desired[IPV4])
         changed_count += await self._guard_ports(ports)
-        if IPV6 in state.desired:  # It is last, so that its failure delays nothing else.
+        if IPV6 in state.desired:  # IPv6 is last, so that its failure delays nothing else.
             changed_count += await self._tables[IPV6].follow(state.desired[IPV6])
         await asyncio.to_thread(self._configure_kernel)
         if changed_count:

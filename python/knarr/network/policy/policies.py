@@ -59,7 +59,7 @@ class Pod(NamedTuple):
     namespace: str
     labels: Mapping[str, str]
     addresses: tuple[str, ...]  # IPv4 first
-    here: bool  # it runs on this node
+    here: bool  # the pod runs on this node
     ports: Mapping[tuple[str, str], list[int]]  # the port numbers by name and protocol
 
 
@@ -316,7 +316,7 @@ def rule_count(rule: AllowRule) -> int:
 
 
 def _rule_count_in_family(rule: AllowRule) -> int:
-    """Each rule has its own copy of its lists, which count as extra rules."""
+    """How many nftables rules a rule counts as. Each rule has its own copy of its lists, which count as extra rules."""
     peers = peer_matches(rule, "")
     ports = port_matches(rule)
     return len(peers) * len(ports) + _list_weight(peers) * len(ports) + _list_weight(ports) * len(peers)

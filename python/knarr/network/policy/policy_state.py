@@ -74,7 +74,7 @@ class PolicyState:
         self.pacer = Pacer()
         self._local_pods: dict[str, set[PodKey]] = {}
         self._sandboxes: set[str] = set()  # the first address of each
-        self._running: set[str] = set()  # all their addresses
+        self._running: set[str] = set()  # all addresses of those sandboxes
         self._local_families: set[Family] = set()
         self._last_peers: dict[PodKey, Pod] = {}
         self._lost_watches: set[str] = set()

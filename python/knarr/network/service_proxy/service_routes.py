@@ -38,7 +38,7 @@ class ServiceRoutes:
         client: Client,
         record: RecordEvent,
         own_node: Callable[[], Mapping[str, Any]],  # returns this node's Node object
-        families: Callable[[], Sequence[Family]],  # returns those in which Services have rules
+        families: Callable[[], Sequence[Family]],  # returns the families in which Services have rules
     ) -> None:
         self._families = families
         self._own_node = own_node

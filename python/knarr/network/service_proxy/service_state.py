@@ -69,9 +69,9 @@ class ServiceState:
         self.desired = {family: DesiredState() for family in FAMILIES}
         self.candidacies: dict[Family, dict[Key, tuple[str, tuple[str, ...]]]] = {family: {} for family in FAMILIES}
         """The virtual addresses that this node may hold, each with all its candidates."""
-        self.families: tuple[Family, ...] = (IPV4,)  # those that have a table on this node
+        self.families: tuple[Family, ...] = (IPV4,)  # the families that have a table on this node
         self._pod_ranges: list[Network] = []
-        self.dns_address = ""  # Pods send their queries there, also while no Service has it.
+        self.dns_address = ""  # Pods send their queries to this address, also while no Service has it.
         self._pool: frozenset[str] = frozenset()
         self._api_address = ""
         self._lost_nodes: frozenset[str] = frozenset()
@@ -202,7 +202,7 @@ class ServiceState:
 
     def sync_in_steps(self, names: DnsRecords | None) -> Iterator[None]:
         """Process the changed Services, one in each step. The oldest are the first to get their namespace's share."""
-        for _ in range(2):  # the second pass is for those that have lost a port in the first
+        for _ in range(2):  # the second pass is for the Services that have lost a port in the first
             keys = [key for queue in self.dirty.values() for key in queue]
             for key in sorted(keys, key=lambda key: (self.services[key].created if key in self.services else "", key)):
                 del self.dirty[key[0]][key]

@@ -33,7 +33,7 @@ Candidates = Mapping[str, Sequence[str]]
 
 
 def _now() -> float:
-    return time.clock_gettime(time.CLOCK_BOOTTIME)  # It includes the time in which the host was suspended.
+    return time.clock_gettime(time.CLOCK_BOOTTIME)  # This clock includes the time in which the host was suspended.
 
 
 def _random_text() -> str:
@@ -181,7 +181,7 @@ class Announcer:
         self._election.set_candidates({each: wanted[each] for each in self._possible(wanted)}, _now())
 
     def _possible(self, wanted: Iterable[str]) -> set[str]:
-        """Those of the addresses that this host can hold."""
+        """The wanted addresses that this host can hold."""
         return {each for each in wanted if family_of(each) in self._ports} - self._own
 
     async def _keep_stepping(self) -> None:

@@ -15,7 +15,7 @@ NO_ADDRESS = "0.0.0.0"
 
 
 class ArpSocket(LinkSocket):
-    """It sends only requests. A demand is in the padding."""
+    """The socket for ARP. It sends only requests. A demand is in the padding."""
 
     ethertype = ETH_P_ARP
 

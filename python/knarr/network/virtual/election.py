@@ -94,7 +94,7 @@ class Actions:
 
     lifetimes: dict[str, int] = field(default_factory=dict)  # all addresses to have, with their seconds
     announce: list[str] = field(default_factory=list)
-    demand: list[str] = field(default_factory=list)  # probe these, and tell a former holder to let go
+    demand: list[str] = field(default_factory=list)  # probe these addresses, and tell a former holder to let go
     probe: list[str] = field(default_factory=list)
     ping: set[str] = field(default_factory=set)  # the standbys' own addresses
 

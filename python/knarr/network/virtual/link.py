@@ -23,7 +23,7 @@ from knarr.network.linux.netlink import SO_RCVBUFFORCE
 ETHERNET = 1
 SIOCGIFFLAGS, SIOCGIFHWADDR, IFF_RUNNING, IFF_NOARP = 0x8913, 0x8927, 0x40, 0x80
 DEMAND = b"knarr"
-"""In a probe, this says that the sender has won the address."""
+"""In a probe, this mark says that the sender has won the address."""
 PACKETS_PER_READ = 1024
 FRAME_BYTES_MAX = 256
 SO_SNDBUFFORCE = 32
@@ -36,12 +36,12 @@ class Link(NamedTuple):
     number: int
     name: str
     hardware: bytes
-    host: str  # this host's own address on it
+    host: str  # this host's own address on the link
     subnet: Network
 
 
 class Packet(NamedTuple):
-    """Another host has an address, or demands it."""
+    """A packet that says that another host has an address, or demands it."""
 
     hardware: bytes
     address: str

@@ -17,7 +17,7 @@ SOLICITATION, ADVERTISEMENT = 135, 136
 ROUTER, OVERRIDE = 0x80, 0x20
 SOURCE_HARDWARE, TARGET_HARDWARE, NONCE = 1, 2, 14
 HOP_LIMIT = 255
-"""Any other value means that a router has forwarded the packet, for example from a pod."""
+"""Any other hop limit means that a router has forwarded the packet, for example from a pod."""
 VERSION = 0x60
 HEADER = struct.Struct("!B3xHBB16s16s")  # version, length, next header, hop limit, source, destination
 MESSAGE = struct.Struct("!BBHB3x16s")  # type, code, checksum, flags, target
@@ -57,22 +57,26 @@ class NeighbourSocket(LinkSocket):
     ethertype = ETH_P_IPV6
 
     def _bind(self) -> None:
-        """Without the filter, the socket would get all IPv6 traffic of the link."""
+        """Attach the filter and bind the socket.
+
+        Without the filter, the socket would get all IPv6 traffic of the link.
+        """
         program = array("B", b"".join(struct.pack("=HBBI", *each) for each in _FILTER))
         pointer = struct.pack("HP", len(_FILTER), program.buffer_info()[0])
         self._socket.setsockopt(socket.SOL_SOCKET, SO_ATTACH_FILTER, pointer)
         super()._bind()
 
     def announce(self, address: str) -> None:
-        """Without OVERRIDE, a neighbour would keep the previous holder. ROUTER agrees with the answers of a node's
-        kernel. The source is the address itself, so that no neighbour changes its opinion of the host's own."""
+        """Announce an address to all hosts. Without OVERRIDE, a neighbour would keep the previous holder. ROUTER agrees
+        with the answers of a node's kernel. The source is the address itself, so that no neighbour changes its opinion
+        of the host's own."""
         target = _packed(address)
         option = OPTION.pack(TARGET_HARDWARE, 1, self.link.hardware)
         self._multicast(ADVERTISEMENT, ROUTER | OVERRIDE, target, ALL_NODES, target, option)
 
     def probe(self, address: str, is_demand: bool = False) -> None:
-        """It comes from the host's own address. The answer to a probe without a source would go to all hosts, and turn
-        them towards the one that answers."""
+        """Ask who has an address. The probe comes from the host's own address. The answer to a probe without a source
+        would go to all hosts, and turn them towards the one that answers."""
         target = _packed(address)
         options = OPTION.pack(SOURCE_HARDWARE, 1, self.link.hardware) + (DEMAND_OPTION if is_demand else b"")
         self._multicast(SOLICITATION, 0, _packed(self.link.host), SOLICITED_NODES + target[-3:], target, options)

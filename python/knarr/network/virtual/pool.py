@@ -12,7 +12,7 @@ from knarr.kits.objects import condition_status, find_condition
 from knarr.network.balancer_status import listed_in
 from knarr.network.family import FAMILIES, IPV4, IPV6, Address, Family
 
-ADDRESSES_MAX: Final = 512  # of each family
+ADDRESSES_MAX: Final = 512  # the most addresses of each family
 SUBNET_ANNOTATION: Final = "knarr.dev/pool-subnet"
 IPV6_SUBNET_ANNOTATION: Final = "knarr.dev/pool-subnet-ipv6"
 SUBNET_ANNOTATIONS: Final = {IPV4: SUBNET_ANNOTATION, IPV6: IPV6_SUBNET_ANNOTATION}
@@ -41,7 +41,7 @@ class VirtualConfig(NamedTuple):
     pool: tuple[str, ...]
     node_kubeconfig: Path
     proxy_kubeconfig: Path
-    masters: Callable[[], Sequence[str]]  # returns their own ADDRESS:PORT
+    masters: Callable[[], Sequence[str]]  # returns the masters' own ADDRESS:PORT
 
 
 @lru_cache(maxsize=4)

@@ -22,9 +22,9 @@ class Record:
 
     nonce: str = ""  # differs in each write
     host: str = ""  # the host's own address in the subnet, IPv4 if possible; "" if it has none
-    standby: frozenset[str] = frozenset()  # the addresses that it could take
+    standby: frozenset[str] = frozenset()  # the addresses that the host could take
     claims: Mapping[str, int] = field(default_factory=dict)  # the term of each claimed address
-    pending: frozenset[str] = frozenset()  # the claimed addresses that it does not answer for yet
+    pending: frozenset[str] = frozenset()  # the claimed addresses that the host does not answer for yet
     conflicts: Mapping[str, str] = field(default_factory=dict)  # the hardware address of another user, by address
     stopped: bool = False
     beacon: str = ""  # identifies this process's beats

@@ -30,7 +30,7 @@ from knarr.planning.unknowns.change import (
 from knarr.planning.writes import Write
 
 _GATEWAY_KINDS: Final = ("GatewayClass", "Gateway", "ListenerSet", "ReferenceGrant", *ROUTE_KINDS)
-#: No request and no data depends on these.
+#: No request and no data depends on these kinds.
 _INERT: Final = (resources.EVENTS, resources.POD_TEMPLATES, resources.CERTIFICATE_SIGNING_REQUESTS)
 _MONITORING_KINDS: Final = ("PodMonitor", "Probe", "PrometheusRule", "ServiceMonitor")
 #: The group and name of each kind whose effect on pods, entrances and data a plan knows.

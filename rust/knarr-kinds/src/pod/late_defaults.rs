@@ -12,7 +12,7 @@ const POD_SPEC_PATHS: [&[&str]; 4] = [
     &["spec"],
 ];
 
-/// Sets them in a Pod or a pod template.
+/// Sets the late defaults in a Pod or a pod template.
 pub fn apply(object: &mut Value, old: Option<&Value>) {
     let Some(place) = POD_SPEC_PATHS.into_iter().find(|place| object.path(place).is_some()) else { return };
     // Leave owned templates unchanged, because a controller finds its objects by comparing them with its own template.

@@ -142,7 +142,7 @@ fn check_filter(filter: &Value) -> Verdict {
     fields.filter_map(|field| filter.path(&[field, "backendRef"])).try_for_each(check_backend)
 }
 
-/// Other kinds reach Traefik's own services, such as its API.
+/// Checks the kind of a backend. Other kinds reach Traefik's own services, such as its API.
 fn check_backend(backend: &Value) -> Verdict {
     match (text(backend, "group"), text(backend, "kind")) {
         ("" | "core", "" | "Service") => Ok(()),
