@@ -20,8 +20,8 @@ from bench.rates import Rate, client_go_writes, kload, run
 from bench.release import release
 from tests.support.http2 import Connection
 
-ROUNDS = 15
-REQUESTS = 300
+ROUNDS = 21
+REQUESTS = 200
 
 
 @dataclass(frozen=True)

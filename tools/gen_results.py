@@ -25,7 +25,8 @@ HEADLINE: Final = (
     ("node", "idle memory of the node"),
     ("node", "idle CPU of control plane and node"),
     ("node", "pod from `kubectl apply` until Ready"),
-    ("rates", "create a pod"),
+    ("rates", "client-go, 32 in flight: create a pod"),
+    ("rates", "client-go, 1 in flight: create a pod"),
     ("rates", "get a pod"),
     ("rates", "watch, 200 watchers"),
 )
