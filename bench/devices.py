@@ -18,8 +18,8 @@ from pathlib import Path
 from statistics import median
 from typing import Any
 
-from bench.deployment import PEER_FLAGS
 from bench.harness.main import run
+from bench.harness.peer_flags import PEER_FLAGS
 from bench.harness.results import KNARR, RELEASE, Figure, Unavailable
 from bench.release import compile_python, release
 from tests.support.http2 import Connection, Outcome, Request

@@ -30,6 +30,11 @@ HEADLINE: Final = (
     ("rates", "get a pod"),
     ("rates", "watch, 200 watchers"),
 )
+LABELS: Final = {
+    "client-go, 32 in flight: create a pod": "create pods that all differ, with client-go, 32 at a time",
+    "client-go, 1 in flight: create a pod": "the same, one at a time",
+}
+"""The README's label of a row, if it differs from the recorded one."""
 FAILOVER: Final = "leader killed: until the service levels hold for good"
 # For each row: the recorded section, the recorded label, and the label to show.
 LARGE_HEADLINE: Final = (
@@ -45,18 +50,16 @@ def headline(sections: Mapping[str, Section]) -> str:
     label = f"{counts.label}, {sum(counts.values.values()):.0f} tests"
     rows = [Figure(label, "passed", {KNARR: counts.values["passed"]})]
     for figure in (figures[key] for key in HEADLINE):
-        rows.append(Figure(figure.label, figure.unit, {side: figure.values[side] for side in (KUBERNETES, KNARR)}))
+        values = {side: figure.values[side] for side in (KUBERNETES, KNARR)}
+        rows.append(Figure(LABELS.get(figure.label, figure.label), figure.unit, values))
     for section, recorded, shown in LARGE_HEADLINE:
         figure = figures[section, recorded]
         [value] = figure.values.values()
         rows.append(Figure(shown, figure.unit, {KNARR: value}))
     origins = [sections[name].origin for name, *_ in (*HEADLINE, *LARGE_HEADLINE)]
-    conformance = sections["conformance"].origin
-    return (
-        f"{report.table(rows)}\n\n"
-        f"`python -m tools bench` and `python -m tools scale --failover NODES`, {report.provenance(origins)}.\n"
-        f"Conformance: `{conformance.command}`, commit {conformance.commit}."
-    )
+    machines = dict.fromkeys(origin.hardware.partition(", Linux")[0] for origin in origins)
+    peers = dict.fromkeys(origin.peer for origin in origins if origin.peer)
+    return f"{report.table(rows)}\n\nMeasured beside {' and '.join(peers)} on {' and '.join(machines)}."
 
 
 def render(name: str, sections: Mapping[str, Section]) -> str:

@@ -37,9 +37,8 @@ SECTIONS = (
     "scale/1000 --peer",
     "restart",
     "largest",
-    "node-cost",
     "failover/10000",
-    "failover/50000",
+    "failover/20000",
     "failover/3000 --etcd",
     "wheel",
     "build",
@@ -50,7 +49,6 @@ ONLY_PRINTED = {
     "rates": ": server CPU$",  # the section `server-cpu` has it
     "tenants": "^(agent|server|controllers): ",
     "scale": ": harness$",
-    "node-cost": "^(pods|connections at the end)",
 }
 """A section or series to a pattern for the labels that are not recorded."""
 

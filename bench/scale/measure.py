@@ -7,9 +7,9 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from bench.deployment import UNLIMITED
 from bench.harness import results
 from bench.harness.main import run
+from bench.harness.peer_flags import UNLIMITED
 from bench.harness.results import Figure, Unavailable
 from bench.scale.runs import Row, load, pod_latencies
 from tests.support.peer import SCHEDULER, Peer

@@ -303,10 +303,9 @@ class StepRunner:
                 error = None
             if isinstance(error, _SCENARIO_ERRORS):
                 message = f"{call.verb} {call.resource}: {error.message}"
-                is_denied = isinstance(error, Forbidden | Unauthorized)
-                raise Refusal(
-                    message, "change the scenario" + ", or use a kubeconfig with more permissions" * is_denied
-                )
+                if isinstance(error, Forbidden | Unauthorized):
+                    raise Refusal(message, "change the scenario, or use a kubeconfig with more permissions")
+                raise Refusal(message, "change the scenario")
             self.recorder.add(call, now - age, took if error is None else FAILED)
             if error is not None:
                 self._count_error(error)
