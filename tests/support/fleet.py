@@ -77,6 +77,12 @@ def wait_for(what: str, missing: Callable[[], Collection[object]]) -> None:
         time.sleep(max(POLL_SECONDS_MIN, 2 * (time.monotonic() - began), deadline.elapsed_seconds / 30))
 
 
+def prefer_session(pid: int) -> None:
+    """If this file exists, a nice value counts only within a session: sched(7)."""
+    with suppress(FileNotFoundError, ProcessLookupError):
+        Path(f"/proc/{pid}/autogroup").write_text(str(-NICENESS_GAP))
+
+
 def some_of(items: Collection[object]) -> str:
     return ", ".join(sorted(map(str, items))[:NAMED_MAX]) + (" ..." if len(items) > NAMED_MAX else "")
 
@@ -117,9 +123,10 @@ class Fleet:
 
     def start_master(self, master: HostCluster, *arguments: str) -> None:
         self.knarr(master, *arguments)
-        for role in ("server", "controllers"):
-            with suppress(FileNotFoundError):  # With this file, a nice value counts only within a session: sched(7).
-                Path(f"/proc/{master.pid(role)}/autogroup").write_text(str(-NICENESS_GAP))
+        for pid in all_pids():  # Its roles and its containerd name the data directory in their arguments.
+            with suppress(OSError):
+                if bytes(master.data_dir) in Path(f"/proc/{pid}/cmdline").read_bytes():
+                    prefer_session(pid)
 
     def join_command(self, *flags: str) -> list[str]:
         """The arguments of `knarr`, with a new token."""
@@ -142,7 +149,12 @@ class Fleet:
         priority = () if host in self.masters else ("nice", "-n", str(NICENESS_GAP))
         command = [*priority, *host.prefix, self._program, *arguments, "--data-dir", host.data_dir]
         with self._output(host.node, "out").open("w") as out, self._output(host.node, "err").open("w") as err:
-            return subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=out, stderr=err, start_new_session=True)
+            process = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, stdout=out, stderr=err, start_new_session=True
+            )
+        if host in self.masters:
+            prefer_session(process.pid)
+        return process
 
     def _await_ends(self, running: Mapping[str, subprocess.Popen[bytes]]) -> None:
         """A command that prints counts as progress, because it gives up by itself if it makes none."""
