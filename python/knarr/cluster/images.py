@@ -23,6 +23,8 @@ from knarr.agent.images.sync import LIST, LOADED_PREFIX, NAMESPACE, Entry, entri
 from knarr.agent.images.sync_status import Transfer, transfers_of
 from knarr.agent.node.image_status import reports_image
 from knarr.client import AlreadyExists, ApiError, Conflict, HttpClient, NotFound, load_kubeconfig
+from knarr.client.errors import ConnectionFailed
+from knarr.client.outages import retry_read
 from knarr.client.resources import CONFIG_MAPS, NODES
 from knarr.cluster import image_users, unused_images
 from knarr.cluster.config import Config
@@ -198,7 +200,7 @@ def prune(config: Config, dry_run: bool) -> list[Entry]:
 
 
 async def fetch_nodes(client: HttpClient) -> list[Any]:
-    return list((await client.list(NODES))["items"])
+    return list((await retry_read(client.wire, lambda: client.list(NODES)))["items"])
 
 
 async def read_image_list(client: HttpClient) -> Any:
@@ -273,6 +275,8 @@ async def admin_client(config: Config) -> AsyncIterator[HttpClient]:
     try:
         async with HttpClient(load_kubeconfig(config.paths.admin_kubeconfig)) as client:
             yield client
+    except ConnectionFailed as error:
+        raise Refusal(f"the cluster does not respond: {error}", "see `knarr status`") from None
     except ApiError as error:
         raise Refusal(f"the cluster refuses it: {error}", "see `knarr status`") from None
 

@@ -14,6 +14,8 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from knarr.agent.images.sync import Entry
 from knarr.agent.images.sync_status import ANNOTATION, Transfer
+from knarr.client import Connection
+from knarr.client.errors import ConnectionFailed
 from knarr.cluster import builder_copies, image_builders, images
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
@@ -113,3 +115,23 @@ def test_the_builder_keeps_its_last_builds_and_what_is_the_users(tmp_path, monke
     builder_copies.remove_old(config, pytest.fail)
     assert sorted(tags) == ["r.io/keep:1", "r.io/mine:1", "r.io/web:1", *built[-3:]]
     assert len(json.loads(config.paths.built_images.read_text())) == 3
+
+
+async def test_a_load_outlasts_a_master_that_is_slow_to_connect(monkeypatch):
+    loaded = {"items": [node(names=(WEB.name, WEB.reference))]}
+    client = AsyncMock()
+    client.__aenter__.return_value = client
+    client.list.side_effect = [ConnectionFailed("no connection within 5 s"), loaded]
+    client.get.return_value = {}
+    monkeypatch.setattr(images, "HttpClient", lambda _: client)
+    monkeypatch.setattr(images, "load_kubeconfig", Mock())
+    printed = []
+    await images.distribute(Mock(), [WEB], printed.append)
+    assert printed == ["r.io/web:1 is on all nodes"]
+
+
+async def test_a_master_that_does_not_respond_has_not_refused(monkeypatch):
+    monkeypatch.setattr(images, "load_kubeconfig", lambda _: Connection(("http://127.0.0.1:1",)))
+    with pytest.raises(Refusal, match="the cluster does not respond: no connection"):
+        async with images.admin_client(Mock()):
+            raise ConnectionFailed("no connection")

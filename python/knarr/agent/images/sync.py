@@ -369,7 +369,7 @@ class LoadedImages:
                 except NotFound:
                     continue
                 except (ApiError, ArchiveError, TimeoutError) as error:
-                    errors.append(f"{peer}: {str(error) or 'the download stalled'}")
+                    errors.append(f"{peer}: {str(error).removeprefix(f'{peer}: ') or 'the download stalled'}")
                     continue
                 self._transfers.step = "unpacking"
                 await self._store.load(scratch)
