@@ -188,6 +188,7 @@ def measure(
         run = pool.submit(load, kubeconfig, [str(SCENARIO)], environment)
         sleep_until(wait_for_step(directory / "quiet", run) + QUIET_SECONDS - MEASURED_SECONDS - 1)
         used = usage.measure(group, MEASURED_SECONDS, on_etcd)
+        print(f"before the faults: {used}", file=sys.stderr)  # in case they end the run
         began = wait_for_step(directory / "churn", run)
         connect = partial(Connection, "127.0.0.1", port, first.data_dir / "pki")
         rows = cause_faults(group, restarted, connect, began, run)

@@ -11,9 +11,9 @@ from bench.harness.results import KNARR, RELEASE, Figure, column
 from bench.masters import COMMAND
 from bench.release import release
 from bench.scale import failover
-from bench.scale.measure import PODS_PER_NODE
 
 NODES = 20_000
+PODS_PER_NODE = 1  # Quiet pods cost no CPU time, and release 0.5 leaves too little of two cores to create ten.
 
 
 def measure(directory: Path) -> list[Figure]:
