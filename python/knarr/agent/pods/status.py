@@ -11,8 +11,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal
 
+from knarr.conventions.docker_habits import HAND_OVER
 from knarr.conventions.release_gate import ANSWERING
-from knarr.kits.objects import is_condition_true, is_terminating
+from knarr.kits.objects import annotations_of, is_condition_true, is_terminating
 
 from ..runtime import Container, ContainerState
 from .gate_conditions import with_gate_conditions
@@ -507,9 +508,11 @@ def pod_status(pod: v1.Pod, observed: ObservedState, host: Host, now: float) -> 
         pod_phase = "Failed"
     if rejection is not None:
         pod_phase = "Failed"
-    uses_resources = observed.any_running() or observed.holds_claims
+    hands_over_files = is_terminating(pod) and HAND_OVER in annotations_of(pod) and not observed.cleaned
+    uses_resources = observed.any_running() or observed.holds_claims or hands_over_files
     if pod_phase in FINAL_PHASES and old.get("phase") not in FINAL_PHASES and uses_resources:
         # A final phase frees the pod's resources, so it waits until no container runs and no claim is prepared.
+        # It also lets a successor start, which must find the files that this pod hands over.
         pod_phase, rejection = old.get("phase") or "Pending", None
     status = _fields_of_others(old)
     status["phase"] = pod_phase

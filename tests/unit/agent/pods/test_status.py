@@ -6,6 +6,7 @@ import pytest
 from knarr.agent.pods import step as steps
 from knarr.agent.pods.observed import Failure, ObservedState, ProbeState, Rejection
 from knarr.agent.pods.status import Host, pod_status
+from knarr.conventions.docker_habits import HAND_OVER
 
 from tests.unit.agent.pods.test_step import EXITED, NOW, box, init, pod, ran, seen
 
@@ -36,6 +37,16 @@ def test_a_pod_that_is_deleted_before_it_has_run_fails() -> None:
     assert (ended["status"]["phase"], reasons(ended)) == ("Failed", ["ContainerStatusUnknown"])
     assert ended["status"]["containerStatuses"][0]["state"]["terminated"]["exitCode"] == 137
     assert after(ended, ObservedState(cleaned=True)) == ended
+
+
+def test_a_pod_does_not_end_before_it_has_handed_over_its_files() -> None:
+    """A Deployment starts the successor at a final phase, and that would find its claim empty."""
+    subject = after(pod(), seen(ran("c")))
+    subject["metadata"] = pod(deleted=True)["metadata"] | {"annotations": {HAND_OVER: "{}"}}
+    stopped = seen(ran("c", EXITED), boxes=(box(ready=False),))
+    assert after(subject, stopped)["status"]["phase"] == "Running"
+    assert steps.step(after(subject, stopped), stopped, NOW).actions == (steps.Cleanup(),)
+    assert after(subject, stopped, replace(stopped, cleaned=True))["status"]["phase"] == "Succeeded"
 
 
 @pytest.mark.parametrize(
