@@ -59,7 +59,8 @@ def test_a_project_runs_fails_with_its_cause_and_keeps_its_volume(real, tmp_path
         assert "warning: the volume files starts empty, but its earlier data is in the bin" in done.err
 
     real.ok("delete", "namespace", "shop")
-    for done in (compose("up"), compose("run", "reader")):
+    one_off = "run", "--data-dir", str(real.data_dir), "reader"  # Later arguments would be the container's.
+    for done in (compose("up"), knarr_compose(directory, *one_off, prefix=real.prefix)):
         assert done.code == 1 and "the volume files: it would start empty" in done.err, done.err
 
 

@@ -9,6 +9,7 @@ import json
 import os
 import re
 import signal
+import time
 from dataclasses import replace
 
 import pytest
@@ -79,6 +80,9 @@ def test_the_manifest_runs_a_restricted_pod_behind_its_service(shipping):
 
 def test_the_command_finds_the_lines_of_a_node_that_is_gone_under_the_same_permissions(shipping, node):
     made, victoria, _ = shipping
+    node.write(source(), ["timeout in an earlier namespace of this name"])
+    made.ok("create", "namespace", "shop")
+    node.clock = time.time_ns()
     node.write(source(), ["a timeout", "fine"])
     node.write(source("bank"), ["secret timeout"])
 
@@ -87,10 +91,9 @@ def test_the_command_finds_the_lines_of_a_node_that_is_gone_under_the_same_permi
             await until(node.count)
 
     asyncio.run(ship())
-    made.ok("create", "namespace", "shop")
     made.ok("create", "role", "logs", "-n", "shop", "--verb=get", "--resource=pods/log")
     made.ok("create", "rolebinding", "logs", "-n", "shop", "--role=logs", "--user=ann")
-    eventually(lambda: made.ok("logs", "-A", "--grep", "timeout").count("timeout") == 2)
+    eventually(lambda: made.ok("logs", "-A", "--grep", "timeout").count("timeout") == 3)
     found = made.ok("logs", "--as=ann", "-n", "shop", "--grep", "timeout|secret", "--since=24h", "-o", "json")
     assert [(line["node"], line["message"]) for line in map(json.loads, found.splitlines())] == [("a", "a timeout")]
     for scope in ("-nbank", "-A", "--system"):
