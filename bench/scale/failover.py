@@ -46,13 +46,14 @@ CALM_SECONDS = 15  # before the first fault, and after the last one's time
 KILL_SECONDS, RESTART_SECONDS = 105, 155
 MEASURED_SECONDS = 30  # the end of the quiet time
 WRITE_SECONDS = 0.05
+CHECK_SECONDS = 120  # for a page of the last checks, if the masters have not recovered
 PROBE = "/api/v1/namespaces/default/configmaps"
 
 
 class Writer:
     """Writes 20 times a second, and records when each successful write began and ended."""
 
-    def __init__(self, connect: Callable[[], Connection]) -> None:
+    def __init__(self, connect: Callable[..., Connection]) -> None:
         self.writes: list[tuple[float, float]] = []
         self._names: set[str] = set()
         self._connect = connect
@@ -82,7 +83,7 @@ class Writer:
 
     def count_lost(self) -> int:
         """The acknowledged writes that the cluster no longer has."""
-        with self._connect() as connection:
+        with self._connect(timeout=CHECK_SECONDS) as connection:
             return len(self._names - {each["metadata"]["name"] for each in list_items(connection, PROBE)})
 
     def longest_pause(self, since: float, until: float) -> float:
@@ -104,9 +105,9 @@ def list_items(connection: Connection, path: str, **query: str) -> Iterable[Any]
     return read_items(get, query)
 
 
-def were_not_ready(connect: Callable[[], Connection], since: str) -> int:
+def were_not_ready(connect: Callable[..., Connection], since: str) -> int:
     """The hollow nodes that are not Ready, or whose condition has changed after this time."""
-    with connect() as connection:
+    with connect(timeout=CHECK_SECONDS) as connection:
         nodes = list_items(connection, "/api/v1/nodes", labelSelector="knarr.dev/load")
         ready = (each for node in nodes for each in node["status"]["conditions"] if each["type"] == "Ready")
         return sum(each["status"] != "True" or each["lastTransitionTime"] > since for each in ready)
@@ -197,7 +198,7 @@ def measure(
 
 
 def cause_faults(
-    group: Group, restarted: list[Host], connect: Callable[[], Connection], began: float, run: Future[dict[str, Any]]
+    group: Group, restarted: list[Host], connect: Callable[..., Connection], began: float, run: Future[dict[str, Any]]
 ) -> list[Row]:
     since, writer, times = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"), Writer(connect), []
     restarts = []
