@@ -271,7 +271,7 @@ def _describe_misrouting(fields: Fields) -> Sentences:
 
 
 def _range_or_placeholder(text: str) -> str:
-    """An IPv4 range, or a placeholder if the text is none. A node's report is not trusted with a part of a command."""
+    """The IPv4 range for a hint's command, or the word RANGE if the node has reported anything else."""
     try:
         return str(IPv4Network(text))
     except ValueError:
