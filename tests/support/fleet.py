@@ -27,7 +27,7 @@ from tests.support.processes import cpu_seconds_with_ended_children
 
 NODES_MAX = 250  # The default pod network has 256 ranges.
 STALL_SECONDS = 600.0  # longer than the commands' own limits, so that their errors come first
-POLL_SECONDS_MIN = 0.2
+POLL_SECONDS_MIN, POLL_SECONDS_MAX = 0.2, 20.0
 NAMED_MAX = 5
 # Real masters have processors of their own. Here they would get no larger share than each of the nodes.
 NICENESS_GAP = 15
@@ -74,7 +74,8 @@ def wait_for(what: str, missing: Callable[[], Collection[object]]) -> None:
         fewest = min(fewest, len(rest))
         deadline.progress(fewest)
         assert not deadline.expired(), f"waited for {what}; {len(rest)} are missing: {some_of(rest)}"
-        time.sleep(max(POLL_SECONDS_MIN, 2 * (time.monotonic() - began), deadline.elapsed_seconds / 30))
+        pause = max(POLL_SECONDS_MIN, 2 * (time.monotonic() - began), deadline.elapsed_seconds / 30)
+        time.sleep(min(pause, POLL_SECONDS_MAX))
 
 
 def prefer_session(pid: int) -> None:
