@@ -17,7 +17,7 @@ from tests.support.hosts import HostCluster, ip
 NODES = "/api/v1/nodes"
 PODS = "/api/v1/namespaces/default/pods"
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
-EXECS_AT_ONCE = 8
+EXECS_AT_ONCE = 32  # Among many hosts, an exec mostly waits for a processor.
 # Prints the page of each address, which is the name of its pod, and gives up after three failures.
 # With a timeout, the wget of Debian's busybox crashes.
 FETCH = r"""for address; do
