@@ -22,7 +22,7 @@ use tokio::sync::{Semaphore, watch};
 use crate::config::{Config, ServerAddress};
 use crate::credentials::Credentials;
 use crate::dial::{Body, DIALS_MAX, Dialer, Proxy};
-use crate::pool::{Pool, PooledConnection, StreamSlot};
+use crate::pool::{Origin, Pool, PooledConnection, StreamSlot};
 use crate::tls::{ClientCertificate, build_tls_configs};
 use crate::{Error, Socket, metrics};
 
@@ -75,7 +75,7 @@ struct Inner {
 /// Holds a connection or HTTP/2 stream slot while its response is read.
 enum ConnectionGuard {
     Http2(#[allow(dead_code, reason = "held for its drop")] StreamSlot),
-    Http1(http1::SendRequest<Body>, usize),
+    Http1(http1::SendRequest<Body>, Origin),
 }
 
 impl Client {
@@ -92,7 +92,8 @@ impl Client {
         let (multiplexed, plain) = build_tls_configs(config, client_certificate.clone())?;
         let proxy = Proxy::parse(&config.proxy)?;
         let dials = Arc::new(Semaphore::new(DIALS_MAX));
-        let dialer = Dialer { multiplexed, plain, server_name: config.server_name.clone(), proxy, dials };
+        let certificate = client_certificate.clone();
+        let dialer = Dialer { multiplexed, plain, certificate, server_name: config.server_name.clone(), proxy, dials };
         let mut headers = HeaderMap::new();
         for (name, text) in config.headers.iter().chain([&("user-agent".to_owned(), config.user_agent.clone())]) {
             let wrong = |_| Error::Config(format!("{name}: {text:?} cannot be a header"));
@@ -266,7 +267,7 @@ impl Client {
     /// Opens a WebSocket to `path` with one of `protocols`, on a separate connection.
     pub fn open_websocket<'a>(&'a self, path: &'a str, protocols: &'a str) -> BoxFuture<'a, Result<Socket, Error>> {
         Box::pin(async move {
-            let (header, _) = self.inner.credentials.header().await?;
+            let header = self.inner.credentials.header().await?;
             let pool = &self.inner.pool;
             let mut failure = None;
             for server in &pool.servers {
@@ -295,10 +296,7 @@ impl Client {
         let mut tries = 0;
         let mut renewed = false;
         loop {
-            let (header, certificate) = inner.credentials.header().await?;
-            if certificate {
-                inner.pool.clear_connections();
-            }
+            let header = inner.credentials.header().await?;
             let began = Instant::now();
             let record = |server: usize, status| {
                 metrics::record(&call.method, &inner.pool.servers[server], status, began.elapsed());
@@ -309,9 +307,9 @@ impl Client {
                     let request = self.build_request(call, &inner.pool.servers[server], header, true)?;
                     (sender.send_request(request).await, ConnectionGuard::Http2(slot), server)
                 }
-                PooledConnection::Http1 { mut sender, server } => {
-                    let request = self.build_request(call, &inner.pool.servers[server], header, false)?;
-                    (sender.send_request(request).await, ConnectionGuard::Http1(sender, server), server)
+                PooledConnection::Http1 { mut sender, origin } => {
+                    let request = self.build_request(call, &inner.pool.servers[origin.server], header, false)?;
+                    (sender.send_request(request).await, ConnectionGuard::Http1(sender, origin), origin.server)
                 }
             };
             record(server, sent.as_ref().ok().map(Response::status));
@@ -384,8 +382,8 @@ impl Client {
     }
 
     fn release_connection(&self, guard: ConnectionGuard) {
-        if let ConnectionGuard::Http1(sender, server) = guard {
-            tokio::spawn(self.inner.pool.clone().release(sender, server));
+        if let ConnectionGuard::Http1(sender, origin) = guard {
+            tokio::spawn(self.inner.pool.clone().release(sender, origin));
         }
     }
 }

@@ -62,48 +62,47 @@ impl Credentials {
         Ok(())
     }
 
-    /// The header for the next request, and whether the client certificate has changed.
-    pub async fn header(&self) -> Result<(Option<HeaderValue>, bool), Error> {
+    /// The header for the next request. Also renews the client certificate if that is due.
+    pub async fn header(&self) -> Result<Option<HeaderValue>, Error> {
         if let Some(header) = self.unexpired_header() {
-            return Ok((header, false));
+            return Ok(header);
         }
         let _guard = self.renewing.lock().await;
         if let Some(header) = self.unexpired_header() {
-            return Ok((header, false));
+            return Ok(header);
         }
         let login = self.login.lock().clone();
-        let (next, certificate) = match login {
+        let next = match login {
             Login::File(path) => {
                 let text = std::fs::read_to_string(&path)
                     .map_err(|error| Error::Credentials(format!("the token file {path} cannot be read: {error}")))?;
                 let header = Some(bearer_header(text.trim())?);
-                (CachedHeader { header, due: Some(Instant::now() + FILE_AGE_MAX) }, false)
+                CachedHeader { header, due: Some(Instant::now() + FILE_AGE_MAX) }
             }
             Login::Certificate { certificate, key } => {
-                let changed = self.reload_certificate(&certificate, &key)?;
-                (CachedHeader { header: None, due: Some(Instant::now() + FILE_AGE_MAX) }, changed)
+                self.reload_certificate(&certificate, &key)?;
+                CachedHeader { header: None, due: Some(Instant::now() + FILE_AGE_MAX) }
             }
             Login::Exec(exec) => {
                 let client_certificate = self.client_certificate.clone();
                 let work = tokio::task::spawn_blocking(move || run_plugin(&exec, &client_certificate));
                 work.await.map_err(|error| Error::Credentials(error.to_string()))??
             }
-            Login::None | Login::Token(_) | Login::Basic(_) => return Ok((self.current.lock().header.clone(), false)),
+            Login::None | Login::Token(_) | Login::Basic(_) => return Ok(self.current.lock().header.clone()),
         };
         let header = next.header.clone();
         *self.current.lock() = next;
-        Ok((header, certificate))
+        Ok(header)
     }
 
-    /// Loads the current certificate files. Returns whether the certificate has changed. If the files are just being
-    /// written, the old one stays in use.
-    fn reload_certificate(&self, certificate: &str, key: &str) -> Result<bool, Error> {
+    /// Loads the current certificate files. If they are just being written, the old certificate stays in use.
+    fn reload_certificate(&self, certificate: &str, key: &str) -> Result<(), Error> {
         let read = |path: &str| {
             std::fs::read(path)
                 .map_err(|error| Error::Credentials(format!("the client certificate {path} cannot be read: {error}")))
         };
         let renewed = read(certificate).and_then(|found| self.client_certificate.renew(&found, &read(key)?));
-        if renewed.is_err() && self.client_certificate.has_certs() { Ok(false) } else { renewed }
+        if renewed.is_err() && self.client_certificate.has_certs() { Ok(()) } else { renewed }
     }
 
     /// Marks the credentials for reloading after a 401. Returns false if they are static.
@@ -135,7 +134,7 @@ fn bearer_header(token: &str) -> Result<HeaderValue, Error> {
 }
 
 /// Runs a plugin and reads its ExecCredential.
-fn run_plugin(exec: &ExecPlugin, client_certificate: &ClientCertificate) -> Result<(CachedHeader, bool), Error> {
+fn run_plugin(exec: &ExecPlugin, client_certificate: &ClientCertificate) -> Result<CachedHeader, Error> {
     let fail = |why: String| {
         let hint = if exec.install_hint.is_empty() { String::new() } else { format!(": {}", exec.install_hint.trim()) };
         Error::Credentials(format!("the credential plugin {:?} {why}{hint}", exec.command))
@@ -170,5 +169,5 @@ fn run_plugin(exec: &ExecPlugin, client_certificate: &ClientCertificate) -> Resu
         let left = Duration::from_secs(u64::try_from(at.seconds).unwrap_or(0).saturating_sub(now));
         Instant::now() + left.saturating_sub(EXPIRY_MARGIN)
     });
-    Ok((CachedHeader { header, due }, certificate))
+    Ok(CachedHeader { header, due })
 }

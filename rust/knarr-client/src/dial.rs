@@ -23,6 +23,7 @@ use tokio_rustls::TlsConnector;
 use crate::Error;
 use crate::config::ServerAddress;
 use crate::error::describe_with_causes;
+use crate::tls::ClientCertificate;
 
 /// The timeout for TCP, the proxy and TLS together, before the next server is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -64,6 +65,8 @@ pub enum Sender {
 pub struct Dialer {
     pub multiplexed: Arc<ClientConfig>,
     pub plain: Arc<ClientConfig>,
+    /// The certificate that both configurations show.
+    pub certificate: Arc<ClientCertificate>,
     pub server_name: String,
     pub proxy: Option<Proxy>,
     /// Limits the concurrent dials of all clones to [`DIALS_MAX`].

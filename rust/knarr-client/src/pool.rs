@@ -18,7 +18,7 @@ pub struct Pool {
     /// The index of the server that responded last. Sibling pools share it.
     current: Arc<AtomicUsize>,
     shared: Mutex<Vec<SharedConnection>>,
-    idle: Mutex<Vec<(http1::SendRequest<Body>, usize)>>,
+    idle: Mutex<Vec<(http1::SendRequest<Body>, Origin)>>,
     /// Held while a connection is opened, so that concurrent requests share it.
     opening: tokio::sync::Mutex<()>,
     /// The servers use HTTP/1.1, so connections cannot be shared.
@@ -29,11 +29,19 @@ pub struct Pool {
     pub opened: watch::Sender<u64>,
 }
 
+/// How a connection was opened. It is reused only while a new one would be opened in the same way.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub struct Origin {
+    /// The index of its server.
+    pub server: usize,
+    certificate_generation: u64,
+}
+
 struct SharedConnection {
     sender: http2::SendRequest<Body>,
     active: Arc<AtomicUsize>,
     streams_max: Arc<AtomicUsize>,
-    server: usize,
+    origin: Origin,
 }
 
 /// One stream's slot on an HTTP/2 connection, which is released when dropped.
@@ -45,9 +53,9 @@ impl Drop for StreamSlot {
     }
 }
 
-/// A connection that is borrowed for one request, with the index of its server.
+/// A connection that is borrowed for one request.
 pub enum PooledConnection {
-    Http1 { sender: http1::SendRequest<Body>, server: usize },
+    Http1 { sender: http1::SendRequest<Body>, origin: Origin },
     Http2 { sender: http2::SendRequest<Body>, slot: StreamSlot, server: usize },
 }
 
@@ -87,13 +95,13 @@ impl Pool {
     }
 
     /// Returns an HTTP/1.1 connection to the pool after its response was read.
-    pub async fn release(self: Arc<Self>, mut sender: http1::SendRequest<Body>, server: usize) {
+    pub async fn release(self: Arc<Self>, mut sender: http1::SendRequest<Body>, origin: Origin) {
         if sender.ready().await.is_ok() {
-            self.idle.lock().push((sender, server));
+            self.idle.lock().push((sender, origin));
         }
     }
 
-    /// Forgets all connections, so that new ones use the changed settings. Running requests continue.
+    /// Forgets all connections. Running requests continue.
     pub fn clear_connections(&self) {
         self.shared.lock().clear();
         self.idle.lock().clear();
@@ -118,25 +126,29 @@ impl Pool {
         self.clear_connections();
     }
 
+    fn current_origin(&self) -> Origin {
+        Origin { server: self.current_server(), certificate_generation: self.dialer.certificate.generation() }
+    }
+
     fn acquire_existing(&self) -> Option<PooledConnection> {
         let mut shared = self.shared.lock();
-        let current = self.current.load(Ordering::Relaxed);
-        shared.retain(|each| each.server == current && !each.sender.is_closed());
+        let current = self.current_origin();
+        shared.retain(|each| each.origin == current && !each.sender.is_closed());
         let free =
             shared.iter().find(|each| each.active.load(Ordering::Relaxed) < each.streams_max.load(Ordering::Relaxed));
-        if let Some(SharedConnection { sender, active, server, .. }) = free {
+        if let Some(SharedConnection { sender, active, .. }) = free {
             active.fetch_add(1, Ordering::Relaxed);
             return Some(PooledConnection::Http2 {
                 sender: sender.clone(),
                 slot: StreamSlot(active.clone()),
-                server: *server,
+                server: current.server,
             });
         }
         drop(shared);
         let mut idle = self.idle.lock();
-        while let Some((sender, server)) = idle.pop() {
-            if server == current && sender.is_ready() {
-                return Some(PooledConnection::Http1 { sender, server });
+        while let Some((sender, origin)) = idle.pop() {
+            if origin == current && sender.is_ready() {
+                return Some(PooledConnection::Http1 { sender, origin });
             }
         }
         None
@@ -145,7 +157,8 @@ impl Pool {
     async fn open(&self) -> Result<PooledConnection, Error> {
         let mut failure = Error::Config("no server is named".to_owned());
         for _ in 0..self.servers.len() {
-            let server = self.current.load(Ordering::Relaxed);
+            let origin = self.current_origin();
+            let server = origin.server;
             let sender = self.dialer.connect_http(&self.servers[server]).await;
             if sender.is_ok() {
                 self.opened.send_modify(|count| *count += 1);
@@ -153,7 +166,7 @@ impl Pool {
             match sender {
                 Ok(Sender::Http1(sender)) => {
                     self.is_http1.store(true, Ordering::Relaxed);
-                    return Ok(PooledConnection::Http1 { sender, server });
+                    return Ok(PooledConnection::Http1 { sender, origin });
                 }
                 Ok(Sender::Http2(sender, streams_max)) => {
                     let active = Arc::new(AtomicUsize::new(1));
@@ -161,7 +174,7 @@ impl Pool {
                         sender: sender.clone(),
                         active: active.clone(),
                         streams_max,
-                        server,
+                        origin,
                     });
                     return Ok(PooledConnection::Http2 { sender, slot: StreamSlot(active), server });
                 }

@@ -1,6 +1,7 @@
 //! TLS settings of the client: which CAs it trusts, and its certificate, which may change while the client is in use.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use arc_swap::ArcSwapOption;
 use knarr_tls::{ServerVerifier, certified_key};
@@ -23,17 +24,24 @@ fn crypto_provider() -> Arc<CryptoProvider> {
 
 /// The client certificate for new connections.
 #[derive(Debug, Default)]
-pub struct ClientCertificate(ArcSwapOption<CertifiedKey>);
+pub struct ClientCertificate {
+    current: ArcSwapOption<CertifiedKey>,
+    generation: AtomicU64,
+}
 
 impl ClientCertificate {
-    /// Replaces the certificate and key if the certificate has changed. Returns whether it has.
-    pub fn renew(&self, certificate: &[u8], key: &[u8]) -> Result<bool, Error> {
+    /// How often the certificate has been set. A handshake that begins after this call shows no older certificate.
+    pub fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    /// Replaces the certificate and key if the certificate has changed.
+    pub fn renew(&self, certificate: &[u8], key: &[u8]) -> Result<(), Error> {
         let leaf = CertificateDer::from_pem_slice(certificate).ok();
-        if self.0.load().as_ref().is_some_and(|current| current.cert.first() == leaf.as_ref()) {
-            return Ok(false);
+        if self.current.load().as_ref().is_some_and(|current| current.cert.first() == leaf.as_ref()) {
+            return Ok(());
         }
-        self.set(certificate, key)?;
-        Ok(true)
+        self.set(certificate, key)
     }
 
     /// Sets another certificate and key (PEM). Errors: they are unusable or expired; then the old ones stay in use.
@@ -45,7 +53,8 @@ impl ClientCertificate {
         check_validity_period(leaf)?;
         let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| wrong(format!("its key: {error}")))?;
         let certified = certified_key(chain, key).map_err(|error| wrong(error.to_string()))?;
-        self.0.store(Some(Arc::new(certified)));
+        self.current.store(Some(Arc::new(certified)));
+        self.generation.fetch_add(1, Ordering::Release);
         Ok(())
     }
 }
@@ -69,11 +78,11 @@ fn check_validity_period(leaf: &CertificateDer<'_>) -> Result<(), Error> {
 
 impl ResolvesClientCert for ClientCertificate {
     fn resolve(&self, _hints: &[&[u8]], _schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
-        self.0.load_full()
+        self.current.load_full()
     }
 
     fn has_certs(&self) -> bool {
-        self.0.load().is_some()
+        self.current.load().is_some()
     }
 }
 
