@@ -15,6 +15,7 @@ use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
@@ -35,6 +36,9 @@ const CONNECT_PERMIT_HOLD_MAX: Duration = Duration::from_millis(100);
 /// HTTP/2: the interval and timeout of pings on a silent connection (client-go: 30 s and 15 s).
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
+/// WebSockets and HTTP/1.1 have no pings here, so the kernel ends a connection after two minutes without an answer.
+const KEEPALIVE: TcpKeepalive =
+    TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(15)).with_retries(4);
 /// Maximum number of requests on one HTTP/2 connection; then another one is opened. Servers written in Go allow 100.
 const STREAMS_MAX: usize = 100;
 /// The limit of streams if the server allows this many, as a master does for a node.
@@ -217,8 +221,9 @@ impl Dialer {
             Error::Unreachable(format!("{server}{by}: {why}"))
         };
         let mut stream = TcpStream::connect((host, port)).await.map_err(failed)?;
-        // Ignore errors: without TCP_NODELAY the connection is only slower.
+        // Ignore errors: the connection also works without these options.
         let _ = stream.set_nodelay(true);
+        let _ = SockRef::from(&stream).set_tcp_keepalive(&KEEPALIVE);
         if let Some(proxy) = &self.proxy {
             let done = if proxy.socks {
                 open_socks_tunnel(&mut stream, server).await
@@ -309,6 +314,19 @@ async fn open_socks_tunnel(stream: &mut TcpStream, server: &ServerAddress) -> io
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn the_kernel_probes_a_silent_connection() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let url = format!("http://{}", listener.local_addr().expect("an address"));
+        let certificate = Arc::<ClientCertificate>::default();
+        let (multiplexed, plain) =
+            crate::tls::build_tls_configs(&crate::Config::default(), certificate.clone()).expect("settings");
+        let dials = Arc::new(Semaphore::new(1));
+        let dialer = Dialer { multiplexed, plain, certificate, server_name: String::new(), proxy: None, dials };
+        let stream = dialer.connect_tcp(&ServerAddress::parse(&url).expect("a URL")).await.expect("a connection");
+        assert!(SockRef::from(&stream).keepalive().expect("the option"));
+    }
 
     #[test]
     fn proxies_are_addresses_with_a_scheme() {
