@@ -3,9 +3,9 @@
 The members of a group have the same keys and values. An acknowledged write is on the disks of a majority, so any
 minority may die at any moment. Every member serves reads and writes; the group elects its leader by itself.
 
-    first = Member.open("data/a", "a", "10.0.0.1:7000")                        # creates a group
-    invitation = first.invite("b", "10.0.0.2:7000")                            # on another host:
-    second = Member.open("data/b", "b", "10.0.0.2:7000", invitation)
+    first = Member.open("data/a", "a", "127.0.0.1:7000")                       # creates a group
+    invitation = first.invite("b", "127.0.0.1:7001")                           # in another process:
+    second = Member.open("data/b", "b", "127.0.0.1:7001", invitation)
     second.propose({"color": b"blue"})
     first.read("color")                                                        # (b"blue", 2)
 
@@ -18,11 +18,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
+from ipaddress import ip_address
 from os import PathLike
 from typing import Any, Self
 
 from knarr import _core
-from knarr._arguments import check_mapping, check_number, wrong_shape
+from knarr._arguments import check_mapping, check_number, warn_caller, wrong_shape
 
 __all__ = ["Change", "Conflict", "Member", "NoLeader", "OutcomeUnknown", "TlsFiles", "TooOld", "restore"]
 
@@ -78,11 +79,15 @@ class Member:
         """Open the member in directory `path`.
 
         address: the IP:PORT at which it listens and the others reach it. invitation: the result of `invite`, or None
-        for the first member of a new group and for a member that already exists. Without tls, nothing is encrypted: use
-        this only if nobody else can reach the addresses. Raises OSError with one line that says what is wrong.
+        for the first member of a new group and for a member that already exists. Without tls, nothing is encrypted or
+        authenticated, so it warns unless the address is on loopback. Raises OSError with one line that says what is
+        wrong.
         """
+        address = _numeric_address(address)
+        if not tls and _is_open_to_other_hosts(address):
+            warn_caller(f"without tls, anyone who can reach {address} can read and change all data; pass tls=TlsFiles")
         files = (tls.ca, tls.certificate, tls.key) if tls else None
-        member = {"name": name, "address": _numeric_address(address), "invitation": invitation, "tls": files}
+        member = {"name": name, "address": address, "invitation": invitation, "tls": files}
         return cls(_core.Store.open(path, member=member))
 
     def propose(self, changes: Mapping[str, bytes | None], expect: Mapping[str, int] | None = None) -> int:
@@ -201,6 +206,13 @@ def _numeric_address(address: object) -> str:
         raise wrong_shape("address", "a string such as '10.0.0.1:7000'", address)
     host, _, port = address.rpartition(":")
     return f"127.0.0.1:{port}" if host == "localhost" else address
+
+
+def _is_open_to_other_hosts(address: str) -> bool:
+    try:
+        return not ip_address(address.rpartition(":")[0].strip("[]")).is_loopback
+    except ValueError:  # The core rejects such an address.
+        return False
 
 
 def prefix_range(prefix: str) -> tuple[bytes, bytes]:
