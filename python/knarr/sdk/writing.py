@@ -11,12 +11,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final, Literal, Unpack, overload
 
+from knarr._arguments import warn_caller
 from knarr._core import check
 from knarr.client import drain
-from knarr.client.errors import Conflict, Forbidden, Invalid, NotFound
+from knarr.client.errors import ApiError, Conflict, Forbidden, Invalid, NotFound
 from knarr.client.http import PATCH_TYPES, HttpClient, delete_options
 from knarr.client.protocol import PatchBody, PatchType, Preconditions
-from knarr.client.resources import NODES, PODS
+from knarr.client.resources import HORIZONTAL_POD_AUTOSCALERS, NODES, PODS
 from knarr.client.taints import parse_taint, taint_matches
 from knarr.files.documents import SUFFIXES
 from knarr.sdk import releases
@@ -92,8 +93,8 @@ class Writing:
         rollback: Literal["safe", "always", "never"] | None = None,
     ) -> Any:
         """Create or update objects with server-side apply; returns one object, or a list for several. Fields that only
-        others set are not changed. By default it takes over the fields that others set too, such as an autoscaler's
-        `replicas`; force=False raises Conflict instead.
+        others set are not changed. By default it takes over the fields that others set too, and warns if that is an
+        autoscaler's `replicas`; force=False raises Conflict instead.
 
         atomic: check first, wait until it works, and take it all back if it does not, as `knarr apply --atomic` does.
         It raises knarr.releasing.ReleaseFailed, or ReleaseUnverified if it cannot tell whether the release works.
@@ -118,10 +119,34 @@ class Writing:
     async def _apply(self, item: Object, target: Target, *, force: bool, dry_run: bool) -> Any:
         if not target.name:
             raise InputError(f"this {item.kind} has no metadata.name; generateName works only with create")
-        params = self._write_params(dry_run) | {"force": "true" if force else "false"}
         path = target.resource.path(target.namespace, target.name)
         meta = {name: value for name, value in item["metadata"].items() if name != "managedFields"}
-        return await self._http.call("PATCH", path, params, item | {"metadata": meta}, PATCH_TYPES["apply"])
+
+        async def send(*, force: bool) -> Any:
+            params = self._write_params(dry_run) | {"force": "true" if force else "false"}
+            return await self._http.call("PATCH", path, params, item | {"metadata": meta}, PATCH_TYPES["apply"])
+
+        if force and _sets_replicas(item):
+            try:
+                return await send(force=False)  # Only a conflict tells that another writer has changed `replicas`.
+            except Conflict as conflict:
+                if any(cause.get("field") == ".spec.replicas" for cause in conflict.causes()):
+                    await self._warn_of_autoscaler(target, item["spec"]["replicas"])
+        return await send(force=force)
+
+    async def _warn_of_autoscaler(self, target: Target, replicas: int) -> None:
+        try:
+            autoscalers = await self._http.list(HORIZONTAL_POD_AUTOSCALERS, target.namespace)
+        except ApiError:  # The write does not need the right to list them.
+            return
+        for autoscaler in autoscalers["items"]:
+            scaled = autoscaler["spec"]["scaleTargetRef"]
+            if (scaled["kind"], scaled["name"]) == (target.resource.kind, target.name):
+                warn_caller(
+                    f"apply sets the replicas of {target} to {replicas}, although the autoscaler "
+                    f"{autoscaler['metadata']['name']} manages them; leave `replicas` out of the manifest"
+                )
+                return
 
     async def _apply_in_release(
         self, item: Object, target: Target, dry_run: bool, *, prerequisites: Items, force: bool
@@ -354,6 +379,12 @@ class Writing:
                     raise Forbidden(error.code, error.reason, message, error.details) from None
             await self._http.wire.sleep(pause)
             pause = min(2 * pause, 1.0)
+
+
+def _sets_replicas(item: Object) -> bool:
+    """Zero does not count, because that is the way to pause an autoscaler."""
+    spec = item.get("spec")
+    return isinstance(spec, Mapping) and bool(spec.get("replicas"))
 
 
 def _is_prerequisite(item: Object) -> bool:

@@ -79,6 +79,29 @@ def test_apply_takes_over_fields_unless_force_is_off(client):
     assert client.apply(secret("a", owner="me")).metadata.labels.owner == "me"
 
 
+@pytest.mark.filterwarnings("error::UserWarning")
+def test_apply_warns_when_it_takes_replicas_from_an_autoscaler(client):
+    def autoscale(name):
+        target = {"apiVersion": "apps/v1", "kind": "Deployment", "name": name}
+        hpa = {"apiVersion": "autoscaling/v2", "kind": "HorizontalPodAutoscaler", "metadata": {"name": f"of-{name}"}}
+        client.create(hpa | {"spec": {"scaleTargetRef": target, "maxReplicas": 9}})
+
+    def apply_after_scaling(replicas):
+        client.scale(web, 3)
+        return client.apply(web | {"spec": web["spec"] | {"replicas": replicas}}).spec.get("replicas")
+
+    web = workload("Deployment")
+    client.create(web)
+    autoscale("other")
+    assert apply_after_scaling(2) == 2
+    autoscale("web")
+    assert apply_after_scaling(3) == 3
+    with pytest.warns(UserWarning, match="to 2, although the autoscaler of-web manages") as caught:
+        assert apply_after_scaling(2) == 2
+    assert [each.filename for each in caught] == [__file__]
+    assert apply_after_scaling(0) == 0  # This is the way to pause an autoscaler.
+
+
 @pytest.mark.parametrize("form", [list, yaml.dump_all, lambda items: {"kind": "List", "items": items}])
 def test_delete_takes_what_apply_takes(client, form):
     manifest = form([secret("a"), secret("b")])
