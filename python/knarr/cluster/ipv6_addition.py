@@ -16,8 +16,11 @@ from knarr.cluster.pod_ranges import (
     MASTER_HINT,
     NAMESPACE_PATH,
     OTHER_RANGE_HINT,
+    RESTORE_RISK,
+    Confirm,
     check_routes,
     check_virtual_addresses,
+    describe_permanence,
     list_nodes,
 )
 from knarr.cluster.refusal import Refusal
@@ -38,7 +41,9 @@ class Request(NamedTuple):
     restore: bool = False
 
 
-def add(config: Config, request: Request, warn: Callable[[str], None]) -> list[str]:
+def add(
+    config: Config, request: Request, warn: Callable[[str], None], confirm: Confirm = lambda _risks: None
+) -> list[str]:
     """Add the ranges, and return the lines that tell what has happened. Raises Refusal."""
     if not config.master:
         raise Refusal("this host is a node, and cannot add ranges", MASTER_HINT)
@@ -57,6 +62,7 @@ def add(config: Config, request: Request, warn: Callable[[str], None]) -> list[s
         if service_cidr:  # An admission policy may forbid the ServiceCIDR.
             call(config, "POST", f"{SERVICE_CIDRS}?dryRun=All", service_cidr)
         if added.pods:  # The pod ranges come first, because a Service with IPv6 needs pods that have it.
+            confirm(list(_risks(config, added, stored, nodes)))
             system["metadata"]["annotations"] = ipv6.annotations_with(system, added)
             call(config, "PUT", NAMESPACE_PATH, system)
         if service_cidr:
@@ -115,6 +121,18 @@ def _check_node_ranges(added: Ipv6Ranges, nodes: Sequence[Object], restore: bool
     return bool(held)
 
 
+def _risks(config: Config, added: Ipv6Ranges, stored: Ipv6Ranges, nodes: Sequence[Object]) -> Iterator[str]:
+    network = added.pods[0]
+    yield describe_permanence(network)
+    if any(own.overlaps(network) for node in nodes for own in ipv6.node_ranges(node)):
+        yield RESTORE_RISK
+    elif not stored.pods:
+        yield "IPv6 cannot be switched off again"
+        address = dual_stack.public_address(config)
+        example = f", such as this host's public address {address}" if address else ""
+        yield dual_stack.describe_exposure(f"the IPv6 addresses of all hosts{example}")
+
+
 def _capacity(ranges: Ipv6Ranges) -> int:
     return 1 << ranges.node_prefix - ranges.pods[0].prefixlen
 
@@ -143,4 +161,3 @@ def _describe(wanted: Ipv6Ranges, added: Ipv6Ranges, is_first: bool) -> Iterator
         yield f"Service range {wanted.services[0]} {'added' if added.services else 'is already there'}"
     if is_first:
         yield "Pods get IPv6 when they are created again, and Services with `ipFamilyPolicy: RequireDualStack`."
-        yield "The API now also serves on each master's IPv6 address: check that your firewall covers it."

@@ -37,6 +37,10 @@ RESERVED = tuple(map(IPv4Network, ("0.0.0.0/8", "127.0.0.0/8", "169.254.0.0/16",
 WARNING_SHARE = 0.8
 FEW_RANGES_LEFT = FaultType("FewPodRangesLeft", "warning")
 NODES_PER_PAGE = 500
+RESTORE_RISK = "nodes use parts of this range; unless it was added before, two nodes could get the same addresses"
+
+Confirm = Callable[[list[str]], None]
+"""Gets the risks of an addition before the first write, and raises an exception to prevent it."""
 
 
 class RangeUsage(NamedTuple):
@@ -62,7 +66,13 @@ def list_ranges(config: Config, warn: Callable[[str], None] = ignore_warning) ->
     return uses
 
 
-def add(config: Config, text: str, warn: Callable[[str], None] = ignore_warning, restore: bool = False) -> RangeUsage:
+def add(
+    config: Config,
+    text: str,
+    warn: Callable[[str], None] = ignore_warning,
+    restore: bool = False,
+    confirm: Confirm = lambda _risks: None,
+) -> RangeUsage:
     """Add an IPv4 pod range. `restore` allows one that was lost while Nodes still use it. Raises Refusal."""
     try:
         network = parse_range(text)
@@ -71,13 +81,21 @@ def add(config: Config, text: str, warn: Callable[[str], None] = ignore_warning,
     with translate_api_errors(f"cannot add {network}", MASTER_HINT):
         system = call(config, "GET", NAMESPACE_PATH)
         _check_ranges(config, network, _pod_ranges(config, system))
-        _check_nodes(config, network, restore)
+        is_in_use = _check_nodes(config, network, restore)
         check_virtual_addresses(config, network)
         check_routes(config, network, warn)
+        confirm([describe_permanence(network), *([RESTORE_RISK] if is_in_use else [])])
         annotations = system["metadata"].setdefault("annotations", {})
         annotations[ANNOTATION] = ",".join(map(str, (*added_ranges(system), network)))
         call(config, "PUT", NAMESPACE_PATH, system)
     return count_usage([network], config.node_prefix, [])[0]
+
+
+def describe_permanence(network: IPv4Network | IPv6Network) -> str:
+    return (
+        f"{network} can never be removed, and only this host's routes were checked:"
+        " if another host reaches a network with these addresses, it may lose that network"
+    )
 
 
 def _check_ranges(config: Config, network: IPv4Network, ranges: Sequence[IPv4Network]) -> None:
@@ -91,7 +109,9 @@ def _check_ranges(config: Config, network: IPv4Network, ranges: Sequence[IPv4Net
             raise Refusal(f"{network} overlaps {what} {other}", OTHER_RANGE_HINT)
 
 
-def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> None:
+def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> bool:
+    """Whether Nodes already have parts of the range. Raises Refusal."""
+    is_in_use = False
     for node in list_nodes(config):
         name, annotations = node["metadata"]["name"], node["metadata"].get("annotations") or {}
         texts = [each.get("address", "") for each in (node.get("status") or {}).get("addresses") or ()]
@@ -103,8 +123,10 @@ def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> None:
             if not (restore and may_be_reserved):
                 alternative = ", or --restore if this one was added before and lost" if may_be_reserved else ""
                 raise Refusal(f"{network} overlaps {own}, the pod range of node {name}", OTHER_RANGE_HINT + alternative)
+            is_in_use = True
         if _node_ranges(node) and KNARR_NODE in annotations and FOLLOWS_RANGES_ANNOTATION not in annotations:
             raise Refusal(f"node {name} runs a release that would not route {network}", "upgrade or delete it first")
+    return is_in_use
 
 
 def check_virtual_addresses(config: Config, network: IPv4Network | IPv6Network) -> None:

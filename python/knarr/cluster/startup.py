@@ -163,12 +163,16 @@ def configure(request: RequestedSettings, say: Say) -> Config:
             log_config.check_files(config, None)
             audit.check_log_path(config, None)
             check_virtual_addresses(config, None, say)
+            if config.ipv6_cluster_cidr:
+                dual_stack.warn_of_public_address(config, say)
             return config
         before = load(request.data_dir)
         token_issuer.check_change(config, before)
         has_started = config.store or config.join or config.paths.store.exists()
         for warning in dual_stack.check_change(config, before) if has_started else ():
             say(f"warning: {warning}")
+        if config.master and config.ipv6_cluster_cidr and not before.ipv6_cluster_cidr:
+            dual_stack.warn_of_public_address(config, say)
         log_config.check_files(config, before)
         audit.check_log_path(config, before)
         check_virtual_addresses(config, before, say)

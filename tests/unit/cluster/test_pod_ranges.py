@@ -7,6 +7,9 @@ from types import SimpleNamespace
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
+from knarr.cli import confirmation
+from knarr.cli.verbs import ranges as ranges_verb
 from knarr.client.resources import NAMESPACES, NODES
 from knarr.cluster import pod_ranges
 from knarr.cluster.checks import network
@@ -120,3 +123,23 @@ def test_an_edited_annotation_gives_only_valid_ranges_that_do_not_overlap() -> N
     added = added_ranges({"metadata": {"annotations": {ANNOTATION: text}}}, warnings.append)
     assert added == (IPv4Network("10.244.1.0/24"), IPv4Network("10.9.0.0/16")) and len(warnings) == 4
     assert combine_ranges("10.244.0.0/16", added) == "10.9.0.0/16,10.244.0.0/16"
+
+
+@pytest.mark.parametrize(
+    ("has_terminal", "flags", "answer", "is_added"),
+    [(True, [], "n", False), (True, [], "y", True), (True, ["--yes"], "", True), (False, [], "", True)],
+)
+def test_a_terminal_is_asked_before_a_range_is_added_for_good(monkeypatch, has_terminal, flags, answer, is_added):
+    server = Server(monkeypatch, [])
+    monkeypatch.setattr(ranges_verb, "load", lambda _: CONFIG)
+    monkeypatch.setattr(confirmation, "is_interactive", lambda: has_terminal)
+    result = CliRunner().invoke(ranges_verb.command, ["add", "10.245.0.0/16", *flags], input=answer)
+    assert "10.245.0.0/16 can never be removed" in result.stderr and "same addresses" not in result.stderr
+    assert (result.exit_code == 0) == ("10.245" in server.system["metadata"]["annotations"][ANNOTATION]) == is_added
+
+
+def test_the_risk_of_restoring_a_range_that_nodes_use_is_named(monkeypatch):
+    Server(monkeypatch, [node("a", "10.245.1.0/24")])
+    risks = []
+    pod_ranges.add(CONFIG, "10.245.0.0/23", restore=True, confirm=risks.extend)
+    assert "two nodes could get the same addresses" in risks[-1]

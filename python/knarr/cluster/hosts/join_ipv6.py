@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 from knarr.cluster.checks.result import Result
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.dual_stack import configured_ranges
+from knarr.cluster.settings.dual_stack import configured_ranges, warn_of_public_address
 from knarr.cluster.waiting import Say
 from knarr.conventions import ipv6
 from knarr.conventions.ipv6 import Ipv6Ranges
@@ -39,6 +39,7 @@ def check_ipv6(own: Config, inherited: Config, cluster: JoinReply, say: Say) -> 
             raise Refusal(result.message, result.fix)
         if result.status == "warning" and not inherited.ipv6_cluster_cidr:  # Otherwise the start shows the warning.
             say(f"warning: {result.message}\n  fix: {result.fix}")
+    warn_of_public_address(inherited, say)
 
 
 def _check_flags(own: Config, cluster: Ipv6Ranges) -> None:

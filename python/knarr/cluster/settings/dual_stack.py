@@ -7,7 +7,7 @@ seed the store (apiserver/bootstrap/ipv6.py): a cluster can have IPv6 although n
 from __future__ import annotations
 
 import dataclasses
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from ipaddress import IPv6Address, IPv6Network
 from typing import Any, Final
 
@@ -200,3 +200,27 @@ def check_change(config: Config, before: Config) -> list[str]:
     if _node_prefix(config) != _node_prefix(before):
         raise Refusal(f"{MASK_FLAG} cannot change from {_node_prefix(before)}", "give the earlier value")
     return []
+
+
+def public_address(config: Config) -> str:
+    """This host's IPv6 address if the internet may reach it; else ""."""
+    from knarr.network.linux.ipv6 import detect_address  # A cluster without IPv6 starts faster without this import.
+
+    try:
+        address = config.ipv6_node_ip or detect_address(config.node_ip)
+    except OSError:
+        return ""
+    return address if address and IPv6Address(address).is_global else ""
+
+
+def describe_exposure(addresses: str) -> str:
+    return (
+        f"the cluster's ports will be open on {addresses}: the masters' API, host ports, and the node ports and load"
+        " balancers of Services with IPv6. Check that your firewall covers IPv6"
+    )
+
+
+def warn_of_public_address(config: Config, say: Callable[[str], None]) -> None:
+    """For a host that is about to get IPv6. A NAT that hides its IPv4 address does not hide this one."""
+    if address := public_address(config):
+        say(f"warning: {describe_exposure(f'the public address {address}')}")

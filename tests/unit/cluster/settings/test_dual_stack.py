@@ -14,6 +14,7 @@ from knarr.cluster.hosts.restore import restored_settings
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.setting import visible_flags
 
+DETECT_ADDRESS = "knarr.network.linux.ipv6.detect_address"
 HOST = {"node_name": "a", "node_ip": "192.0.2.1", "runtime": "hollow"}
 IPV4 = {"cluster_cidr": "10.244.0.0/16", "service_cidr": "10.96.0.0/16"}
 BOTH = {"cluster_cidr": "10.244.0.0/16,fd00:1::/56", "service_cidr": "10.96.0.0/16,fd00:2::/112"}
@@ -31,6 +32,7 @@ def services(text):
 def start(tmp_path, monkeypatch):
     """Starts the host, and returns its settings. `start.said` has the warnings."""
     monkeypatch.setattr(address, "is_local", lambda _: True)
+    monkeypatch.setattr(DETECT_ADDRESS, lambda _: "")
 
     def run(**flags):
         run.said = []
@@ -115,6 +117,30 @@ def test_a_restore_takes_the_ranges_of_its_flags_or_else_of_the_snapshot(start, 
     contents = SimpleNamespace(about={"settings": saved}, cluster_id="c", files=dict.fromkeys(KEYS, b""))
     config, _ = restored_settings(start(**BOTH).data_dir, contents, given)
     assert config.ipv6_cluster_cidr == expected
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+@pytest.mark.parametrize(("own", "count"), [("2003::7", 1), ("fd00:9::7", 0)])
+def test_a_public_address_is_named_when_a_start_adds_ipv6(start, monkeypatch, is_new, own, count):
+    monkeypatch.setattr(DETECT_ADDRESS, lambda _: own)
+    if not is_new:
+        start()
+        assert not start.said
+    start(**BOTH)
+    assert sum(f"open on the public address {own}" in each for each in start.said) == count
+    start(**BOTH)
+    assert not start.said
+
+
+def test_a_public_address_is_named_when_a_host_joins_a_cluster_with_ipv6(tmp_path, monkeypatch):
+    monkeypatch.setattr(DETECT_ADDRESS, lambda _: "2003::7")
+    monkeypatch.setattr("knarr.cluster.checks.ipv6.check_ranges", lambda *_: [])
+    joining = resolve_config(str(tmp_path), HOST | {"runtime": "cri", "join": "192.0.2.9:6443"})
+    said = []
+    check_ipv6(joining, joining, {"settings": {}, "ipv6": {}}, said.append)
+    assert not said
+    check_ipv6(joining, joining, {"settings": {}, "ipv6": {"pods": ["fd00:1::/56"]}}, said.append)
+    assert "open on the public address 2003::7" in said[0]
 
 
 def test_a_joining_host_may_repeat_the_ranges_in_effect_and_no_others(tmp_path):

@@ -74,6 +74,24 @@ def test_a_range_with_a_virtual_address_changes_nothing(host, address):
     assert not host.api.writes
 
 
+@pytest.mark.parametrize(("address", "is_named"), [("2003::7", True), ("fd00:9::7", False), ("", False)])
+def test_the_risks_of_ipv6_are_confirmed_before_anything_changes(host, monkeypatch, address, is_named):
+    def decline(risks):
+        raise Refusal("\n".join(risks), "")
+
+    monkeypatch.setattr("knarr.network.linux.ipv6.detect_address", lambda _: address)
+    with pytest.raises(Refusal, match=f"{PODS} can never be removed") as first:
+        ipv6_addition.add(host.config, FIRST, print, decline)
+    assert "switched off" in first.value.message and "firewall" in first.value.message
+    assert (f"public address {address}" in first.value.message) == is_named
+    assert not host.api.all(SERVICE_CIDRS) and not ipv6.pod_ranges(host.api.find(NAMESPACES, "kube-system"))
+    add(host)
+    ipv6_addition.add(host.config, FIRST, print, decline)  # A repetition adds nothing.
+    with pytest.raises(Refusal, match="can never be removed") as second:
+        ipv6_addition.add(host.config, Request("fd00:3::/56"), print, decline)
+    assert "firewall" not in second.value.message
+
+
 def test_an_interrupted_addition_is_reported_and_finished_by_the_next(host, monkeypatch):
     call = ipv6_addition.call
 
