@@ -15,6 +15,7 @@ from types import SimpleNamespace
 
 import pytest
 from knarr.agent.local_volumes import LocalVolumes
+from knarr.client import tunnel
 from knarr.cluster import address, checks
 from knarr.cluster.api import admin_client, masters
 from knarr.cluster.checks import network
@@ -127,6 +128,17 @@ def test_a_clock_that_differs_from_the_masters_is_named(node: Config, monkeypatc
     assert "clock is 700d behind" in told(node)
     with pytest.raises(Refusal, match="clock is 700d behind"):  # no certificate is valid, so no master is found
         master_status.refuse_unverified(node, ["127.0.0.1:1"], [])
+
+
+def test_a_master_that_accepts_connections_but_is_silent_may_still_work(node, monkeypatch) -> None:
+    monkeypatch.setattr(master_status, "server_time", tunnel.server_time)
+    monkeypatch.setattr(master_status, "CLOCK_RESPONSE_SECONDS_MAX", 0.2)
+    monkeypatch.setattr(master_status.peers, "SECONDS_MAX", 0.2)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        asked = [f"127.0.0.1:{silent.getsockname()[1]}"]
+        with pytest.raises(Refusal, match=f"a master runs at {asked[0]}, but is too slow"):
+            master_status.refuse_unverified(node, asked, [])
+    master_status.refuse_unverified(node, asked, [])
 
 
 def test_a_given_address_that_is_gone_is_named(master: Config, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -43,6 +43,21 @@ def probe(config: Config, addresses: Iterable[str], authority: bytes | None = No
     ]
 
 
+def holds_connections(address: str) -> bool:
+    """Whether a server accepts a connection and keeps it open, as the kernel does for a stalled master. A proxy
+    whose master is gone closes it."""
+    host, _, port = address.rpartition(":")
+    try:
+        with socket.create_connection((host.strip("[]"), int(port)), SECONDS_MAX) as connection:
+            try:
+                connection.recv(1)
+            except TimeoutError:
+                return True
+    except (OSError, ValueError):
+        pass
+    return False
+
+
 def peer_addresses(config: Config) -> list[str]:
     """The addresses of the other masters of this master's group, as far as it knows them."""
     record = group_record.read(config)

@@ -132,10 +132,11 @@ def clock_problem(config: Config) -> Refusal | None:
 def refuse_unverified(config: Config, asked: Iterable[str], verified: Iterable[peers.Peer]) -> None:
     """Raises Refusal if a master failed the probe but accepts connections. It is slow or its certificate is not
     trusted, so it may still work, and no new group must be founded."""
-    differences = _clock_differences(sorted(set(asked) - {each.address for each in verified}))
-    if differences:
-        message = f"a master runs at {', '.join(differences)}, but is too slow or has a certificate that is not trusted"
-        hint = f"check {config.paths.pki / 'ca.crt'} and `knarr status` there. If that master is of no use, stop it"
+    unverified = sorted(set(asked) - {each.address for each in verified})
+    differences = _clock_differences(unverified)
+    if running := [each for each in unverified if each in differences or peers.holds_connections(each)]:
+        message = f"a master runs at {', '.join(running)}, but is too slow or has a certificate that is not trusted"
+        hint = f"check {config.paths.pki / 'ca.crt'} and `knarr status` there. If it is of no use, stop it or its host"
         raise _clock_problem(config, differences.values()) or Refusal(message, hint)
 
 
