@@ -87,7 +87,7 @@ class World:
 
     def flags(self, master: bool) -> tuple[str, ...]:
         """A host's settings. Without a threshold for the disk, no step waits five minutes for DiskPressure."""
-        common = ("--runtime", self.options.runtime, "--eviction-hard", "memory.available<1Mi")
+        common = ("--runtime", self.options.runtime, "--eviction-hard", "memory.available<1Mi,nodefs.available<0%")
         backups = (
             f"--volume-backup-dir={self.volume_backup_dir}",
             "--volume-backup-schedule-cron=none",

@@ -376,3 +376,15 @@ def test_the_faults_of_the_disks_and_of_the_running_node_have_codes_and_show_onc
         result = machine.run("-o", "json")
         rows = [(each["name"], each["code"]) for each in json.loads(result.output)["checks"] if "code" in each]
         assert (rows, result.exit_code) == ([("disks", "DiskFull"), ("node", code)], 1)
+
+
+@pytest.mark.parametrize(
+    ("thresholds", "expected"),
+    [
+        (("memory.available<500Mi",), "warning eviction: eviction-hard leaves out nodefs.available"),
+        (("nodefs.available<5%",), "warning eviction: eviction-hard leaves out memory.available"),
+        (("memory.available<500Mi", "nodefs.available<0%"), "ok eviction: "),
+    ],
+)
+def test_a_vital_signal_that_eviction_hard_switches_off_is_named(machine, thresholds, expected):
+    machine.expect(expected, settings={"eviction_hard": thresholds})
