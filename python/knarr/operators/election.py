@@ -19,6 +19,10 @@ from knarr.kits.log_format import library_logger
 _log = library_logger(__name__)
 
 _SUBSTITUTE_FOR: Final = "knarr.dev/substitute-for"
+_SUBSTITUTE_WARNING: Final = (
+    "the lease is forbidden, so a substitute is used, and an operator with another account could be active at the same"
+    " time; pass lease= to roles()"
+)
 
 
 class ElectionWithSubstitute(Election):
@@ -57,7 +61,7 @@ class ElectionWithSubstitute(Election):
                 raise
         if not self.is_held():
             fields = {"lease": self._name, "substitute": self._substitute._name}
-            _log.warning("the lease is forbidden, so a substitute is used; pass lease= to roles()", extra=fields)
+            _log.warning(_SUBSTITUTE_WARNING, extra=fields)
         return True
 
     async def _read_replaced_name(self) -> str | None:

@@ -142,6 +142,7 @@ async def test_a_forbidden_lease_gets_a_substitute_that_is_free_only_after_its_d
     assert await first._try_acquire_or_renew()
     assert (elapsed(), holders(leases)) == (18, {"account": "a"})
     assert sum("a substitute is used" in each.message for each in caplog.records) == 1
+    assert "could be active at the same time" in caplog.text
     other = candidate(leases, "b", "other", name="other")
     assert not await other._try_acquire_or_renew() and "denied" in other.last_error
     await first.release()
