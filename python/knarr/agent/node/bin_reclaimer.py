@@ -30,6 +30,8 @@ log = logging.getLogger(__name__)
 
 OWN_THRESHOLD: Final = "5%"
 """The free space and inodes that a bin leaves on any disk, even one without a threshold for eviction."""
+FLOOR_BYTES_MAX: Final = 10 << 30
+"""The most that a copy must leave free on a disk without a threshold for eviction, however large that disk is."""
 POLL_SECONDS, EMPTY_POLL_SECONDS = 2.0, 60.0
 WAIT_SECONDS: Final = 1.0
 """How long a caller waits for deletions. Slower ones continue in the background."""
@@ -56,13 +58,14 @@ def measure_disk(directory: Path, thresholds: Mapping[str, str] | None = None) -
     """The limits of a directory's file system. thresholds: for eviction, by the signals that are about it. Blocks."""
 
     def limits(seen: pressure.Observation, counts_inodes: bool) -> Limits:
-        floor = pressure.threshold_value(OWN_THRESHOLD, seen.capacity)
+        own = pressure.threshold_value(OWN_THRESHOLD, seen.capacity)
         reserves = [
             pressure.threshold_value(threshold, seen.capacity)
             for signal, threshold in (thresholds or {}).items()
             if seen.capacity and (pressure.resource(signal) == "inodes") == counts_inodes
         ]
-        return {"available": seen.available, "reserve": max([floor, *reserves]), "floor": floor}
+        floor = own if reserves or counts_inodes else min(own, FLOOR_BYTES_MAX)
+        return {"available": seen.available, "reserve": max([own, *reserves]), "floor": floor}
 
     space, inodes = disk_accounting.measure_filesystem(directory)
     return {"space": limits(space, False), "inodes": limits(inodes, True)}

@@ -1,7 +1,11 @@
 """Goal: the forecast of what a bin loses is what its node then deletes.
 Method: asks a hollow node about its disk, fills that disk, and compares; see test_bin_reclaimer.py."""
 
+from pathlib import Path
+
 import pytest
+from knarr.agent.node import bin_reclaimer
+from knarr.agent.node.pressure import Observation
 from knarr.agent.node.volume_inventory import VolumeInventory
 from knarr.agent.node.volume_sizes import VolumeSizes
 from knarr.conventions.bin_space import Amount, lost_entries
@@ -42,3 +46,13 @@ def test_inodes_count_on_a_file_system_that_has_a_limit(reserve, files, lost):
     limits = {"available": 100, "reserve": reserve, "floor": reserve}
     entries = {"a": Amount(files=5), "b": Amount(files=5)}
     assert lost_entries({"space": limits, "inodes": limits}, entries, Amount(files=files)) == lost
+
+
+@pytest.mark.parametrize(
+    ("capacity_gib", "thresholds", "floor_gib"), [(100, {}, 5), (4000, {}, 10), (4000, {"nodefs.available": "1%"}, 200)]
+)
+def test_a_copy_may_nearly_fill_a_large_disk_if_that_evicts_no_pods(monkeypatch, capacity_gib, thresholds, floor_gib):
+    seen = Observation(0, capacity_gib << 30)
+    monkeypatch.setattr(bin_reclaimer.disk_accounting, "measure_filesystem", lambda _: (seen, Observation(0, 0)))
+    space = bin_reclaimer.measure_disk(Path("volumes"), thresholds)["space"]
+    assert (space["floor"] >> 30, space["reserve"] >> 30) == (floor_gib, capacity_gib // 20)
