@@ -17,6 +17,10 @@ KUBECTL_COMMAND = re.compile(rf"(?<![\w/.-])(?<!k3s )kubectl\s+(?:-|(?:{'|'.join
 MEASUREMENTS = re.compile(r"(?s)<!-- results: .*?<!-- /results -->")
 WORDS_MAX = 80_000
 README_LINES_MAX = 150
+BOLD_WARNINGS_MAX = 20
+BOLD = re.compile(r"\*\*(?=\S)(.+?)(?<=\S)\*\*")
+CODE_BLOCK = re.compile(r"(?ms)^ *```.*?^ *```$")
+TERM_WORDS_MAX = 3  # A longer bold passage is no term or heading, but a warning.
 
 
 def search(pattern: re.Pattern[str], *, skip: tuple[str, ...]) -> list[str]:
@@ -30,6 +34,13 @@ def test_the_manual_stays_short() -> None:
     """Words are counted as by `wc -w`. Generated pages do not count."""
     assert sum(len(page.read_text().split()) for page in users_pages()) <= WORDS_MAX
     assert len(README.read_text().splitlines()) <= README_LINES_MAX
+
+
+def test_the_manual_has_few_bold_warnings() -> None:
+    """A bold warning is for a danger that knarr cannot prevent. Any other danger needs a change of the product."""
+    prose = (CODE_BLOCK.sub("", page.read_text()) for page in users_pages())
+    warnings = [text for page in prose for text in BOLD.findall(page) if len(text.split()) > TERM_WORDS_MAX]
+    assert 0 < len(warnings) <= BOLD_WARNINGS_MAX, warnings
 
 
 def test_the_readme_leads_to_the_tutorial_first() -> None:
