@@ -15,6 +15,7 @@ from knarr.diagnosis.blocked_ports import route_policy_causes
 from knarr.diagnosis.certificates import certificate_causes, name_causes, unless_renewal_fails
 from knarr.diagnosis.entrances.routes import CLASS_ANNOTATION, ingress_paths
 from knarr.diagnosis.entrances.rows import Backend
+from knarr.diagnosis.ingress_ports import host_port_causes
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry, Verdict, has_error
 from knarr.diagnosis.reader import MISSING
 from knarr.diagnosis.route_faults import (
@@ -43,6 +44,8 @@ async def check_ingress(inquiry: Inquiry, ingress: Object) -> Verdict:
     faults = await _faults(inquiry, ingress)
     routes, harmless = await backend_route_causes(inquiry, ingress, _backends(ingress))
     routes += await fault_causes(inquiry, ingress, (each for each in faults if each.reason not in _CERTIFICATE_REASONS))
+    if _class_of(ingress) == TRAEFIK:
+        routes += await host_port_causes(inquiry, ingress)
     certificates = await _certificate_causes(inquiry, ingress, faults)
     causes = routes + certificates
     if not inquiry.reader.covers(namespace_of(ingress)):  # Otherwise the Services report these causes.
@@ -69,9 +72,13 @@ async def _mark_missing_class(inquiry: Inquiry, ingress: Object, causes: list[Ca
             cause.set_missing(INGRESS_CLASSES, name)
 
 
+def _class_of(ingress: Object) -> str:
+    return ingress["spec"].get("ingressClassName") or at(ingress, "metadata", "annotations", CLASS_ANNOTATION) or ""
+
+
 async def _faults(inquiry: Inquiry, ingress: Object) -> list[Fault]:
     faults = [*await reported_faults(inquiry, ingress), *acme_faults(ingress), *tls_host_faults(ingress)]
-    name = ingress["spec"].get("ingressClassName") or at(ingress, "metadata", "annotations", CLASS_ANNOTATION)
+    name = _class_of(ingress)
     if name == TRAEFIK or (not name and traefik_rules.options_of(ingress, "router")):
         faults += islice(traefik_rules.ingress_faults(ingress), FAULTS_MAX)
     has_address = at(ingress, "status", "loadBalancer", "ingress")

@@ -30,7 +30,7 @@ async def findings(item, *events, others=()):
             return await run._run_check_for_kind(inquiry, each)
         return Verdict("its pod is not available", [inquiry.cause("error", "CrashLoop", "it crashes", ref_of(each))])
 
-    reader = Mock(Reader, get=get)
+    reader = Mock(Reader, get=get, scope=None)
     reader.events = AsyncMock(side_effect=lambda each: [Event(0, True, *one, "") for one in events if each is item])
     item["metadata"]["creationTimestamp"] = CREATED
     verdict = await Inquiry(reader, Mock(), 2e9, examine, may_connect=False).check(item)
