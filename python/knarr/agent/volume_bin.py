@@ -4,7 +4,7 @@
     VOLUMES/.bin/ID.json                           the volume's last record, and its name as `volume`
 
 An entry changes its state by a rename, so it needs no free space and is never half there. A restore or a move also
-builds its copy here, so an abandoned one expires like any other entry. Everything here blocks.
+builds its copy here, so an abandoned copy expires like any other entry. Everything here blocks.
 """
 
 from __future__ import annotations
@@ -129,7 +129,7 @@ class Bin:
         directory = ensure_bin(parent)
         try:
             write_atomic(_record_file(directory, entry_id), json.dumps(record).encode(), 0o600)
-        except OSError as error:  # The entry's name has what matters most.
+        except OSError as error:  # The entry's name has the most important facts.
             log.warning("could not record an entry of the bin", extra={"entry": entry_id, "error": error})
         return directory / _entry_name(record.get("claim", ""), time.time(), reason, entry_id)
 

@@ -1,7 +1,8 @@
 """Gives a loaded image a second tag, which names its content.
 
-No registry has such an image, so its digest cannot name it: the nodes drop it when its tag is loaded again. The second
-tag is an entry of the cluster's list like any other, so it stays while a workload or an earlier revision names it.
+No registry has such an image, so a digest is not enough: the nodes drop the image when its tag is loaded again. The
+second tag is an entry of the cluster's list like any other, so it stays while a workload or an earlier revision names
+it.
 """
 
 from __future__ import annotations

@@ -29,7 +29,8 @@ class OverlapCheck:
     def _validate(self, _request: Object, new: Object, old: Object | None) -> list[Object]:
         stored = old["spec"]["cidrs"] if old else ()
         added = [(index, text) for index, text in enumerate(new["spec"]["cidrs"]) if text not in stored]
-        if not added or self.local is None or name_of(new) == "kubernetes":  # The settings' checks cover that one.
+        # The default range is checked with the settings.
+        if not added or self.local is None or name_of(new) == "kubernetes":
             return []
         try:
             system = self.local.request("get", "", "v1", "namespaces", name="kube-system", query=ANY_REVISION)

@@ -49,4 +49,4 @@ class SyncWatch:
 
 
 SYNC_WATCH: Final = SyncWatch(_core.fsync_metrics)
-"""There is one for each process, like the histogram."""
+"""Each process has one watch, as it has one histogram."""

@@ -41,7 +41,7 @@ class Upgrade(TypedDict):
 @dataclass(slots=True)
 class Countdown:
     level: int  # the feature level that the countdown leads to
-    seconds: int = 0  # for which all masters have run with that level
+    seconds: int = 0  # how long all masters have supported that level
     term: int = 0  # the term of the last leader that had that level
     installations: dict[str, str] = field(default_factory=dict)  # by master; see GroupRecord
 
@@ -85,8 +85,10 @@ def finish(store: _core.Store, local: Local) -> None:
 
 
 def read_countdown(local: Local) -> tuple[Countdown, str]:
-    """The countdown to this build's level, and its ConfigMap's resourceVersion, which is empty if there is none. It
-    begins anew if it is missing, damaged, or leads to another level. Raises StatusError."""
+    """The countdown to this build's level, and its ConfigMap's resourceVersion, which is empty if there is none.
+
+    The countdown begins anew if it is missing, damaged, or leads to another level. Raises StatusError.
+    """
     try:
         stored = local.request("get", *_ADDRESS, query=ANY_REVISION)
     except NotFound:

@@ -1,4 +1,4 @@
-"""Colours the words of a report that say how things stand, if it goes to a terminal."""
+"""Colours the words of a report that give a state, if it goes to a terminal."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import IO, Any, Final
 
 from knarr.kits.text.color import Style, paint, wants_color
 
-#: Each pattern's group is what gets the style. The patterns fit `why`, `status`, `check` and errors.
+#: The style applies to each pattern's group. The patterns fit `why`, `status`, `check` and errors.
 _RULES: Final[tuple[tuple[str, Style], ...]] = (
     (r"^(error|down|failing)\b", "red"),
     (r"^(warning|unknown|progressing|stopping)\b", "yellow"),

@@ -33,7 +33,10 @@ _KIND_BY_FLAG: Final = {
 
 
 def complete(words: Sequence[str], current: str) -> str | None:
-    """What may follow, in the format of kubectl's completion. None if the words have none of knarr's own commands."""
+    """The possible next words, in the format of kubectl's completion.
+
+    None if the words name none of knarr's own commands.
+    """
     flag, equals, _ = current.partition("=")
     if equals and flag.startswith("--"):
         before = list(words)

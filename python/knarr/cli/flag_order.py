@@ -17,7 +17,7 @@ if TYPE_CHECKING:
     from knarr.kubectl.flags import Flag
 
 COMMAND_WORDS: Final = "knarr.command_words"  # the key in click's context of words such as `volume restore`
-#: A subcommand can be called by each name of its row.
+#: A subcommand can be called by any name in its tuple.
 _ALIASES: Final = (("list", "ls"), ("remove", "rm", "delete"))
 #: These flags are not global, but many commands have them. Their value may look like a command: `--data-dir store`.
 _COMMON_WITH_VALUE: Final = ("--data-dir", "--config", "--output", "-o")
@@ -41,7 +41,7 @@ def arrange(context: click.Context, arguments: Sequence[str]) -> list[str]:
     Raises click.UsageError for a global flag that the command would not obey."""
     rest = list(arguments)
     levels = [_level(context, "", context.command)]
-    # Flags with their values, which the command before them does not declare, and how many levels are before each.
+    # Flags that the command before them does not declare. Each has its value, and the number of levels before it.
     strays: list[tuple[list[str], int]] = []
     while rest and rest[0] != "--":
         level = levels[-1]
@@ -119,7 +119,9 @@ def _pop_flag(context: click.Context, rest: list[str], levels: Sequence[_Level])
 
 
 def _refuse_other_meaning(context: click.Context, name: str, levels: Sequence[_Level], depth: int) -> None:
-    """Before a command, a global flag has kubectl's meaning. It must not become an option that only shares its name."""
+    """Refuse a global flag before a command whose own option has the same name, because there it has kubectl's
+    meaning.
+    """
     owner = next((level for level in levels if name in level.options), None)
     if owner not in levels[depth:] or owner is None or context.resilient_parsing:
         return

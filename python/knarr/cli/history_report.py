@@ -27,7 +27,7 @@ _LINES_MAX: Final = 12  # the most lines shown per change in an overview
 _AUTHOR_MAX: Final = 80  # characters of a user's or a program's name
 
 Causes = Mapping[int, Change]
-"""For the revision of a deletion, the edit that led to it."""
+"""Maps the revision of a deletion to the edit that caused it."""
 
 
 class View(NamedTuple):

@@ -34,12 +34,12 @@ _ACCEPT: Final = Flag(
 _HELP: Final = Flag("help", "Explain the command.", default=False, short="h")
 _LOSE: Final = Command("NODE... [flags]", "Let nodes stop responding for good.", None)
 _REJECTED: Final = {"dry-run": "a plan changes nothing anyway", "raw": "a plan needs objects, not a path"}
-#: The plan itself waits until the copy is at rest, and asks nothing.
+#: The plan overrides these flags, because it waits by itself until the copy is at rest, and asks nothing.
 _OVERRIDDEN: Final = {"output": "", "wait": False, "timeout": 0.0, "interactive": False}
 
 
 class _Plan(NamedTuple):
-    """refusal: why the real command would not make this change."""
+    """A plan's result. refusal: why the real command would not make this change."""
 
     report: PlanReport
     text: str

@@ -68,7 +68,7 @@ class ProjectPlan:
         )
         self._name = object_name(self._request.project.name)
         self.namespace: str = flags.namespace or self._name
-        #: Why `up` would stop. The plan still shows what it would do with --remove-orphans.
+        #: Why `up` would stop. The plan still shows what `up` would do with --remove-orphans.
         self.refusal: Refusal | None = None
 
     def rehearse(self, rehearsal: Rehearsal) -> None:

@@ -1,7 +1,7 @@
 """What a node's bin would lose at a given use of its disk. Everything here is pure.
 
-A node deletes entries of its bin while their disk has less free than its reserve. `GET /volumes` reports each disk
-under `disks`, and names the `disk` of each volume and entry. An agent of release 0.5 reports neither.
+A node deletes entries of its bin while their disk has less free space than its reserve. `GET /volumes` reports each
+disk under `disks`, and names the `disk` of each volume and entry. An agent of release 0.5 reports neither.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ class Limits(TypedDict):
     """Bytes or inodes of a file system. All are 0 if it does not count inodes."""
 
     available: int
-    reserve: int  # The bin gives way while less than this is available.
+    reserve: int  # The bin deletes entries while less than this is available.
     floor: int  # No copy may leave less than this.
 
 
@@ -35,11 +35,13 @@ class Amount(NamedTuple):
 
 
 def lost_entries(disk: Disk, entries: Mapping[str, Amount], needed: Amount) -> list[str]:
-    """The entries that the bin loses if the disk gets `needed` more.
+    """The entries that the bin loses if the disk's use grows by `needed`.
 
-    entries: the size of each that may be deleted, by any name, oldest first. Put what is about to enter the bin last.
-    Give an unknown size as 0, so that the result errs towards a loss. A namespace that hogs the disk loses its own
-    entries first, so the node may choose others than these, but it deletes something exactly if these are any.
+    entries: the size of each deletable entry, by any name, oldest first. Put entries that are about to enter the bin
+    last. Give an unknown size as 0, so that the result errs towards a loss.
+
+    A namespace that hogs the disk loses its own entries first, so the node may choose other entries. But the node
+    deletes something if and only if the result is not empty.
     """
     lost = []
     for name, size in entries.items():
@@ -51,7 +53,7 @@ def lost_entries(disk: Disk, entries: Mapping[str, Amount], needed: Amount) -> l
 
 
 def is_low(disk: Disk, needed: Amount) -> bool:
-    """Whether the disk is below its reserve once it has got `needed` more."""
+    """Whether the disk is below its reserve after its use has grown by `needed`."""
     pairs = ((disk["space"], needed.bytes), (disk["inodes"], needed.files))
     return any(limits["reserve"] > 0 and limits["available"] - more < limits["reserve"] for limits, more in pairs)
 

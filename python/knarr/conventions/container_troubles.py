@@ -11,14 +11,15 @@ State = Literal[
     "full",
     "full-in-memory",  # An emptyDir in memory, which a program may fill on purpose and then write in place.
     "no-inodes",
-    "locked",  # The user's files are in a directory that was closed to it while it ran.
+    "locked",  # The user lost access to a directory with its files while the container ran.
     "unwritable-empty",
     "unwritable",
     "unwritable-host-path",  # A writable hostPath is empty, or was closed to the user while it ran.
     "data-beside-claim",  # The container's claims are empty, and it has written data elsewhere.
     "files-beside-claim",  # Like the trouble above, but the files may be a cache.
     "data-in-image-volume",  # The container has written a file to its image's VOLUME, which no volume replaces.
-    "unkept-data",  # A volume that ends with the pod has data. This and the next two are for plans, and no faults.
+    # A volume that ends with the pod has data. This and the next two states are for plans, and are not faults.
+    "unkept-data",
     "unkept-files",  # The volume has only files from the container's first seconds, or too many to examine.
     "unkept-nothing",
     "no-pids",
@@ -35,14 +36,17 @@ State = Literal[
     "slow",  # The examination has not ended yet.
     "hanging",  # The examination has not ended for a long time.
     "unexamined",  # The examination has failed, with the error in `detail`.
-    "denied",  # The mount's file server admits the container's user, perhaps, but not the node's root.
+    "denied",  # The mount's file server denies the node's root, but may admit the container's user.
 ]
 
 
 class Trouble(NamedTuple):
-    """path: in the container. claim: the name, if the volume is one. detail: the path on the host, the user, the
+    """Something that is wrong inside a container.
+
+    path: in the container. claim: the name, if the volume is one. detail: the path on the host, the user, the
     limit of processes, or the file, process, address or name concerned.
-    A reader ignores states that it does not know."""
+    A reader ignores states that it does not know.
+    """
 
     state: State
     container: str = ""

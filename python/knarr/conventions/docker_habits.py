@@ -1,4 +1,4 @@
-"""Annotations with which a pod asks its node for what Docker does, and Kubernetes has no field for."""
+"""Annotations with which a pod asks its node for behaviour of Docker that Kubernetes has no field for."""
 
 from typing import Final
 
@@ -7,5 +7,5 @@ FILL_VOLUMES: Final = "knarr.dev/fill-volumes"
 #: A name in the image's /etc/passwd. It replaces the image's USER, so runAsUser and runAsNonRoot still decide.
 USER_NAME: Final = "knarr.dev/user-name"
 #: A JSON object with the uid of a claim for each path. When the pod ends, its node keeps what the first container has
-#: in its image's VOLUME at that path, and fills that claim with it instead of with the image's files.
+#: in its image's VOLUME at that path, and fills that claim with those files instead of the image's.
 HAND_OVER: Final = "knarr.dev/hand-over"

@@ -128,7 +128,7 @@ class Finding:
 
 
 class FaultType(NamedTuple):
-    """Declares a fault of a host, a node or a volume. Its one detector calls `finding`.
+    """Declares a fault of a host, a node or a volume. The fault's only detector calls `finding`.
 
     grace_seconds: a younger fault is only `progressing`.
     explained_by: the codes of the faults that can cause this one.

@@ -13,7 +13,7 @@ CONFIG_KEYS: Final = ("Volumes", "Healthcheck", "Shell", "User", "ExposedPorts",
 State = Literal[
     "present",
     "pulling",
-    "absent",  # The node lacks the image, and was not to pull it.
+    "absent",  # The node lacks the image, and was not asked to pull it.
     "failed",
     "unknown",  # The node was not reached, or runs an earlier release.
 ]
@@ -39,7 +39,7 @@ class ImageReport(NamedTuple):
 
 
 class ImageConfig(NamedTuple):
-    """What the instructions of its Dockerfile say. The health check has Docker's keys and units."""
+    """An image's configuration, as its Dockerfile has set it. The health check has Docker's keys and units."""
 
     volumes: tuple[str, ...] = ()
     health_check: Mapping[str, Any] | None = None

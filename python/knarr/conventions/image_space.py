@@ -1,7 +1,7 @@
 """How a node whose disk is short asks the masters to remove loaded images that no workload names.
 
-Only a master can tell which those are, because a node may not list workloads. The node sets a label on its Node. The
-leading master takes images off the cluster's list, and then replaces the label with an annotation.
+Only a master can tell which images those are, because a node may not list workloads. The node sets a label on its Node.
+The leading master takes images off the cluster's list, and then replaces the label with an annotation.
 
     label       knarr.dev/needs-image-space: 52428800-1234      bytes, and the revision of the list that the node has
     annotation  knarr.dev/unused-images: {"revision": 1240, "size": 0}
@@ -29,7 +29,7 @@ class SpaceRequest(NamedTuple):
 
     @classmethod
     def of(cls, node: Mapping[str, Any]) -> SpaceRequest | None:
-        """A Node's open request. One that is not valid asks for nothing."""
+        """A Node's open request. An invalid request asks for nothing."""
         text = (node["metadata"].get("labels") or {}).get(REQUEST_LABEL)
         if text is None:
             return None

@@ -21,15 +21,15 @@ READY: Final = "ready"
 EARLIER_RELEASE: Final = "it runs a release without IPv6"
 
 NODE_PREFIX_DEFAULT: Final = 64
-_NODE_PREFIX_MAX: Final = 126  # The API server accepts no longer one.
+_NODE_PREFIX_MAX: Final = 126  # The API server accepts no longer prefix.
 _RANGE_PREFIX_MIN: Final = 8
-_KNARR_NODE: Final = "knarr.dev/volumes"  # Every agent sets this annotation, and no kubelet.
+_KNARR_NODE: Final = "knarr.dev/volumes"  # Every agent sets this annotation, and no kubelet does.
 
 Object = Mapping[str, Any]
 
 
 class Ipv6Ranges(NamedTuple):
-    """The IPv6 ranges of a cluster, or those that it is to get."""
+    """The IPv6 ranges of a cluster, present or wanted."""
 
     pods: tuple[IPv6Network, ...] = ()
     services: tuple[IPv6Network, ...] = ()
@@ -124,7 +124,8 @@ def difference(wanted: Ipv6Ranges, stored: Ipv6Ranges) -> str:
 
 def obstacle(added: Ipv6Ranges, stored: Ipv6Ranges, nodes: Sequence[Object]) -> str:
     """The first reason why a cluster cannot get its first pod range; "" if there is none."""
-    if not any(map(node_ranges, nodes)):  # Otherwise the range was lost, and comes back whichever hosts have joined.
+    # If Nodes have ranges, the range was only lost, and comes back whichever hosts have joined.
+    if not any(map(node_ranges, nodes)):
         for node in nodes:
             if problem := node_problem(node):
                 return f"node {node['metadata']['name']} cannot have IPv6: {problem}"

@@ -17,10 +17,10 @@ def node_addresses(node: Mapping[str, Any]) -> list[str]:
     """The addresses that the node itself uses, the main one first. They are not validated.
 
     The annotation comes first, because a cloud controller writes the status: it may list the node's address as
-    ExternalIP, or that of another link as InternalIP.
+    ExternalIP, or another link's address as InternalIP.
     """
     if provided := provided_address(node):
-        return provided.split(",")  # A kubelet may give one of each family.
+        return provided.split(",")  # A kubelet may give one address of each family.
     listed = (node.get("status") or {}).get("addresses") or ()
     for kind in ("InternalIP", "ExternalIP"):
         if found := [each.get("address", "") for each in listed if each.get("type") == kind]:

@@ -86,7 +86,7 @@ class Sentences(NamedTuple):
 
 
 def node_findings(node: Object, now: float) -> list[Finding]:
-    """All faults of a node. What a silent node has last reported may be over, so it shows only as not ready."""
+    """All faults of a node. A silent node shows only as not ready, because its last reports may be out of date."""
     findings = not_ready_findings(node, now)
     if not is_reporting(node):
         return findings
@@ -139,7 +139,7 @@ def not_ready_findings(node: Object, now: float) -> list[Finding]:
 
 
 def on_own_host(finding: Finding, agent_log: str) -> Finding:
-    """A finding of a Node as that host's own `status` shows it, whose hint must not lead to `status` there."""
+    """A Node's finding as `status` shows it on that host itself, where the hint must not say to run `status` there."""
     if finding.reason == NOT_READY.code and finding.fields.get("reason") != PODS_CANNOT_START:
         return replace(finding, hint=f"see {agent_log} on it, and run `knarr check` there")
     if finding.hint == _NEWER_HINT:
@@ -148,7 +148,7 @@ def on_own_host(finding: Finding, agent_log: str) -> Finding:
 
 
 def report_finding(node_name: str, report: Report) -> Finding:
-    """The finding for a report, or for the same probe made by a command. It is the same at any time."""
+    """The finding for a report, or for the same probe made by a command. The finding does not depend on the time."""
     fault, describe = _REPORTED.get(report.code) or (FaultType(report.code, report.severity), _describe_unknown)
     predicate, hint, evidence = describe(defaultdict(str, report.fields, code=report.code))
     return fault.finding(
@@ -164,8 +164,11 @@ def report_finding(node_name: str, report: Report) -> Finding:
 
 
 def disk_facts(node: Object) -> Fields:
-    """What fills a nearly full disk. Each of these is present only if it is known: `namespaces` (those beyond their
-    share), `largestClaims`, and `unusedImages` (their size)."""
+    """What fills a nearly full disk.
+
+    Each field is present only if it is known: `namespaces` (the namespaces beyond their share), `largestClaims`, and
+    `unusedImages` (their size).
+    """
     disk = condition(node, "DiskPressure")
     if disk.get("status") != "True" and disk.get("reason") != BEYOND_SHARE.code:
         return {}

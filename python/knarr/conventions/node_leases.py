@@ -1,8 +1,8 @@
 """How often a node renews its Lease, and how long it may be silent.
 
-The masters announce an interval. With each renewal, a node writes the one that it uses into its Lease, as a kubelet
-does: the duration is four intervals. Every reader judges a node by that alone. So nobody needs to know when the
-announcement changed, or which master a node has heard it from.
+The masters announce an interval. With each renewal, a node writes the interval that it uses into its Lease, as a
+kubelet does: the duration is four intervals. Every reader judges a node by that duration alone. So nobody needs to know
+when the announcement changed, or which master a node has heard it from.
 """
 
 from __future__ import annotations
@@ -20,15 +20,17 @@ USUAL_GRACE_SECONDS: Final = 50
 RETRY_SECONDS: Final = 2.0
 """The pause after a failed renewal."""
 FEATURE_LEVEL: Final = 7
-"""Below this level, a controller may lead that gives every node the same grace period."""
+"""Below this feature level, the leading controller may be an older one, which gives every node the same grace
+period.
+"""
 
 _INTERVALS_PER_DURATION: Final = 4
-_SPARE_SECONDS_MIN: Final = 20  # for a renewal that times out after 10 s, and for the next attempt
+_SPARE_SECONDS_MIN: Final = 20  # time for a renewal that times out after 10 s, and for the next attempt
 _INTERVALS_ABOVE_NODES: Final = {5_000: 20, 10_000: 30, 25_000: LONGEST_INTERVAL_SECONDS}
 
 
 def announced_interval(nodes: int, feature_level: int, chosen: int | None, configured_grace: int) -> int:
-    """The seconds that a master announces. chosen, configured_grace: its settings."""
+    """The interval that a master announces, in seconds. chosen, configured_grace: its settings."""
     if feature_level < FEATURE_LEVEL:
         return USUAL_INTERVAL_SECONDS
     if chosen is not None:

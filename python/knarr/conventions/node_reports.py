@@ -3,7 +3,8 @@
     label       knarr.dev/faults: "true"         lets a list select these Nodes
     annotation  knarr.dev/faults: [{"code": "DiskFull", "severity": "error", "since": TIME, "fields": {...}}]
 
-A report has no sentence: `node_faults` makes those. The severity is for a reader that is too old to know the code.
+A report has no sentence: `node_faults` writes the sentences. The severity is for a reader that is too old to know the
+code.
 """
 
 from __future__ import annotations

@@ -13,7 +13,7 @@ from knarr.kits.text.timestamps import seconds_or_zero
 
 STOPPED_AT: Final = "knarr.dev/stopped-at"
 GRACE_SECONDS: Final = 300
-CLOCK_SECONDS_MAX: Final = 60  # by which that host's clock may be ahead
+CLOCK_SECONDS_MAX: Final = 60  # how far the stopped host's clock may be ahead
 ABSENCES: Final = frozenset(("MasterDown", "MasterSilent", "NodeNotReady"))
 """The reasons of the findings that say that a host is absent."""
 HOSTS_MAX: Final = 100  # More absent hosts than this are an outage, whatever the cause.

@@ -33,7 +33,7 @@ class VolumeReport(NamedTuple):
 
 _CODE: Final = re.compile(rf"\b({'|'.join(PodCause)}): ")
 _VOLUME_REPORT: Final = re.compile(r'local volume "([^"]+)": (.+); to fix: ')
-#: Agents of release 0.5 send no code, but these words. The first match counts.
+#: Agents of release 0.5 send no code, only these words. The first match counts.
 _WORDS_OF_0_5: Final = {
     "share of this node's disk": PodCause.DISK_SHARE,
     "share of this node": PodCause.OTHER_SHARE,

@@ -37,7 +37,10 @@ class Need(NamedTuple):
 
 
 def unmet_need(need: Need, keys: Container[str] | None) -> Need | None:
-    """What is absent of a need: its whole object, its key, or nothing. keys: the object's, or None if it is absent."""
+    """The missing part of a need: the whole object, one key, or nothing.
+
+    keys: the object's keys, or None if the object does not exist.
+    """
     if keys is None:
         return need._replace(key="")
     return need if need.key and need.key not in keys else None
@@ -71,7 +74,7 @@ def volume_needs(spec: _Fields) -> Iterator[Need]:
 
 
 def pod_needs(spec: _Fields) -> list[Need]:
-    """All that can be deleted under a running pod, and that a new pod with this spec would need."""
+    """The objects that a new pod with this spec needs, and that can be deleted while the pod runs."""
     needs = list(volume_needs(spec))
     for container in (*spec.get("initContainers", ()), *spec["containers"]):
         needs += environment_needs(container)

@@ -10,7 +10,10 @@ from knarr.kits.objects import Object
 
 
 def uncovered_rules(owned: Sequence[Object], wanted: Sequence[Object]) -> list[Object]:
-    """The parts of the wanted rules that the owned ones do not allow; each has one verb, and one resource or URL."""
+    """The parts of the wanted rules that the owned rules do not allow.
+
+    Each part has one verb, and one resource or URL.
+    """
     parts = (part for rule in wanted for part in _split_rule(rule))
     return [part for part in parts if not any(_rule_covers(rule, part) for rule in owned)]
 

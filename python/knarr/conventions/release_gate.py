@@ -3,8 +3,8 @@
 1. A release writes GATE on a Deployment, StatefulSet or DaemonSet, together with the new template.
 2. The controller copies it to the pods that it creates from that template, and from no other. It writes DRAIN on each
    pod that it replaces meanwhile, if other pods can take the requests.
-3. The pod's agent tries the checks at the pod's own address. The condition ANSWERING says how that went. Once it is
-   true, it stays true.
+3. The pod's agent tries the checks at the pod's own address. The condition ANSWERING says how that went. Once the
+   condition is true, it stays true.
 4. The controller removes GATE from the workload when the rollout is complete.
 
 Anybody may write these annotations and the condition, so all readers are strict. An invalid gate counts as none.
@@ -28,7 +28,7 @@ ANSWERING: Final = "knarr.dev/Answering"
 CHECKS_MAX: Final = 16
 LISTENERS_MAX: Final = 5
 DRAIN_SECONDS_MAX: Final = 30  # The pod's grace period begins afterwards.
-#: Stands for a redirect to the very URL that was asked for. HTTP does not use this number.
+#: A made-up status for a redirect to the very URL that was asked for. HTTP does not use this number.
 LOOP_STATUS: Final = 490
 REDIRECTS: Final = (301, 302, 303, 307, 308)
 _TEXT_MAX: Final = 16 << 10  # characters
@@ -73,7 +73,7 @@ class HoldReason(StrEnum):
 class Hold(NamedTuple):
     """The first check that a pod fails.
 
-    status: of the HTTP response, or 0.
+    status: the HTTP status, or 0.
     detail: where the pod listens instead, such as `127.0.0.1:8000, 0.0.0.0:8001`; for NO_RESPONSE, the error.
     """
 
@@ -117,7 +117,7 @@ def is_bad_status(status: int, status_max: int) -> bool:
 
 
 def status_of(check: Check, status: int, location: str) -> int:
-    """The status of the response to a check, or LOOP_STATUS. location: its header of that name."""
+    """The status of the response to a check, or LOOP_STATUS. location: the response's Location header."""
     asked = f"{'https' if check.is_tls or check.is_behind_tls else 'http'}://{check.host or 'localhost'}{check.path}"
     try:
         is_loop = status in REDIRECTS and location and _place(urljoin(asked, location)) == _place(asked)
@@ -142,10 +142,10 @@ def template_digest(template: Mapping[str, Any] | None) -> str:
 
 
 def gate_annotation(stored_template: Mapping[str, Any], checks: Iterable[Check]) -> dict[str, str]:
-    """The annotation for a workload. Without checks, it only drains the old pods.
+    """The annotation for a workload. Without checks, the gate only drains the old pods.
 
     stored_template: with the server's defaults, as a dry run of the write returns it.
-    checks: only the first CHECKS_MAX count. An unusable host or path leaves a check of its port.
+    checks: only the first CHECKS_MAX count. A check with an unusable host or path checks only its port.
     """
     usable = dict.fromkeys(each if each.is_valid else Check(each.port) for each in checks)
     entries = [_given_fields(each) for each in usable if each.is_valid][:CHECKS_MAX]
@@ -176,8 +176,10 @@ def hold_of(pod: Object) -> Hold | None:
 
 
 def has_answered(pod: Object) -> bool:
-    """Whether the pod has passed a gate. A ready pod of a gated template that has not was never checked: its agent or
-    its controller knows no gates."""
+    """Whether the pod has passed a gate.
+
+    If a ready pod of a gated template has not, it was never checked, because its agent or controller knows no gates.
+    """
     return condition(pod, ANSWERING).get("status") == "True"
 
 

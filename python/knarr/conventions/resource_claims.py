@@ -20,7 +20,10 @@ class PodClaim(NamedTuple):
 
     @property
     def is_generated(self) -> bool:
-        """Whether the claim is made for this pod. The pod may use such a claim only if it is its controller."""
+        """Whether the claim is made for this pod.
+
+        The pod may use such a claim only if the pod is the claim's controlling owner.
+        """
         return self.template is not None or not self.entry
 
 

@@ -22,8 +22,8 @@ WRONG_OBJECT: Final = "has no effect here; put it on the Deployment, StatefulSet
 RESTARTED: Final = "knarr.dev/restarted"
 #: On a Deployment: the text of a `Rollback`.
 ROLLED_BACK: Final = "knarr.dev/rolled-back"
-#: On a ReplicaSet: its revision when all replicas were last available. A label, because `rollout undo` copies a set's
-#: annotations to the Deployment, from where they would reach the next set.
+#: On a ReplicaSet: its revision when all replicas were last available. This is a label, because `rollout undo` copies a
+#: set's annotations to the Deployment, from where they would reach the next set.
 COMPLETED_REVISION: Final = "knarr.dev/completed-revision"
 
 RESTART_MANAGER: Final = "knarr-restart"

@@ -18,7 +18,7 @@ _SCRATCH_DIRECTORY: Final = re.compile(rf"(?i){_DISPOSABLE}|scratch|sockets?")
 
 
 def is_scratch_path(path: str) -> bool:
-    """Whether a path in a container is plainly not meant for data."""
+    """Whether a path in a container is clearly not meant for data."""
     parts = path.split("/")
     if any(SYSTEM_DIRECTORY.fullmatch("/".join(parts[: length + 1])) for length in range(len(parts))):
         return True

@@ -1,4 +1,4 @@
-"""Annotations with which a Service gets the DNS names that Compose needs, and Kubernetes has no field for."""
+"""Annotations with which a Service gets the DNS names that Compose needs and that Kubernetes has no field for."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from knarr.kits.objects import Object
 
 #: A second name, with the underscores that Compose allows.
 UNDERSCORE_NAME: Final = "knarr.dev/underscore-name"
-#: On a headless Service that publishes unready pods: its name leads to these only if no pod is ready.
+#: On a headless Service that publishes unready pods: its name leads to unready pods only if no pod is ready.
 HEALTHY_FIRST: Final = "knarr.dev/healthy-first"
 
 
@@ -21,7 +21,7 @@ def is_healthy_first(service: Object) -> bool:
 def underscore_name(service: Object) -> str:
     """A Service's name with underscores.
 
-    Empty unless it is the Service's own name with `_` for some `-`. So no two Services can have the same one.
+    Empty unless it is the Service's own name with `_` for some `-`. So no two Services can have the same name.
     """
     metadata = service["metadata"]
     name = str((metadata.get("annotations") or {}).get(UNDERSCORE_NAME, ""))

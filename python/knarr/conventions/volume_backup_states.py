@@ -47,7 +47,7 @@ class VolumeBackupState:
     verdict: Verdict
     result: BackupResult
     made: float  # when the newest backup was made; 0 if there is none
-    due: float  # 0 if none is scheduled
+    due: float  # when the next backup is due; 0 if none is scheduled
     interval: BackupInterval
 
     @property
@@ -67,7 +67,7 @@ class VolumeBackupState:
         return duration(max(now - self.made, 0))  # the clock of the master that made it may be ahead
 
     def describe_newest(self, now: float) -> str:
-        """Such as `backed up 3h ago (pods frozen)`, or `no backup`."""
+        """The newest backup in words, such as `backed up 3h ago (pods frozen)`, or `no backup`."""
         if not self.made:
             return "no backup"
         every = f", every {duration(self.interval.seconds)}" if self.interval.seconds else ""

@@ -48,7 +48,8 @@ class BackupResult:
     error: str = ""
     hint: str = ""
     reason: str = ""  # DAMAGED, NODE_ABSENT, or "" for any other error
-    as_of: str = ""  # The backup has every write before this instant, such as that of its freeze, by the node's clock.
+    # The backup has every write before this time, by the node's clock. For example, the time of its freeze.
+    as_of: str = ""
     frozen: str = ""  # for how many seconds the volume's pods were frozen
     checked: str = ""  # when a scheduled backup last checked and thinned its repository
 
@@ -70,7 +71,7 @@ class BackupResult:
 
 @dataclass(frozen=True, slots=True)
 class BackupInterval:
-    """What a claim gets of the interval that it asks for."""
+    """The interval that a claim really gets, compared with the one that it asks for."""
 
     seconds: int = 0  # 0 if the claim follows the schedule
     notice: str = ""  # why the interval differs from what the claim asks for

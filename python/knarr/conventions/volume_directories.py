@@ -1,4 +1,4 @@
-"""What is unusual about the directories of local volumes. volume_verdicts.py judges claims by it.
+"""What is unusual about the directories of local volumes. volume_verdicts.py judges claims by these annotations.
 
 knarr.dev/volume-directories    on a Node: a `DirectoryReport` by the volume's name, as JSON. Its agent writes it
 knarr.dev/left-behind           on a PersistentVolume: the hosts that a restore could not reach, as JSON. Each has
@@ -16,7 +16,7 @@ from knarr.kits.objects import Object, annotations_of
 DIRECTORIES_ANNOTATION: Final = "knarr.dev/volume-directories"
 LEFT_BEHIND_ANNOTATION: Final = "knarr.dev/left-behind"
 REPORTS_MAX: Final = 200
-"""The reports of one Node. They take about 35 kB of the 256 kB that an object has for annotations."""
+"""The most reports on one Node. They take about 35 kB of the 256 kB that an object has for annotations."""
 
 DirectoryState = Literal["present", "absent", "binned", "replaced"]
 """`replaced`: there is a directory, but a running container has an earlier one."""

@@ -19,10 +19,13 @@ LIST_ANNOTATION: Final = "knarr.dev/created-volumes"
 UNCONFIRMED_PREFIX: Final = "unconfirmed.knarr.dev/"
 """The mark is a Node annotation with this prefix and the volume's name. Its value is NAMESPACE/CLAIM[/UID]."""
 UNCONFIRMED_MAX: Final = 200
-"""The marks of one Node. They take at most 90 kB of the 256 kB that an object has for annotations."""
+"""The most marks on one Node. They take at most 90 kB of the 256 kB that an object has for annotations."""
 REPORT_REQUEST: Final = "knarr.dev/volume-report-request"
 REPORT_ANSWER: Final = "knarr.dev/volume-report"
-"""After a restore the provisioner sets the request on each Node. The agent copies it here, together with its marks."""
+"""After a restore the provisioner sets the request on each Node.
+
+The agent copies the request to this annotation, together with its marks.
+"""
 _VOLUME: Final = re.compile(r"pvc-[-a-z0-9]{0,58}[a-z0-9]")
 _VALUE: Final = re.compile(r"([a-z0-9][-a-z0-9]{0,62})/([a-z0-9][-a-z0-9.]{0,252})(?:/([-a-z0-9]{1,36}))?")
 
@@ -51,7 +54,10 @@ class UnconfirmedVolume(NamedTuple):
         )
 
     def is_known(self, claim_uid: str | None) -> bool:
-        """claim_uid: of the PersistentVolume with this name, or None if there is none."""
+        """Whether a PersistentVolume has this volume.
+
+        claim_uid: the claim of the PersistentVolume with this name, or None if there is no such volume.
+        """
         return claim_uid is not None and self.claim_uid in ("", claim_uid)
 
 

@@ -16,7 +16,7 @@ READING_OPERATIONS: Final = ("backup", "list-backups")  # These operations chang
 
 
 def new_task(request: dict[str, Any]) -> dict[str, Any]:
-    """request: the operation, the claims and the options."""
+    """The ConfigMap of a new task. request: the operation, the claims and the options."""
     metadata = {"name": PREFIX + os.urandom(4).hex(), "labels": {LABEL: request["operation"]}}
     return {"apiVersion": "v1", "kind": "ConfigMap", "metadata": metadata, "data": {"request": json.dumps(request)}}
 
@@ -75,7 +75,7 @@ def _summarize(config_map: Object) -> TaskSummary | None:
 
 
 def unresolved_restores(tasks: Sequence[TaskSummary]) -> list[TaskSummary]:
-    """The failed restores that were not cancelled, and that no later one has made good. tasks: from `summarize`."""
+    """The failed restores that were not cancelled, and that no later restore has resolved. tasks: from `summarize`."""
     restored: set[str] = set()
     found = []
     for task in reversed(tasks):

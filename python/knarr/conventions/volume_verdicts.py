@@ -27,7 +27,8 @@ State = Literal["present", "missing", "stranded", "restore-failed", "diverged"]
 MISSING: Final = FaultType("VolumeMissing", grace_seconds=30, explained_by=("VolumesDiskAbsent",))
 NODE_MISSING: Final = FaultType("VolumeNodeMissing")
 NODE_NOT_READY: Final = FaultType("VolumeNodeNotReady", grace_seconds=300, explained_by=("NodeNotReady",))
-RESTORE_FAILED: Final = FaultType("VolumeRestoreFailed", grace_seconds=5)  # A command marks a refusal as seen by then.
+# Within the grace period, the command marks a refusal as seen.
+RESTORE_FAILED: Final = FaultType("VolumeRestoreFailed", grace_seconds=5)
 RESTORE_REFUSED: Final = FaultType("VolumeRestoreRefused", "warning")
 DIVERGED: Final = FaultType("VolumeDiverged")
 
@@ -42,7 +43,7 @@ _RESCUE: Final = (
 
 
 class ClaimVerdict(NamedTuple):
-    """state: of the first finding that is more than a warning."""
+    """The verdict on one claim. state: the state of the first finding that is worse than a warning."""
 
     state: State
     findings: tuple[Finding, ...]
@@ -84,7 +85,7 @@ class VolumeFacts:
 
 
 def claim_ref(claim: str) -> ObjectRef:
-    """claim: NAMESPACE/NAME."""
+    """The reference to a claim that is given as NAMESPACE/NAME."""
     namespace, _, name = claim.partition("/")
     return ObjectRef("v1", "PersistentVolumeClaim", namespace, name)
 
@@ -183,7 +184,7 @@ def _missing(claim: ObjectRef, volume: Object, facts: VolumeFacts, now: float) -
     if (report := facts.reports[host].get(name)) is None:
         if name in facts.listed[host] or _CREATED not in annotations_of(volume) or not _lists_volumes(node):
             return None
-        # The node has forgotten it, as after the restore of a snapshot. A new Node's list takes a moment.
+        # The node has forgotten the volume, as after the restore of a snapshot. A new Node's list takes a moment.
         report = DirectoryReport("absent")
         age = now - max(seconds_or_zero(each["metadata"].get("creationTimestamp")) for each in (node, volume))
     if report.state == "present":
@@ -227,7 +228,10 @@ def _missing_hint(claim: ObjectRef, report: DirectoryReport) -> str:
 
 
 def _diverged(claim: ObjectRef, volume: Object, facts: VolumeFacts, is_available: bool) -> Finding | None:
-    """is_available: whether the claim's own directory can be used."""
+    """The findings about old copies of a claim's data that were written later.
+
+    is_available: whether the claim's own directory can be used.
+    """
     name = name_of(volume)
     copies = [each for each in facts.copies.get(name, ()) if each.host != host_of(volume)]
     if not copies:
@@ -264,5 +268,5 @@ def _restore_failed(claim: ObjectRef, volume: Object | None, facts: VolumeFacts,
     cancel = command("knarr volume cancel {} -n {}", claim.name, claim.namespace)
     hint = f"{task.hint or 'correct that'}. If the restore is still wanted, run it again; otherwise `{cancel}`"
     evidence = [f"it failed at {format_time(task.ended)}"]
-    age = abs(now - task.ended)  # A master's clock that is ahead must not hide it.
+    age = abs(now - task.ended)  # A master's clock that is ahead must not hide the fault.
     return fault.finding(claim, text, hint, age_seconds=age, evidence=evidence, fields={"task": task.name})

@@ -19,7 +19,7 @@ class WorkloadKind(NamedTuple):
     runs_to_completion: bool = False
 
 
-#: The kinds by name. Each comes before the kind that it creates, so the first match is the one that users edit.
+#: The kinds by name. A kind comes before the kind that it creates, so the first match is the kind that users edit.
 WORKLOAD_KINDS: Final = {
     "Deployment": WorkloadKind("apps", "deployments", creates="ReplicaSet", has_replicas=True, has_rollouts=True),
     "StatefulSet": WorkloadKind("apps", "statefulsets", has_replicas=True, has_rollouts=True),

@@ -43,7 +43,7 @@ class _SuspendingWire:
 
 
 async def compute_in_threads(http: HttpClient, work: Callable[[HttpClient], Coroutine[Any, Any, T]]) -> T:
-    """Run `work` with a copy of the client. It must wait for nothing but that client."""
+    """Run `work` with a copy of the client. `work` must not wait for anything but that client."""
     client = copy.copy(http)
     client.wire = _SuspendingWire(http.wire)
     coroutine = work(client)
@@ -59,7 +59,10 @@ async def compute_in_threads(http: HttpClient, work: Callable[[HttpClient], Coro
 
 
 async def _resume_in_thread(resume: Callable[[], _Request]) -> _Request | StopIteration:
-    """Unlike `asyncio.to_thread`, this uses a thread that the process does not wait for at its exit."""
+    """Resume the work in a thread.
+
+    Unlike with `asyncio.to_thread`, the process does not wait for that thread at its exit.
+    """
     future: Future[_Request | StopIteration] = Future()
     future.set_running_or_notify_cancel()
 

@@ -1,4 +1,4 @@
-"""The word for a pod's state in the overview. It is the one in the list's column Status.
+"""The word for a pod's state in the overview. It is the same word as in the list's Status column.
 
 The server computes that column, but its tables are too costly to follow for every pod of a large cluster.
 Source: rust/knarr-kinds/src/pod/cells.rs. A test compares the two.
@@ -12,7 +12,7 @@ from knarr.client.protocol import Object
 from knarr.kits.objects import at
 
 RUNNING_NOT_READY: Final = "Running, not ready"
-"""The list shows this in two columns."""
+"""The list shows this state in two columns."""
 DETAIL_FIELDS: Final = (
     "status.reason",
     "status.conditions[type=PodScheduled].reason",
@@ -35,7 +35,7 @@ class PodDetails(NamedTuple):
 
 
 def plain_state(phase: str | None, ready: str | None, deleted: str | None) -> str:
-    """The state of most pods, or "" if it takes `detailed_state`."""
+    """The state of most pods, or "" if `detailed_state` is needed."""
     if phase == "Succeeded":
         return "Completed"
     if deleted and phase != "Failed":
@@ -65,7 +65,7 @@ def _init_state(pod: PodDetails) -> str:
 
 
 def _container_state(statuses: list[Object]) -> str:
-    """The reason of the first container that does not run. If that one has completed, a failed one goes first."""
+    """The reason of the first container that does not run. A failed container takes precedence over a completed one."""
     first = next(filter(None, map(_reason, statuses)), "")
     if first != "Completed":
         return first

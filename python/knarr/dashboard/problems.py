@@ -18,12 +18,12 @@ from knarr.diagnosis import Diagnosis, diagnose_all
 from knarr.kits.text.wording import printable
 
 DIAGNOSIS_SECONDS: Final = 5.0
-FINDINGS_PAGE: Final = 100  # until the user asks for all
+FINDINGS_PAGE: Final = 100  # the most findings to show until the user asks for all
 _VERDICT_SECONDS: Final = 15.0  # each request costs the master a process
 
 
 def report_json(report: Diagnosis, count: int | None) -> Object:
-    """count: of the findings to include, or None for all."""
+    """The report as JSON. count: how many findings to include, or None for all."""
     findings = [with_title(each.to_dict()) for each in report.findings[:count]]
     return replace(report, findings=()).to_dict() | {"findings": findings, "total": len(report.findings)}
 
@@ -64,7 +64,10 @@ class Problems:
         return source
 
     async def to_json(self, namespace: str, count: int | None) -> Object:
-        """The overview's list. For the whole cluster it is that of `knarr status --all`, if a master gives it."""
+        """The overview's list of findings.
+
+        For the whole cluster it comes from `knarr status --all`, if a master provides that.
+        """
         verdict_error = None
         if not namespace:
             fetch = partial(_read_verdict, self._http)

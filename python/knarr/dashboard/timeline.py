@@ -97,7 +97,10 @@ def _diff_lines(change: Change) -> list[str]:
 
 
 def _secret_lines(field: FieldChange) -> list[str]:
-    """The server hides a Secret's values. This hides them again, so that no fault of the server can show one."""
+    """The lines for a Secret's field.
+
+    The server hides the values, and this hides them again in case the server fails to.
+    """
     if field.path.startswith(("data", "stringData", "metadata.annotations")):
         old = None if field.old is None else HIDDEN
         new = None if field.new is None else "(hidden, changed)" if old else HIDDEN

@@ -1,4 +1,6 @@
-"""Finds no-break spaces and their like where YAML needs plain ones. Text that is copied from a web page often has them.
+"""Finds no-break spaces and similar characters where YAML needs plain spaces.
+
+Text that is copied from a web page often has them.
 
 YAML takes them for letters. So the parser blames another place, or reads a key that begins with them.
 """
@@ -22,7 +24,10 @@ class OddSpace(NamedTuple):
 
 
 def find_odd_space(data: bytes) -> OddSpace | None:
-    """The first such space that breaks the structure of UTF-8 text. Those in comments and strings are harmless."""
+    """The first such space that breaks the structure of UTF-8 text.
+
+    Such spaces in comments and strings are harmless.
+    """
     if data.isascii() or not re.search(_ANYWHERE, text := data.decode(errors="replace")):
         return None
     lines = text.split("\n")

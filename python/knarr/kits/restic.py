@@ -1,4 +1,4 @@
-"""Runs the program restic, on masters and on nodes. Every version from 0.14 on works, which is that of Debian 12."""
+"""Runs the program restic, on masters and on nodes. Every version from 0.14 on works, and Debian 12 has 0.14."""
 
 from __future__ import annotations
 
@@ -91,7 +91,7 @@ async def require_version(host: str) -> tuple[int, int]:
 
 
 def describe_failure(command: str, ended: Ended) -> str:
-    """One line with restic's first complaint and its last one."""
+    """One line with restic's first and last error."""
     if ended.code < 0:
         return f"restic {command} was killed by signal {-ended.code}"
     lines = [text for line in ended.errors for text in _message_of(line).splitlines() if text.strip()]

@@ -60,7 +60,7 @@ class _Parent:
         self.exit_now()
 
     def exit_now(self) -> NoReturn:
-        """Remove the copy's folder and exit at once. Nothing of the copy is worth an orderly stop."""
+        """Remove the copy's folder and exit at once. The copy needs no orderly stop."""
         shutil.rmtree(self._folder, ignore_errors=True)
         os._exit(0)
 
@@ -68,7 +68,7 @@ class _Parent:
 def main() -> None:
     gc.set_threshold(_ALLOCATIONS_BETWEEN_COLLECTIONS)
     logging.disable(logging.CRITICAL)
-    from knarr.cluster import assembly  # Imported now, because the imports allocate most.
+    from knarr.cluster import assembly  # Imported here, because the imports allocate the most memory.
     from knarr.plan_engine.control_plane import ControlPlane
 
     with assembly.temporary_folder() as folder:

@@ -15,7 +15,7 @@ from knarr.planning.report import Harm
 
 
 def lost_address(old: Object, new: Object | None, lost_addresses: Collection[str]) -> str:
-    """What a Service loses, or "". lost_addresses: those of lost nodes."""
+    """What a Service loses, or "". lost_addresses: the addresses of lost nodes."""
     outer = balancer_addresses(old)
     if new is None:
         addresses = [*outer, *_cluster_ips(old)]
@@ -56,14 +56,14 @@ def _node_ports(service: Object) -> set[int]:
 def taken_ports(course: Course, after: State) -> Iterator[Harm]:
     """The harms of port conflicts, in a cluster whose load balancers use the ports of the nodes.
 
-    The scheduler keeps two host ports apart.
+    Two hostPorts do not conflict, because the scheduler keeps their pods apart.
     """
     of_nodes = {each for node in course.before.nodes.values() for each in node.addresses}
     earlier = _port_users(course, course.before, of_nodes)
     for port, users in _port_users(course, after, of_nodes).items():
         for user in sorted(users - earlier[port]):
             rivals = (each for each in sorted(users - {user}) if "Service" in (each.kind, user.kind))
-            # A Service without an address may be waiting for one of its own.
+            # A Service without an address holds no port: it may be waiting for an address of its own.
             holders = (each for each in rivals if each.kind != "Service" or balancer_addresses(after.routing[each]))
             if holder := next(holders, None):
                 owner = f"{holder.kind} {holder.namespace}/{holder.name}"

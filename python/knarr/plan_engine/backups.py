@@ -1,4 +1,4 @@
-"""What a lost node or a deleted password does for the backups of volumes. Pure."""
+"""What a lost node or a deleted password means for the backups of volumes. Pure."""
 
 from __future__ import annotations
 
@@ -44,7 +44,10 @@ def password_harms(before: Mapping[str, object], after: Mapping[str, object]) ->
 
 
 def backup_harms(listing: Object | None, lost: Collection[str], working: Collection[str]) -> Iterator[Harm | Unknown]:
-    """listing: that ConfigMap. lost, working: names of nodes. The first listed master that works makes the backups."""
+    """The harms to backups. The first listed master that works makes the backups.
+
+    listing: the ConfigMap BACKUP_MASTERS. lost, working: names of nodes.
+    """
     locations = {}
     for name, text in ((listing or {}).get("data") or {}).items():
         with suppress(ValueError, KeyError, TypeError):

@@ -58,14 +58,17 @@ def disabled_plugins(coverage: Coverage) -> list[str]:
 
 
 def _has_contention(before: State, after: State) -> bool:
-    """Whether the scheduler has placed some pods, and found no node for other new ones."""
+    """Whether the scheduler has placed some pods, and found no node for other new pods."""
     placed = {pod.uid for pod in before.pods.values() if pod.node}
     has_placed = any(pod.node and pod.uid not in placed for pod in after.pods.values())
     return has_placed and any(not after.pods[key].node for key in new_pending_pods(before, after))
 
 
 class ControlPlane:
-    """Call `open`, `load` and `start` first, and `finish` last. The two functions ask the real cluster."""
+    """Call `open`, `load` and `start` first, and `finish` last.
+
+    The two functions that the constructor gets ask the real cluster.
+    """
 
     def __init__(
         self, folder: Path, admit: Callable[[Object], Object], read_sockets: Callable[[str, str], Object]
@@ -99,7 +102,7 @@ class ControlPlane:
             self._gateway_kinds += filter(None, map(gateway_kind, objects))
 
     def start(self, coverage: Object, owner_kinds: list[list[Any]], scheduler_names: list[str], is_knarr: bool) -> None:
-        """Start the controllers, and let happen what would happen without the change."""
+        """Start the controllers, and let them do what they would do without the change."""
         self._server.start(self._options)
         kubeconfig = self._config.paths.admin_kubeconfig
         assembly.write_kubeconfig(self._folder, self._server.port, kubeconfig)

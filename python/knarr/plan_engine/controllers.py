@@ -1,7 +1,7 @@
 """The controllers of a copy, and the admission of the pods that they create.
 
-Left out are those that follow the calendar or metrics (CronJobs, autoscalers, expiry), those that call nodes or sign
-with the cluster's keys, and those whose results the report computes itself (endpoints).
+Left out are the controllers that follow the calendar or metrics (CronJobs, autoscalers, expiry), those that call nodes
+or sign with the cluster's keys, and those whose results the report computes itself (endpoints).
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _NAMES: Final = (
 )
 _KNARRS_OWN: Final = ("restart_on_change", "rollback")
 _KIND_BY_CONTROLLER: Final = {name.lower(): name for name, kind in WORKLOAD_KINDS.items() if kind.creates == "Pod"}
-#: A workload that has created this many times its pods, and a few more, would go on for ever.
+#: A workload that has created about this many times its number of pods is assumed to go on for ever.
 _REPLACEMENTS_MAX: Final = 5
 _SPARE_PODS: Final = 10
 
@@ -52,7 +52,7 @@ class PodCreation(Hooks):
         self._state = state
         self._verdicts: dict[tuple[Ref, str], tuple[Object, Object]] = {}
         self._created: Counter[Ref] = Counter()
-        self.refusals: dict[Ref, str] = {}  # By the direct owner, whose last attempt has failed.
+        self.refusals: dict[Ref, str] = {}  # The refusal of each direct owner whose last attempt has failed.
         self.restless: set[Ref] = set()
         self.rolled_back: set[Ref] = set()
 

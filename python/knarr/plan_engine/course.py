@@ -14,7 +14,7 @@ V = TypeVar("V")
 
 
 class Moment(NamedTuple):
-    """What has changed since the moment before. None stands for an object that is gone."""
+    """The changes since the previous moment. None stands for an object that is gone."""
 
     pods: dict[Key, Pod | None]
     routing: dict[Ref, Object | None]
@@ -38,11 +38,15 @@ def _update(table: dict[K, V], changes: dict[K, V | None]) -> None:
 
 
 class Course:
-    """Begins with the state at rest before the change. Call `observe` with each later one."""
+    """The course of a change.
+
+    It begins with the state at rest before the change. Call `observe` with each later state.
+    """
 
     def __init__(self, state: State) -> None:
         self.before = state.copy()
-        self.workloads: dict[str, Ref] = {}  # By the uid of a pod. It keeps its workload when that is deleted.
+        # Each pod's workload, by the pod's uid. It stays after the workload is deleted.
+        self.workloads: dict[str, Ref] = {}
         self.disruptions: dict[str, str] = {}  # The reason for which a pod was evicted, by its uid.
         self.ready_before = self.count_ready(state)
         self.ready_lowest = Counter(self.ready_before)
@@ -86,6 +90,6 @@ class Course:
 
 
 def top_owner(state: State, owner: Ref) -> Ref:
-    """The workload that users know a pod's direct owner by."""
+    """The workload that users edit, for a pod's direct owner."""
     workload = state.workloads.get(owner)
     return workload.owner if workload and workload.owner and owner.kind in INTERMEDIATE_KINDS else owner

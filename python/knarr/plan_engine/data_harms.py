@@ -23,7 +23,7 @@ from knarr.planning.report import Harm, Unknown
 
 @dataclass(frozen=True, slots=True)
 class Moment:
-    """The cluster before or after the change. pods: the live ones on nodes that are not lost, by their workload."""
+    """The cluster before or after the change. pods: the live pods on nodes that are not lost, by their workload."""
 
     state: State
     outlines: Outlines
@@ -90,7 +90,7 @@ def _object_ref(moment: Moment, ref: Ref) -> ObjectRef:
 
 
 def _has_kept_claim(before: State, after: State, key: Key) -> bool:
-    """Whether a claim was there, and stays. Without any known claims, they may be unreadable."""
+    """Whether a claim existed before the change, and stays. If no claims are known, they may just be unreadable."""
     old, new = before.claims.get(key), after.claims.get(key)
     if old is None:
         return any(key[1] in pod.claims and pod.is_ready for own, pod in before.pods.items() if own[0] == key[0])
@@ -100,7 +100,7 @@ def _has_kept_claim(before: State, after: State, key: Key) -> bool:
 def _possible_move(before: Moment, after: Moment, ref: Ref) -> Iterator[Unknown]:
     """The unknown for a pod that may leave its hostPath.
 
-    The copy's scheduler has left a pod with its host's directory, but the real one may choose another node.
+    In the copy, the new pod stays on the node with the directory. The real scheduler may choose another node.
     """
     is_replaced = before.uids(ref) - after.uids(ref) and after.uids(ref) - before.uids(ref)
     if ref.kind == "DaemonSet" or not is_replaced or '"hostPath"' not in after.outlines.workloads.get(ref, ""):
@@ -115,7 +115,7 @@ def _possible_move(before: Moment, after: Moment, ref: Ref) -> Iterator[Unknown]
 
 
 def claim_paths(before: Moment, claims: set[Key]) -> dict[Key, str]:
-    """Who has each of these claims where, such as `Deployment web has it at /data`."""
+    """Which workload mounts each of these claims at which path, such as `Deployment web has it at /data`."""
     refs = {
         ref
         for ref, pods in (before.pods.items() if claims else ())
@@ -128,7 +128,10 @@ def claim_paths(before: Moment, claims: set[Key]) -> dict[Key, str]:
 
 
 def ended_pods(before: Moment, after: Moment, touched: set[Ref], restarted: set[str]) -> Iterator[EndedPod]:
-    """The running pods that take their own files along. restarted: the uids of those that get another image."""
+    """The running pods that end, and so lose their own files.
+
+    restarted: the uids of the pods that get another image.
+    """
     for ref in sorted(touched & before.outlines.workloads.keys()):
         staying = after.uids(ref)
         pods = {key: pod for key, pod in before.pods.get(ref, {}).items() if pod.phase == "Running"}
@@ -141,7 +144,7 @@ def ended_pods(before: Moment, after: Moment, touched: set[Ref], restarted: set[
 def _paths_of_the_pod(workload: Object) -> dict[str, bool]:
     """The paths of the volumes that go with a pod, and whether each may hold data.
 
-    Memory does not, nor a mount that is read-only or named like scratch space.
+    A volume in memory holds no data, and neither does a mount that is read-only or named like scratch space.
     """
     spec = pod_spec_of(workload)
     volumes = {each["name"]: each for each in spec.get("volumes") or () if each.keys() & {"emptyDir", "ephemeral"}}

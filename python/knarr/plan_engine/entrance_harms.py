@@ -32,7 +32,7 @@ _ORDER: Final = ("route", "published", "service")
 
 
 def judge_entrances(course: Course, after: State, sockets: Sockets, coverage: Coverage) -> list[Harm | Unknown]:
-    """`course` has observed `after`."""
+    """The harms to the entrances. `course` must have observed `after`."""
     if not course.moments and course.before.nodes == after.nodes:
         return []
     namespaces = coverage.partial.get(resources.PODS.group_resource)
@@ -103,7 +103,10 @@ class _Replay:
                 self._emptied[service] = is_last
 
     def _note(self, key: Key, failures: list[Failure], *, is_last: bool) -> None:
-        """The end outweighs a moment. A doubt replaces no harm, but stands beside a brief one."""
+        """Record an entrance's failures at one moment.
+
+        A harm in the final state replaces earlier ones. A doubt never replaces a harm, and is listed beside it.
+        """
         earlier = self._failures.get(key, ([], False))[0]
         harms = [each for each in earlier if each.type != DOUBTED]
         if any(each.type != DOUBTED for each in failures):
@@ -122,7 +125,7 @@ class _Replay:
             by_subject[group[0].subject].append(group)
 
         def explained(service: Ref, codes: Collection[str], *, is_lasting: bool) -> list[Key]:
-            """Take the rows that close for this reason, so that they get no line of their own."""
+            """Remove and return the rows that close for this reason, so that they are not reported twice."""
             own = (each for each in by_subject[service] if each[0].code in codes and each[1] <= is_lasting)
             return [key for each in own for key in groups.pop(each, ())]
 
@@ -149,7 +152,10 @@ class _Replay:
         return "lasting" if is_lasting or any(each.way.nodes & self._lost_nodes for each in rows) else "brief"
 
     def _unnoticed_losses(self) -> Iterator[Harm]:
-        """The copy marks a lost node at once. A real cluster first waits for it, and sends it requests."""
+        """The harms from requests that go to a lost node until the cluster notices the loss.
+
+        The copy notices it at once.
+        """
         for node in sorted(name for name in self._lost_nodes if ("", name) in self._after.nodes):
             keys = [
                 key

@@ -25,7 +25,7 @@ DOUBTED: Final = "entrance"
 _MISLED: Final = "entrance-misled"
 #: These codes depend on which clients run, so they say nothing about a port in the cluster unless a client is shut out.
 _OF_CLIENTS: Final = ("ClientNotAllowed", "EgressNotAllowed", "DnsNotAllowed", "UnknownClient")
-#: The pods of these namespaces use no Service of an application, except through a route, which has its own row.
+#: Pods in these namespaces reach an application's Service only through a route, which has its own row.
 _SYSTEM_NAMESPACES: Final = ("kube-system", BUILT_IN[0])
 
 
@@ -33,7 +33,7 @@ class Failure(NamedTuple):
     """What happens to a row. Rows with equal failures share a line of the report.
 
     code: the obstacle's, or "Removed".
-    clients: those who are shut out, if others are not.
+    clients: the blocked clients, if only some are blocked.
     """
 
     type: str
@@ -74,7 +74,7 @@ def heir_of(key: Key, rows: Mapping[Key, Entrance]) -> Entrance | None:
 
 
 class Comparison:
-    """One moment beside the time before the change. Its methods raise TooMuchWork."""
+    """Compares one moment with the state before the change. The methods raise TooMuchWork."""
 
     def __init__(self, course: Course, tables: Tables, sockets: Sockets, before: Side, now: Side) -> None:
         self._course = course
@@ -84,7 +84,10 @@ class Comparison:
         self._now = now
 
     def failures(self, old: Entrance, *, has_clients: bool) -> list[Failure]:
-        """has_clients: whether to compare who gets through the policies."""
+        """The failures of an earlier row at this moment.
+
+        has_clients: whether to compare who gets through the policies.
+        """
         if old.way.state == "closed":
             return []
         new = heir_of(old.key, self._now.rows)
@@ -100,7 +103,7 @@ class Comparison:
         return [failure] if failure else []
 
     def capture(self, new: Entrance) -> Failure | None:
-        """A new route that leads nowhere, and takes requests that another one has served."""
+        """The failure for a new route that leads nowhere, and takes over requests that another route has served."""
         old = heir_of(new.key, self._before.rows)
         end = new.way.end
         if old and old.key != new.key and not old.way.end and end and end.link in ("service", "pod", "policy"):
@@ -117,7 +120,7 @@ class Comparison:
         elif source.kind != "Service":
             cause = "it no longer has this host and path"
         elif not (item["spec"].get("ports") or self._before.state.routing[source]["spec"].get("ports")):
-            return []  # These rows come and go with the pods, and the Service's name has its own.
+            return []  # These rows come and go with the pods. The Service's name has a separate row.
         else:
             cause = "it no longer has this port"
         return [Failure(CLOSED, source, cause, "Removed")]
@@ -125,7 +128,7 @@ class Comparison:
     def _new_obstacle(self, old: Entrance, new: Entrance) -> Obstacle | None:
         doubt = new.way.doubt
         if doubt and doubt.code == "UnknownClass" and not (old.way.doubt and old.way.doubt.code == doubt.code):
-            return doubt  # The object had a class, so the address in its status is that of the former controller.
+            return doubt  # The object had a class, so the address in its status is from the former controller.
         return None if old.way.end and new.way.ready else new.way.end
 
     def _subject(self, old: Entrance, new: Entrance, end: Obstacle) -> Ref:
@@ -159,19 +162,22 @@ class Comparison:
     def _is_unpublished(self, old: Entrance) -> bool:
         """Whether an entrance's port was open to everybody and public, and is no longer public.
 
-        Other namespaces then lose it together with the outside.
+        Other namespaces then lose access to it, as outside clients do.
         """
         before, now = self._public_ports
         return _ports_behind(old) <= before - now and OUTSIDE in self._before.table.clients(old)
 
     @cached_property
     def _public_ports(self) -> list[set[tuple[Client, str, int]]]:
-        """Before the change, and now."""
+        """The public ports before the change, and now."""
         sides = ((row for row in each.rows.values() if row.key.kind != "service") for each in (self._before, self._now))
         return [{port for row in rows for port in _ports_behind(row)} for rows in sides]
 
     def _failure_for_other_workloads(self, old: Entrance, new: Entrance) -> Failure | None:
-        """A workload that is new, and has an image of the same name, is taken for a new version."""
+        """The failure for an entrance that now leads to other workloads.
+
+        A new workload whose image has the same name counts as a new version, and not as another workload.
+        """
         if not old.way.targets:
             return None
         known = {client_of(each.replicas) for each in old.way.targets}
@@ -196,7 +202,10 @@ class Comparison:
         return {each.partition("@")[0].rpartition("/")[2].partition(":")[0] for each in images}
 
     def _lost_nodes(self, old: Entrance, new: Entrance) -> Failure | None:
-        """A load balancer with an address of its own follows the pods. Clients of a node do not."""
+        """The failure for nodes that no longer answer on an entrance.
+
+        A load balancer with its own address follows the pods, but the clients of one node's address do not.
+        """
         has_own_address = old.key.kind == "published" and not old.key.name.endswith("of the nodes")
         if not new.is_local or not new.way.nodes or has_own_address:
             return None
@@ -235,7 +244,10 @@ class Comparison:
         return None
 
     def _unproven_port(self, old: Entrance, new: Entrance) -> str:
-        """A port that requests did not go to, or that a new program seems to have left. A probe proves it for one."""
+        """Names a port that may not work: it got no requests before, or a new program seems to have moved away from it.
+
+        For a new program, a probe on the port is proof enough.
+        """
         used = {(each.protocol, each.port) for each in old.way.targets}
         named = [_named_ports(each) for each in old.way.targets]
         for target in new.way.targets if used else ():
@@ -260,7 +272,7 @@ def _named_ports(target: Target) -> tuple[Set[int], Set[int]]:
 
 
 def _has_left(port: int, old: tuple[Set[int], Set[int]], new: tuple[Set[int], Set[int]]) -> bool:
-    """Whether another port has taken the place of one, among those of either sort."""
+    """Whether another port has replaced `port`, among either the declared ports or the probed ones."""
     return any(port not in now and now - then and then - now for then, now in zip(old, new, strict=True))
 
 

@@ -24,7 +24,7 @@ from knarr.plan_engine.records import Key, Pod, Ref, State
 from knarr.planning.cleaning import unreachable_addresses
 
 _ROUTES: Final = ("Ingress", *ROUTE_KINDS)
-#: A copy does not know the addresses of pods. Only a block that has all addresses has this one.
+#: A placeholder, because a copy does not know pods' addresses. Only an ipBlock that covers all addresses matches it.
 _ADDRESS: Final = unreachable_addresses(0, has_ipv6=False)["podIP"]
 _PLAIN_POD: Final = pod_index.PodIndex(0).add(
     {"metadata": {"namespace": "", "name": "", "uid": ""}, "spec": {"containers": []}, "status": {"phase": "Succeeded"}}
@@ -37,7 +37,7 @@ class Scope:
 
     sources: set[Ref] = field(default_factory=set)
     has_host_ports: bool = False
-    has_clients: bool = False  # Whether other clients may get through the policies.
+    has_clients: bool = False  # Whether the set of clients that the policies admit may have changed.
 
     def add(self, other: Scope) -> None:
         self.sources |= other.sources
@@ -79,7 +79,10 @@ class Scopes:
                 self._hosts[ref].add(host)
 
     def of(self, moment: Moment, earlier: State) -> Scope:
-        """earlier: the state to which the moment applies."""
+        """The scope of one moment.
+
+        earlier: the state to which the moment applies.
+        """
         scope = Scope()
         for key, new in moment.pods.items():
             for pod in (each for each in (earlier.pods.get(key), new) if each and each.phase == "Running"):
@@ -96,7 +99,7 @@ class Scopes:
         return self.with_routes(scope)
 
     def with_routes(self, scope: Scope) -> Scope:
-        """Add the routes that lead through these Services, and all that may take over their requests."""
+        """Add the routes that lead through these Services, and all routes that may take over their requests."""
         routes = {route for each in scope.sources for route in self._by_backend.get(each, ())}
         hosts = {host for each in (*routes, *scope.sources) for host in self._hosts.get(each, ())}
         if "" in hosts or Ref("Service", *BUILT_IN) in scope.sources:
@@ -126,7 +129,7 @@ def _backends(route: Object) -> list[rows.Backend | None]:
 
 
 def _hosts(route: Object) -> set[str]:
-    """A route with "" may serve any host."""
+    """A route's host names. "" means that it may serve any host."""
     if route["kind"] == "Ingress":
         names = [each.host for each in ingress_paths(route)]
     else:
@@ -171,7 +174,7 @@ class Tables:
 
     @cached_property
     def _nodes(self) -> list[Object]:
-        """The addresses of all nodes, as one object. They stay the same, so that the keys of rows do."""
+        """The addresses of all nodes before the change, as one Node. They stay fixed, so that the rows' keys do too."""
         addresses = [{"address": each} for node in self._before.nodes.values() for each in node.addresses]
         return [{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "all"}, "status": {"addresses": addresses}}]
 

@@ -20,7 +20,10 @@ from knarr.values import selector_matches, selector_text
 def pending_reasons(
     inventory: Inventory, client: HttpClient, pods: list[Key], obstacles: Mapping[str, str]
 ) -> dict[Key, str]:
-    """The reason of `why` for each pod. It is asked once for all pods that got the same verdict from the scheduler."""
+    """The reason of `why` for each pod.
+
+    `why` is asked once for all pods that got the same verdict from the scheduler.
+    """
     reasons: dict[Key, str] = {}
     known: dict[object, str] = {}
     for key in pods:
@@ -39,7 +42,7 @@ def pending_reasons(
 
 
 def _ask_why(client: HttpClient, key: Key) -> str:
-    """Ask `why` about a pod. Of the evidence, only the scheduler's own is the same in each run."""
+    """Ask `why` about a pod. Only the scheduler's evidence is the same in each run."""
     from knarr.diagnosis import diagnose
 
     diagnosis = finish(diagnose(client, resources.PODS, key[1], key[0]))

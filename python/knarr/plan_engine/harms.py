@@ -21,7 +21,10 @@ def binned_volumes(before: State, after: State) -> Iterator[str]:
 
 
 def storage_harms(before: State, after: State, bin_problems: Mapping[str, str]) -> Iterator[Harm]:
-    """bin_problems: what happens to the data of the volumes that a bin would not keep, by their names."""
+    """The harms to claims and volumes.
+
+    bin_problems: what happens to the data of the volumes that a bin would not keep, by their names.
+    """
     for key, claim in before.claims.items():
         now = after.claims.get(key)
         is_gone = now is None or now.uid != claim.uid

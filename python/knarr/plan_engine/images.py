@@ -19,7 +19,7 @@ LOADED_IMAGES: Final = ("kube-system", "knarr-images")
 
 
 class MissingImage(NamedTuple):
-    """An image that a node lacks. is_certain: False if the node does not tell all of its images."""
+    """An image that a node lacks. is_certain: False if the node does not list all of its images."""
 
     name: str
     why: str  # why no pull brings the image
@@ -43,7 +43,7 @@ def full_image_name(image: str) -> str:
 
 
 def loaded_images(config_map: Object | None) -> dict[str, tuple[str, ...]]:
-    """The nodes that get each image of `knarr image load`, by its full name. No nodes means all."""
+    """The nodes that get each image of `knarr image load`, by its full name. An empty list means all nodes."""
     if not config_map:
         return {}
     from knarr.agent.images.sync import entries

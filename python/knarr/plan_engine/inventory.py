@@ -47,7 +47,7 @@ def place_of(resource: Resource) -> tuple[str, str, str]:
 
 
 def load_objects(server: ApiServer, resource: Resource, objects: list[Object]) -> None:
-    """Store objects as they are. The kinds of CRDs are served on return."""
+    """Store objects as they are. When this returns, the kinds of loaded CRDs are served."""
     type_meta = {"apiVersion": resource.api_version, "kind": resource.kind}
     if resource == resources.SERVICE_CIDRS:  # ServiceCIDRs are made for the copy, and have no uid yet.
         for each in objects:
@@ -68,7 +68,10 @@ def gateway_kind(definition: Object) -> Resource | None:
 
 
 class Inventory:
-    """`state` is current after `refresh`. `version` grows whenever a record changes."""
+    """The records of a server's objects.
+
+    `state` is current after `refresh`. `version` grows whenever a record changes.
+    """
 
     def __init__(self, server: ApiServer, gateway_kinds: Iterable[Resource] = ()) -> None:
         self.server = server
@@ -108,7 +111,7 @@ class Inventory:
     def request(
         self, verb: str, resource: Resource, key: Key, body: Object | None = None, subresource: str = ""
     ) -> Object:
-        """Send a request to the copy. A patch is a strategic one. Raises StatusError."""
+        """Send a request to the copy. A patch is a strategic merge patch. Raises StatusError."""
         content_type = "application/strategic-merge-patch+json" if verb == "patch" else "application/json"
         return self.server.local.request(verb, *place_of(resource), *key, subresource, None, body, content_type)
 

@@ -1,4 +1,4 @@
-"""Stands in for all kubelets. It starts new pods and ends terminating ones, and leaves the others alone."""
+"""Stands in for all kubelets. It starts new pods and ends terminating pods, and leaves all other pods alone."""
 
 from __future__ import annotations
 
@@ -24,7 +24,10 @@ _CONDITIONS: Final = ("PodReadyToStartContainers", "Initialized", "ContainersRea
 
 
 class Kubelets:
-    """Each method acts on the inventory as it is, and returns whether it has changed anything."""
+    """The stand-in for all kubelets.
+
+    Each method acts on the inventory as it is, and returns whether it has changed anything.
+    """
 
     def __init__(self, inventory: Inventory, coverage: Coverage, *, has_any_image: bool = False) -> None:
         self._inventory = inventory
@@ -35,7 +38,8 @@ class Kubelets:
         self._started = 0
         self.completing_jobs: set[Ref] = set()
         self.obstacles: dict[str, str] = {}  # Why a pod on a node does not start, by its uid.
-        # Nobody knows why an existing pod is still starting, unless something that it needs is missing.
+        # Leave alone the existing pods that are still starting. The cause is unknown, unless a needed object is
+        # missing.
         self._left_alone = {
             pod.uid
             for key, pod in inventory.state.pods.items()
@@ -123,7 +127,10 @@ class Kubelets:
         return users
 
     def _unusable_claim(self, namespace: str, pod: Pod, users: dict[Key, set[str]]) -> str:
-        """Stands in for attachers: most volumes stay attached to a node for as long as a pod there has not ended."""
+        """Why a pod cannot use one of its claims.
+
+        This stands in for attachers: most volumes stay attached to a node for as long as a pod there has not ended.
+        """
         state = self._inventory.state
         for name in pod.claims if self._coverage.has(resources.PERSISTENT_VOLUME_CLAIMS, namespace) else ():
             claim = state.claims.get((namespace, name))

@@ -16,7 +16,8 @@ from knarr.plan_engine.records import Pod, Ref, State
 from knarr.planning.report import Harm, Unknown
 
 _REQUESTS_MAX: Final = 100
-_FAILURES_MAX: Final = 3  # Each may cost a timeout, and most clusters that fail once do not tell at all.
+# The most failed requests. Each may cost a timeout, and a cluster that fails once usually lacks the feature.
+_FAILURES_MAX: Final = 3
 _EFFECTS: Final = {
     "startup": "its new pods never become ready",
     "readiness": "its new pods never become ready",
@@ -25,7 +26,7 @@ _EFFECTS: Final = {
 
 
 class Sockets:
-    """One real pod speaks for all that run its program with its configuration.
+    """The sockets of the copy's pods. One real pod represents all pods with the same program and configuration.
 
     ask: gets a node and a namespace, and returns the sockets of the real pods there, by uid.
     edited: the ConfigMaps and Secrets that the change has written.
@@ -74,7 +75,10 @@ class Sockets:
 
 
 def judge_probes(course: Course, after: State, sockets: Sockets) -> Iterator[Harm | Unknown]:
-    """The probes that new pods have and the working ones did not. The copy itself lets every probe succeed."""
+    """Judge the probes that the new pods have and the working pods did not.
+
+    The copy itself lets every probe succeed.
+    """
     started: dict[tuple[Ref, Program], Pod] = {}
     for key in {key for moment in course.moments for key in moment.pods}:
         pod, old = after.pods.get(key), course.before.pods.get(key)
@@ -104,7 +108,7 @@ def _judge_probe(
             return None
         fault = f"but the program listens on {format_names(list(map(str, ports))) or 'no port that others can reach'}"
     else:
-        # A new program may have moved to the port that it declares. The old one has not.
+        # A new program may listen on the port that it declares now. The old program cannot have moved there.
         witnesses = [*earlier, *(() if sockets.runs_as_before(workload.namespace, pod) else (pod.program,))]
         if not earlier or any(number == probe.port for each in witnesses for _, number, _ in each.ports):
             return None

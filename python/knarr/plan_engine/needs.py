@@ -1,4 +1,4 @@
-"""Looks up in a copy what pods need to start. `knarr why` asks the same of a real cluster."""
+"""Looks up in a copy the objects that pods need to start. `knarr why` does the same in a real cluster."""
 
 from __future__ import annotations
 

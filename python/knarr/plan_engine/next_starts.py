@@ -1,4 +1,6 @@
-"""Whether each workload could start a pod once more after the change. Running pods hide what they would now lack.
+"""Whether each workload could start a pod once more after the change.
+
+Running pods do not show what a new pod would lack.
 
 Only an obstacle that is new counts. So the same questions are asked just before the first write that could change
 their answers, and not for the namespaces that the change leaves alone.
@@ -51,7 +53,7 @@ class NextStarts:
         for ref in before.workloads:
             self._by_namespace.setdefault(ref.namespace, []).append(ref)
         self._seen: set[tuple[str, bool]] = set()
-        self._unmet: dict[Ref, dict[Need, str]] = {}  # before the change
+        self._unmet: dict[Ref, dict[Need, str]] = {}  # the unmet needs before the change
         self._refusals: dict[Ref, str] = {}  # the refusals before the change
         self._image_list = inventory.get(resources.CONFIG_MAPS, LOADED_IMAGES)
 
@@ -72,7 +74,10 @@ class NextStarts:
                 self._refusals[ref] = self._refusal(ref, workload)
 
     def judge(self, after: Outlines, explained: Collection[Ref]) -> Iterator[Harm | Unknown]:
-        """explained: the workloads whose new pods have failed already."""
+        """Find the workloads that could not start another pod.
+
+        explained: the workloads whose new pods have failed already.
+        """
         needs = Needs(self._inventory, self._coverage)
         have_nodes_changed = after.nodes != self._before.nodes
         image_list = self._inventory.get(resources.CONFIG_MAPS, LOADED_IMAGES)
@@ -161,7 +166,7 @@ def _removed_image(workload: Object, removed: Collection[str]) -> str:
 
 
 def _fits_in_place_of_another(refusal: str) -> bool:
-    """Whether a quota refuses only an additional pod: it is full, but not overdrawn."""
+    """Whether a quota refuses only an additional pod: the quota is full, but not overdrawn."""
     if (match := _EXCEEDED.search(refusal)) is None:
         return False
     used, limited = (

@@ -17,13 +17,13 @@ from knarr.plan_engine.records import Key, Ref
 from knarr.pods import Placement, daemon_pod_spec
 
 _RESOURCES: Final = {each.kind: each for each in (*workload_resources(WORKLOAD_KINDS), resources.PODS)}
-# Most objects of these kinds are parts of other workloads, so they are not listed.
+# Most objects of these kinds are parts of other workloads, so they are not kept here.
 _NUMEROUS_KINDS: Final = ("ReplicaSet", "Pod")
 _METADATA: Final = ("namespace", "name", "uid", "deletionTimestamp")
 
 
 class Outlines:
-    """Objects are kept as JSON, which takes a fifth of the memory, and shows at once whether one has changed."""
+    """The objects of one moment. They are kept as JSON, which takes a fifth of the memory and is quick to compare."""
 
     def __init__(self, inventory: Inventory) -> None:
         self.workloads: dict[Ref, str] = {}  # The workloads that users edit, and that run pods.
@@ -69,7 +69,7 @@ class Outlines:
     def _placements_of_volumes(self, workload: Object) -> Iterator[Placement]:
         """The placements that a workload's volumes require.
 
-        Of a StatefulSet's own claims, only its first pod's count.
+        For a StatefulSet's claim templates, only the claims of the first pod count.
         """
         volumes = pod_spec_of(workload).get("volumes") or ()
         names = [name for each in volumes if (name := at(each, "persistentVolumeClaim", "claimName"))]

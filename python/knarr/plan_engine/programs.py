@@ -15,11 +15,11 @@ from knarr.conventions.pod_needs import pod_needs
 from knarr.diagnosis.pod_index import probed_port
 from knarr.kits.objects import at
 
-_TOKEN_VOLUME: Final = re.compile(rb"kube-api-access-[a-z0-9]{5}")  # Each pod gets another name.
+_TOKEN_VOLUME: Final = re.compile(rb"kube-api-access-[a-z0-9]{5}")  # The token volume has a different name in each pod.
 #: The fields of a container that can decide where it listens.
 _DECISIVE: Final = ("image", "command", "args", "workingDir", "env", "envFrom", "volumeMounts")
 _CONFIGURATION: Final = frozenset(("configMap", "secret", "projected"))
-_RECENT_PROGRAMS_MAX: Final = 256  # Replicas follow each other in a list.
+_RECENT_PROGRAMS_MAX: Final = 256  # A small cache is enough, because replicas are adjacent in a list.
 
 
 class Probe(NamedTuple):

@@ -19,7 +19,7 @@ _ZONE: Final = "topology.kubernetes.io/zone"
 
 
 def serve_volumes(inventory: Inventory, coverage: Coverage) -> bool:
-    """Returns whether anything has changed."""
+    """Create and delete volumes. Returns whether anything has changed."""
     has_acted = False
     for key, claim in inventory.state.claims.items():
         if not claim.volume and not claim.is_terminating and ("", f"pvc-{claim.uid}") not in inventory.state.volumes:
@@ -57,7 +57,10 @@ def _is_possible(claim: Claim, spec: Object) -> bool:
 
 
 def _new_volume(claim: Object, storage_class: Object, node_labels: dict[str, str]) -> Object:
-    """A volume of a `local-path` provisioner is on the chosen node, and any other in that node's zone."""
+    """A new volume for a claim.
+
+    A `local-path` volume is on the chosen node, and any other volume in that node's zone.
+    """
     metadata, provisioner = claim["metadata"], storage_class["provisioner"]
     name = f"pvc-{metadata['uid']}"
     is_local = provisioner.endswith("/local-path")

@@ -40,7 +40,7 @@ class Pod(NamedTuple):
     owner: Ref | None = None
     node: str = ""
     phase: str = "Running"
-    is_ready: bool = True  # A terminating pod is not.
+    is_ready: bool = True  # False for a terminating pod.
     is_terminating: bool = False
     disruption: str = ""  # The reason of the pod's condition DisruptionTarget.
     labels: tuple[tuple[str, str], ...] = ()
@@ -121,7 +121,7 @@ class State:
         )
 
     def node_state(self, name: str) -> str:
-        """The status of a node's condition Ready. A missing node is as silent as a lost one."""
+        """The status of a node's condition Ready. A missing node counts as lost."""
         node = self.nodes.get(("", name))
         return node.state if node else "Unknown"
 
@@ -214,7 +214,7 @@ def allocation_record(claim: Object) -> str | None:
 
 
 def routing_record(resource: Resource, item: Object) -> Object | None:
-    """The object without what no entrance depends on. A Secret counts only if it has a certificate."""
+    """Only the parts of an object that entrances depend on. A Secret counts only if it has a certificate."""
     metadata = {name: item["metadata"][name] for name in _ROUTING_METADATA if name in item["metadata"]}
     record = {"apiVersion": resource.api_version, "kind": resource.kind, "metadata": metadata}
     if resource.kind == "Secret":

@@ -69,7 +69,7 @@ def run_round(inventory: Inventory, names: list[str]) -> None:
     waiting = [key for key, pod in waiting_pods(inventory).items() if pod["spec"].get("schedulerName") in names]
     if not waiting:
         return
-    for key in waiting:  # Only then does a condition show that the scheduler's last write has arrived.
+    for key in waiting:  # Reset the conditions, so that a condition shows that the scheduler's last write has arrived.
         if _has_verdict(inventory.get(resources.PODS, key)):
             patch = {"status": {"conditions": [{"type": "PodScheduled", "$patch": "delete"}]}}
             inventory.request("patch", resources.PODS, key, patch, "status")
@@ -86,7 +86,7 @@ def run_round(inventory: Inventory, names: list[str]) -> None:
 
 
 def _await_verdicts(inventory: Inventory, waiting: list[Key]) -> None:
-    """The scheduler writes them in the background. It writes none for a gang that waits for volumes."""
+    """Wait for the verdicts, which the scheduler writes in the background. A gang that waits for volumes gets none."""
     deadline = Deadline(_VERDICT_SECONDS_MAX)
     while waiting := [key for key in waiting if not _is_decided(inventory.get(resources.PODS, key))]:
         deadline.progress(len(waiting))

@@ -29,12 +29,13 @@ from knarr.planning.snapshot import PODS_MAX
 
 _POLL_SECONDS_MIN: Final = 0.001
 _POLL_SECONDS_MAX: Final = 0.02
-_SHORT_TIMER_SECONDS: Final = 0.3  # Controllers delay status writes and first retries by less.
+_SHORT_TIMER_SECONDS: Final = 0.3  # Controllers delay status writes and first retries by less than this.
 _JUMP_SECONDS_MIN: Final = 1.0
 _HORIZON_SECONDS: Final = 7 * 86400.0
 #: A key whose timer has fired this often without any effect is polling, and the clock no longer stops for it.
 _FIRINGS_MAX: Final = 3
-#: The last jumps before the copy counts as at rest. They give the polling keys time to reach their own deadlines.
+#: The last jumps of the clock before the copy counts as at rest. They give the polling keys time to reach their own
+#: deadlines.
 _LAST_JUMPS_SECONDS: Final = (130.0, 400.0)
 _CPU_SECONDS_MAX: Final = 900.0
 
@@ -59,14 +60,14 @@ class Steps:
         self._resting_at = -1
         self.kubelets = Kubelets(inventory, coverage)
         self.on_moment: Callable[[], None] = lambda: None
-        self.on_stall: Callable[[], None] = lambda: None  # Is called when only a timer can change anything.
+        self.on_stall: Callable[[], None] = lambda: None  # Called when only a timer can change anything.
 
     def settle(self) -> None:
         while self.step():
             pass
 
     def step(self) -> bool:
-        """Returns False if the copy was at rest already. Raises PlanError."""
+        """Take one step. Returns False if the copy was at rest already. Raises PlanError."""
         revision = self._revision()
         if self._resting_at == revision:
             return False
@@ -110,7 +111,10 @@ class Steps:
         return self._inventory.version != version
 
     def _end_pods(self) -> bool:
-        """Waiting pods get the freed room before a controller can replace the ended ones, as in a real cluster."""
+        """End the terminating pods.
+
+        As in a real cluster, waiting pods get the freed room before any replacement pod does.
+        """
         if not self.kubelets.end_pods():
             return False
         if self._coverage.has(resources.NODES):

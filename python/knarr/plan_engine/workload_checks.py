@@ -31,7 +31,7 @@ Selectors = dict[Key, dict[str, str]]
 
 
 class Result(NamedTuple):
-    """The result of the checks. ended_pods: the pods about which only their real nodes can tell more."""
+    """The result of the checks. ended_pods: the pods whose real nodes must be asked about their data."""
 
     harms: list[Harm]
     unknowns: list[Unknown]
@@ -57,7 +57,10 @@ class WorkloadChecks:
                 self._selectors[target.namespace] = self._read_selectors(target.namespace)
 
     def finish(self, course: Course, earlier: list[Harm]) -> Result:
-        """earlier: the other harms. The result has them too, with the paths and backups of their volumes."""
+        """Finish the checks. earlier: the harms that were found elsewhere.
+
+        The result includes those harms, with the paths and backups of their volumes added.
+        """
         before = Moment.of(course, course.before, self._before)
         after = Moment.of(course, self._inventory.state, Outlines(self._inventory))
         touched = data_harms.touched_workloads(before, after)
@@ -90,7 +93,9 @@ class WorkloadChecks:
         return {(namespace, name_of(each)): each["spec"].get("selector") or {} for each in services}
 
     def _takeovers(self, before: Moment, after: Moment) -> dict[Ref, list[Ref]]:
-        """For each workload with lasting volumes, the new workloads that get requests of a Service that led to it."""
+        """For each workload with lasting volumes, the new workloads that take over requests from one of its
+        Services.
+        """
         added = sorted(after.outlines.workloads.keys() - before.outlines.workloads.keys())
         takeovers: dict[Ref, list[Ref]] = {}
         for namespace in {each.namespace for each in added} & self._selectors.keys():
@@ -142,12 +147,15 @@ def _claim_of(harm: Harm, before: Moment) -> Key | None:
 
 
 def _may_serve(moment: Moment, ref: Ref) -> bool:
-    """A single pod that probes no port is taken for a tool. Behind a Service, it is reported as `ungated`."""
+    """Whether a workload may be a server. A bare pod that probes no port counts as a tool.
+
+    If a Service selects such a pod, that is reported as `ungated` instead.
+    """
     return ref.kind != "Pod" or any(pod.program.gated_ports for pod in moment.pods.get(ref, {}).values())
 
 
 def _labels(moment: Moment, refs: list[Ref]) -> dict[Ref, dict[str, str]]:
-    """The labels of a pod of each workload that has one."""
+    """The labels of one pod of each workload that has pods."""
     return {ref: dict(pod.labels) for ref in refs for pod in list(moment.pods.get(ref, {}).values())[:1]}
 
 

@@ -27,7 +27,7 @@ class Findings:
 
     reasons: Mapping[Key, str] = field(default_factory=dict)  # Why a pod is Pending.
     refusals: Mapping[Ref, str] = field(default_factory=dict)  # Why a direct owner cannot create its pods.
-    earlier_refusals: frozenset[Ref] = frozenset()  # The owners for which that was so before the change.
+    earlier_refusals: frozenset[Ref] = frozenset()  # The owners whose pods were already refused before the change.
     rolled_back: Mapping[Ref, str] = field(default_factory=dict)  # Why each workload's new pods were Pending, or "".
 
 
@@ -38,7 +38,7 @@ class _Pods:
     preempted: int = 0
     up: int = 0
     restarted: int = 0
-    held: int = 0  # Terminating on a node that does not respond.
+    held: int = 0  # The pods that are terminating on a node that does not respond.
     pending: list[Key] = field(default_factory=list)
 
 

@@ -1,4 +1,4 @@
-"""The process that runs a plan's copy. It is a process of its own, because it makes its clock jump.
+"""The process that runs a plan's copy. The copy needs its own process, because it makes its clock jump.
 
 Each message is a line of JSON. A call is `{"call": NAME, ...arguments}`, and its reply has `result` or `error`. Before
 the reply, the child may ask `{"admit": POD}` or `{"sockets": [NODE, NAMESPACE]}`. plan_engine/__main__.py is the other

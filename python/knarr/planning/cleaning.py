@@ -20,7 +20,7 @@ from knarr.planning.node_images import IMAGES, summarize_images
 ADDRESSES: Final = "knarr.dev/real-addresses"
 #: The API version of an owner that was not copied. No server has it, so the garbage collector keeps the dependents.
 UNKNOWN_OWNER: Final = "not-copied.knarr.dev/v1"
-#: The finalizers that a controller of the copy removes. It never sees the others.
+#: The finalizers that a controller of the copy removes. The copy never sees other finalizers.
 _FINALIZERS: Final = (
     "foregroundDeletion",
     "orphan",
@@ -29,7 +29,7 @@ _FINALIZERS: Final = (
     "kubernetes.io/pvc-protection",
     resource_claims.FINALIZER,
 )
-#: Validation reads these annotations of a Secret. Any other may contain a copy of its values.
+#: Validation reads these annotations of a Secret. Any other annotation may contain a copy of its values.
 _PLAIN_ANNOTATIONS: Final = ("kubernetes.io/service-account.name", "kubernetes.io/service-account.uid")
 _LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 #: Nobody applies these kinds, and the records of their field managers are a third of their size.
@@ -104,7 +104,7 @@ class Cleaner:
         return metadata
 
     def _mask_address(self, address: str) -> str:
-        """An unreachable address that changes with the real one. One that returns from the copy stays as it is."""
+        """An unreachable address that changes with the real one. An address that is already masked stays as it is."""
         if address not in self._masks:
             network = _DISCARDED_RANGE if ":" in address else _RESERVED_RANGE
             digest = hmac.digest(self._key, address.encode(errors="replace"), "sha256")
@@ -113,7 +113,10 @@ class Cleaner:
         return address
 
     def _mask_secret(self, secret: Object) -> None:
-        """Equal values get equal masks. Fields that a Secret does not have may be misspelled ones, and are dropped."""
+        """Mask a Secret's values.
+
+        Equal values get equal masks. Unknown fields are dropped, because they may be misspelled data.
+        """
         for name in secret.keys() - {"apiVersion", "kind", "metadata", "type", "immutable", "data", "stringData"}:
             del secret[name]
         if "data" in secret:
@@ -144,7 +147,7 @@ class Cleaner:
     def _mask_encoded(self, encoded: str) -> str:
         """Mask a value in base64.
 
-        A mask is JSON, because some types of Secret require that. One that returns from the copy stays as it is.
+        A mask is JSON, because some types of Secret require that. A value that is already masked stays as it is.
         """
         encoded = "".join(encoded.split())  # Line breaks mean nothing in base64.
         if encoded not in self._masks:

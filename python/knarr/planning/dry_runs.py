@@ -35,7 +35,8 @@ class DryRuns:
 
     def __init__(self, real: HttpClient) -> None:
         self._real = real
-        self._written: set[tuple[str, str]] = set()  # The plural and the namespace; a Namespace is in itself.
+        # The plural and the namespace of each write. A Namespace counts as being in itself.
+        self._written: set[tuple[str, str]] = set()
         self._has_deleted = False
         self.unasked: set[str] = set()  # The resources for which a dry run was not possible.
 
@@ -61,7 +62,7 @@ class DryRuns:
         except ConnectionFailed:
             raise
         except ApiError as error:
-            # The pods that this one replaces still count for the real quota.
+            # The pods that this pod replaces still count for the real quota.
             return {} if is_quota_refusal(error.message) else {"refusal": error.message}
         return {} if admitted is None or self._has_written(_DEFAULTING, namespace) else {"pod": admitted}
 

@@ -8,7 +8,10 @@ class PlanError(Exception):
 
 
 class CommandStuck(Exception):
-    """The planned command waits for something that never happens. The message says for what, and may be empty."""
+    """The planned command waits for something that never happens.
+
+    The message names what it waits for, and may be empty.
+    """
 
 
 class NamespaceNotCopied(Exception):

@@ -8,7 +8,10 @@ from typing import Final, Literal, get_args
 from knarr.kits.text.wording import printable
 
 Impact = Literal["data", "lasting", "brief"]
-"""`data`: data is lost or out of reach. `lasting`: something stays down. `brief`: it ends by itself, as a restart."""
+"""`data`: data is lost or out of reach.
+
+`lasting`: something stays down. `brief`: the harm ends by itself, like a restart.
+"""
 
 IMPACTS: Final[tuple[Impact, ...]] = get_args(Impact)  # the worst first
 HARM_TYPES: Final = (

@@ -19,8 +19,8 @@ _CHECKS: Final = "some checks are skipped"
 _ENTRANCES: Final = "where addresses lead is not known in full"
 _REFERENCES: Final = "pods are assumed to find those that they use"
 
-#: The kinds that affect pods or entrances, each with the consequence of not reading it. They are listed in this order,
-#: dependents before owners, so that an object that is created meanwhile does not look like garbage.
+#: The kinds that affect pods or entrances, each with the consequence of not being able to read it. They are listed in
+#: this order, dependents before owners, so that an object that is created meanwhile does not look like garbage.
 COPIED: Final[dict[Resource, str]] = {
     resources.PODS: "",
     resources.REPLICA_SETS: "",

@@ -49,7 +49,7 @@ class _Write(NamedTuple):
 
     @property
     def is_dry_run(self) -> bool:
-        """Whether the command itself only tries it."""
+        """Whether the command itself asked for a dry run."""
         return "dryRun=" in self.path
 
 
@@ -160,7 +160,10 @@ class Mirror:
         return response
 
     def _transfer_fields(self, target: Target, write: _Write) -> Object:
-        """The first server-side apply of an object rewrites its field managers. No command sends another JSON patch."""
+        """Handle the JSON patch with which a first server-side apply rewrites the field managers.
+
+        No command sends any other.
+        """
         if any(each["path"] not in _BOOKKEEPING for each in write.body):
             raise PlanError("a JSON patch cannot be planned")
         if self._copied_resource(target):
@@ -198,7 +201,7 @@ class Mirror:
         except Invalid:
             if result is None:
                 raise
-        # The real server has accepted it, and may have other ranges or features.
+        # The real server has accepted the object, and may have other ranges or features.
         cleaned = clean(resource, result)
         if not write.is_dry_run:
             self._child.call("load", resource=resource_fields(resource), objects=[cleaned])
@@ -270,7 +273,9 @@ def _key(target: Target) -> Key:
 def _for_copy(
     resource: Resource, target: Target, write: _Write, before: Object | None, result: Object | None
 ) -> _Write:
-    """A write of the dry run's result, which has the webhooks' changes, or else the command's own."""
+    """The write for the copy: the dry run's result, which has the webhooks' changes, or else the command's own
+    write.
+    """
     # A dry run gives all Services the same address and port.
     if result is None or resource == resources.SERVICES or target.subresource:
         return write
@@ -287,7 +292,7 @@ def _content(item: Object) -> Object:
 
 
 def _without_version_of(current: Object | None, body: Any) -> Any:
-    """Remove a resourceVersion that the command has read from the copy, because the real server has others."""
+    """Remove a resourceVersion that the command has read from the copy, because the real server has other versions."""
     metadata = body.get("metadata") if isinstance(body, dict) else None
     if not metadata or not current or metadata.get("resourceVersion") != current["metadata"].get("resourceVersion"):
         return body

@@ -12,7 +12,7 @@ from knarr.kits.objects import annotations_of, at
 IMAGES: Final = "knarr.dev/real-images"
 _WHOLE: Final = "whole"
 _AGENT: Final = "knarr.dev/volumes"  # Every agent sets this annotation, and no kubelet does.
-#: A node lists at most so many images, and names of each. Source: kubelet's `nodeStatusMaxImages` and
+#: A node lists at most this many images, and this many names for each. Source: kubelet's `nodeStatusMaxImages` and
 #: `MaxNamesPerImageInNodeStatus`, and agent/node/image_status.py.
 _IMAGES_MAX: Final = 50
 _NAMES_MAX_OF_KUBELET: Final = 5

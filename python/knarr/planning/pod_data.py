@@ -13,13 +13,13 @@ from knarr.diagnosis.pod_facts import Facts, fetch_facts
 from knarr.planning.report import Harm, Unknown
 
 _REQUESTS_MAX: Final = 50
-_FAILURES_MAX: Final = 3  # Each may take a timeout.
+_FAILURES_MAX: Final = 3  # the most failed requests, because each may cost a timeout
 
 
 class EndedPod(NamedTuple):
     """A pod that a change ends.
 
-    paths: the paths of its own volumes, and whether each may hold data. Unless it is replaced, it only restarts.
+    paths: the paths of its own volumes, and whether each may hold data. A pod that is not replaced only restarts.
     """
 
     kind: str
@@ -39,7 +39,7 @@ def judge_ended_pods(
 
     Only knarr's nodes can be asked.
 
-    kept: a pod's uid and a path whose files the command saves.
+    kept: pairs of a pod's uid and a path whose files the command saves.
     """
     reports: dict[tuple[str, str], dict[str, Facts]] = {}
     failures = 0

@@ -11,7 +11,7 @@ from knarr.kits.text.wording import format_count, printable
 from knarr.planning.harm_types import IMPACTS
 from knarr.planning.report_records import Harm, ObjectChange, Unknown, WorkloadChange
 
-#: These assumptions hold for every plan, so the manual has them, and the text does not.
+#: These assumptions hold for every plan, so they are in the manual, and not in the report.
 STANDING_ASSUMPTIONS: Final = (
     "new pods become Ready",
     "stopped pods end in time",
@@ -110,7 +110,7 @@ def _workload_lines(report: Content) -> Iterator[str]:
     harmed = {each.title for each in report.harms}
     shown = sorted(report.workloads, key=lambda each: each.title not in harmed)[:_WORKLOADS_SHOWN_MAX]
     if not shown:
-        if not report.unknowns:  # What a plan cannot foresee may start or stop pods.
+        if not report.unknowns:  # An unknown consequence may start or stop pods.
             yield "No pod starts or stops."
         return
     rows = [("WORKLOAD", "READY NOW", "LOWEST", "AFTER", "PODS")]

@@ -27,8 +27,8 @@ OBJECTS_MAX: Final = 100_000
 _PAGE: Final = 250
 _LARGE_OBJECTS_PAGE: Final = 50
 _DEFAULT_SERVICE_RANGE: Final = "10.96.0.0/12"
-#: No pod uses Secrets of these types. Helm's are large, and the controller that restarts workloads writes its records
-#: anew.
+#: No pod uses Secrets of these types. Helm's Secrets are large, and the controller that restarts workloads writes its
+#: records anew.
 _SKIPPED_SECRETS: Final = ("helm.sh/release.v1", "knarr.dev/restart-record")
 _FILTERS: Final = {
     resources.SECRETS: {"fieldSelector": ",".join(f"type!={each}" for each in _SKIPPED_SECRETS)},
@@ -162,7 +162,10 @@ class Snapshot:
                 yield page["items"] or []
 
     def _is_wanted(self, resource: Resource, item: Object) -> bool:
-        """A volume whose claim was not read would be released."""
+        """Whether to copy an object.
+
+        A volume whose claim was not read is left out, because the copy would release it.
+        """
         if resource != resources.PERSISTENT_VOLUMES or not (claim := item["spec"].get("claimRef")):
             return True
         return self.coverage.has(resources.PERSISTENT_VOLUME_CLAIMS, claim.get("namespace", ""))
@@ -190,7 +193,7 @@ class Snapshot:
         return key in self._by_kind and self.coverage.has(self._by_kind[key], namespace)
 
     def _single_namespaces(self) -> Iterator[Object]:
-        """A user who may not list namespaces can often read their own."""
+        """Read the namespaces one by one. A user who may not list namespaces can often read their own."""
         for name in self.coverage.namespaces:
             try:
                 yield self._get(resources.NAMESPACES.path(name=name))
@@ -218,7 +221,7 @@ class Snapshot:
                 yield served.resource, self._cleaned(served.resource, items)
 
     def _custom_owners(self) -> Iterator[Batch]:
-        """The custom objects that own copied ones, so that deleting them has its effect."""
+        """The custom objects that own copied objects, so that deleting them has its effect."""
         while pending := sorted(self._referenced & self._custom.keys()):
             served = self._custom.pop(pending[0])
             if (items := self._custom_objects(served)) is not None:

@@ -1,4 +1,6 @@
-"""Objects that stand for those that were not read, so that the copy's controllers leave the others alone."""
+"""Substitutes for objects that were not read, so that the copy's controllers leave the objects that refer to them
+alone.
+"""
 
 from __future__ import annotations
 

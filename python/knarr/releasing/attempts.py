@@ -30,8 +30,11 @@ _LOCATION: Final = re.compile(rb"^location:(.*)", re.IGNORECASE | re.MULTILINE)
 
 
 class Answer(NamedTuple):
-    """state: `open` if the port accepts connections, `closed` if not, `untried` if that is not known.
-    status: of the HTTP response, or 0. detail: why there is no status."""
+    """The result of one attempt.
+
+    state: `open` if the port accepts connections, `closed` if not, `untried` if that is not known.
+    status: the HTTP status, or 0. detail: why there is no status.
+    """
 
     state: Literal["open", "closed", "untried"]
     status: int = 0
@@ -54,9 +57,10 @@ def try_address(address: str, check: Check) -> Answer:
 
 
 def try_pod(http: HttpClient, namespace: str, name: str, check: Check) -> Answer:
-    """Send a request through `portforward`. Unlike `proxy`, that passes any Host header and no NetworkPolicy stops it.
+    """Send a request through `portforward`. Unlike `proxy`, it passes any Host header, and no NetworkPolicy stops it.
 
-    It connects to the pod's loopback address, so the port may be open there and closed to others."""
+    It connects to the pod's loopback address, so the port may be open there and closed to others.
+    """
     errors: list[str] = []
     try:
         with _forwarded(http, PODS.path(namespace, name, "portforward"), check.port, errors) as connection:
@@ -111,7 +115,10 @@ def _exchange(connection: socket.socket, check: Check) -> Answer:
 
 
 def _read_location(connection: socket.socket, head: bytes) -> str:
-    """head: what has been read of the response."""
+    """Read a response's Location header.
+
+    head: what has been read of the response.
+    """
     while not _HEADERS_END.search(head) and len(head) < _HEADERS_BYTES_MAX:
         if not (data := connection.recv(_HEAD_BYTES_MAX)):
             break
@@ -133,7 +140,7 @@ def _discard_rest(connection: socket.socket) -> None:
 def _is_special(address: str) -> bool:
     """Whether an address is a special one that must not be tried.
 
-    Anybody may write an address into a Service, and a cloud's metadata service has a link-local one.
+    Anybody may write an address into a Service, and a cloud's metadata service has a link-local address.
     """
     try:
         parsed = ip_address(address)

@@ -25,7 +25,9 @@ Rollback = Literal["safe", "always", "never"]
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Options:
-    """timeout_seconds: for the preparation and the switch together. Going back gets at least the default.
+    """The user's options for a release.
+
+    timeout_seconds: for the preparation and the switch together. A rollback gets at least the default.
     accept: the impacts and types of harm that do not stop the release, as for `knarr plan`.
     say: gets lines of progress; warn gets warnings, without a prefix. Any thread may call them.
     stop: another thread sets it to interrupt the release, which then raises KeyboardInterrupt.
@@ -55,7 +57,7 @@ class Switch(Protocol):
         """The object to write in place of `item`: a copy with the gate's annotation, if it needs one."""
 
     def note_written(self, item: Object) -> None:
-        """Note the server's response to a write. A Job may end and delete itself before anybody looks."""
+        """Note the server's response to a write. A Job may end and delete itself before it is read."""
 
     def check(self, workloads: Sequence[Object]) -> None:
         """Fail if the new pods of these written workloads clearly cannot work. A caller's own wait calls it often."""
@@ -79,7 +81,7 @@ class Change(ABC):
     command: str
     #: The default namespace. A plan begins with it, if the user may not read all.
     namespace: str
-    #: Whether a failed release that has only created objects stays, so that its user can examine it.
+    #: Whether to keep a failed release that has only created objects, so that its user can examine it.
     keeps_first_release: bool = False
     #: Whether the caller has brought the images to their nodes already.
     has_images: bool = False
@@ -87,19 +89,19 @@ class Change(ABC):
     is_strict: bool = False
     #: Whether the change's steps tell the user when a workload is ready.
     shows_progress: bool = False
-    #: Set by a release that has worked: the entrances that gave 502 or 504 before it, and still do.
+    #: The entrances that gave 502 or 504 before the release, and still do. Set when the release has succeeded.
     bad_gateways: Sequence[str] = ()
 
     @abstractmethod
     def scope(self) -> Collection[ObjectRef]:
-        """The objects that it writes. Releases that have one in common take turns."""
+        """The objects that the change writes. Releases with a common object take turns."""
 
     @abstractmethod
     def writes(self) -> Sequence[Write]:
         """The change's objects, also the unchanged ones, with `apiVersion`, `kind` and `metadata.namespace`.
 
-        `before` is the live object, or None. `after` is the result of a dry run if one is possible, and otherwise the
-        object as it will be sent; None for a removal. A Job that is replaced has no uid in `after`, or another one.
+        `before` is the live object, or None. `after` is the result of a dry run if that is possible, and otherwise the
+        object as it will be sent; None for a removal. A Job that is replaced has no uid in `after`, or a new uid.
         """
 
     @abstractmethod
@@ -143,7 +145,7 @@ class Change(ABC):
         return []
 
     def must_follow(self, client: Object, replaced: Sequence[Object]) -> bool:
-        """Whether a workload is known to keep the address of one of these."""
+        """Whether a workload is known to keep the address of one of the `replaced` workloads."""
         return False
 
     def restart_warning(self, client: Object) -> str:

@@ -49,8 +49,9 @@ class CrashWatch:
         return None
 
     def seconds_until_kill(self, refs: Collection[ObjectRef]) -> float:
-        """How long a liveness probe may take to end a container of these workloads; 0 unless one has failed since its
-        pod became ready. With the default settings, that is longer than a release watches."""
+        """How long a liveness probe may take to end a container of these workloads; 0 unless such a probe has failed
+        since its pod became ready. With the default settings, that is longer than a release watches.
+        """
         probed = [pod for workload, pod in self._pods() if ref_of(workload) in refs and _liveness_seconds(pod)]
         ready = {uid_of(each): each for each in probed if is_ready(each)}
         seconds = [0.0]

@@ -35,7 +35,7 @@ def _program(workload: Object) -> Object:
 def started_containers(pod: Object, *, with_starting: bool) -> set[str]:
     """The names of a pod's containers that have run.
 
-    with_starting: also the containers that the node is about to start, because they may do so before an undo stops
+    with_starting: include the containers that are about to start, because they may run before an undo stops
     them.
     """
     statuses = container_statuses(pod)

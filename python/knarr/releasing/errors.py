@@ -29,7 +29,7 @@ class Fault(Exception):
 
 
 class Superseded(Exception):
-    """Another command has taken over the objects, so this one must write nothing more."""
+    """Another command has taken over the objects, so this command must write nothing more."""
 
 
 class ReleaseFailed(Exception):

@@ -69,7 +69,7 @@ class Failure:
         self._guard = guard
 
     def handle(self, error: Exception, entry: str, seen: Collection[ObjectRef]) -> ReleaseFailed:
-        """Go back if that is wanted and safe. Returns the report. seen: the workloads that have existed."""
+        """Roll back if that is wanted and safe. Returns the report. seen: the workloads that have existed."""
         ref = ref_of(error.item) if isinstance(error, Fault) and error.item else None
         ref = next((each for each in map(ref_of_write, self._writes) if ref and _is_same(each, ref)), ref)
         message = located(self._change, ref, error.message if isinstance(error, ApiError) else str(error))
@@ -88,8 +88,11 @@ class Failure:
         return ReleaseFailed(f"{message}\n{sequel}", "; ".join(hints), state, entry, details)
 
     def _diagnosis(self, ref: ObjectRef | None) -> Diagnosis | None:
-        """The diagnosis of an object, without the ways back that `why` offers, which take back only one object or step,
-        and without its advice to give the old pods the new configuration."""
+        """The diagnosis of an object, without two kinds of hint from `why`.
+
+        Its rollback commands take back only one object or step. Its advice to give the old pods the new configuration
+        does not fit a failed release.
+        """
         write = next((each for each in self._writes if ref_of_write(each) == ref), None)
         if write is None:
             return None
@@ -163,7 +166,7 @@ class Failure:
     def _is_first(self, changes: Sequence[Edit] | None) -> bool:
         """Whether the release has only created objects, also in its earlier runs.
 
-        It may have deleted their stuck pods.
+        Deleting their stuck pods does not count as a change.
         """
         if changes is None:
             return (
@@ -174,14 +177,17 @@ class Failure:
         return all(each == "create" for each in first.values()) and not self._turn.record.working
 
     def earlier_hold(self, entry: str) -> str:
-        """Why going back is not safe after the earlier runs, whose pods this one may replace. Raises ApiError."""
+        """Why going back is not safe after the earlier runs, whose pods this run may replace. Raises ApiError."""
         changes = going_back.entry_changes(self._http, entry)
         edited = {Key.of_change(each) for each in changes or ()}
         writes = [each for each in self._writes if changes is None or going_back.key_of(each) in edited]
         return next(self._reasons_to_hold(writes, None, set(map(ref_of_write, writes))), "")
 
     def _new_versions(self) -> Iterator[Write]:
-        """The writes of new versions, unless the release has not reached them or they run the same program."""
+        """The writes of new versions.
+
+        Left out are writes that were not reached, and those that keep the same program.
+        """
         for write in self._writes:
             if write.before and (is_new(write) or has_new_template(write)):
                 rollout = read_rollout(self._http, ref_of_write(write)) if runs_now(write.before) else None
@@ -210,14 +216,17 @@ class Failure:
                     yield f"the new version of {self._change.title(ref)} has run on {volume}"
 
     def _restarted_readers(self) -> Iterator[Object]:
-        """The readers that were restarted. They are restarted once more when their configuration goes back."""
+        """The workloads that were restarted for a changed configuration.
+
+        They are restarted once more when their configuration goes back.
+        """
         for write in readers(self._writes, are_restarted=True):
             rollout = read_rollout(self._http, ref_of_write(write))
             if rollout and write.before and not _is_unchanged(write.before, rollout.workload):
                 yield rollout.workload
 
     def _switched_workloads(self) -> Iterator[Object]:
-        """The workloads whose addresses change if they go back. Until a new pod is ready, the old ones stay."""
+        """The workloads whose addresses change if they are rolled back. Until a new pod is ready, the old ones stay."""
         for write in self._writes:
             if write.before and runs_now(write.before) and str(ref_of_write(write)) in self._turn.record.started:
                 rollout = read_rollout(self._http, ref_of_write(write))
@@ -230,7 +239,7 @@ class Failure:
         checks = self._checks()
         if changes is None:
             return going_back.restore(self._http, entry, self._writes, checks)
-        # The history has the values only of encrypted Secrets.
+        # The history keeps a Secret's values only if they are encrypted.
         lost = {Key.of_change(each) for each in changes if each.values_lost}
         secrets = [each for each in self._writes if each.resource == SECRETS and going_back.key_of(each) in lost]
         missing = going_back.restore(self._http, entry, secrets, checks)
@@ -273,11 +282,12 @@ class Failure:
             with suppress(NotFound):
                 items.append(finish(self._http.get(write.resource, write.name, write.namespace)))
         switching = Switching(self._http, replace(self._options, say=lambda _: None), self._change.title, self._guard)
-        switching.newcomers = set(map(ref_of, items))  # A pod that the release has made crash may still be backing off.
+        # Be patient: a pod that crashed in the release may still be backing off.
+        switching.newcomers = set(map(ref_of, items))
         lasting = (ref_of(each) for each in items if runs_now(each) and each["kind"] not in ("Job", "Pod"))
         awaited = set(only or (each for each in lasting if str(each) in self._turn.record.working))
-        # These workloads go back together with what they follow, so they may have found the address of the failed
-        # version.
+        # These workloads are rolled back together with their servers, so they may have cached the failed version's
+        # address.
         followers = {ref_of(each) for each in filter(has_rollouts, items) if self._change.must_follow(each, switched)}
         probes = self._probes(items) or Probes(self._http, [])
         stale_addresses = StaleAddresses(self._http, self._change, self._options, switching, probes)

@@ -18,9 +18,9 @@ from knarr.releasing.gates import template_of
 from knarr.releasing.problems import Problem
 from knarr.releasing.survey import list_all
 
-#: On a Node: the ports that its programs and pods use, such as `TCP/22,UDP/53`.
+#: On a Node: the ports that the host's programs and pods use, such as `TCP/22,UDP/53`.
 _LISTENING: Final = "knarr.dev/listening"
-#: On a Node: the prefix of the annotations that it has if the cluster has a pool of addresses.
+#: On a Node: the prefix of annotations that exist only if the cluster has a pool of addresses.
 _POOL_SUBNET: Final = "knarr.dev/pool-subnet"
 _HINT: Final = "publish another port"
 
@@ -28,9 +28,10 @@ Port = tuple[str, int]  # the protocol and the number
 
 
 def taken_ports(http: HttpClient, items: Sequence[Object], leaving: Sequence[Object] = ()) -> list[Problem]:
-    """The new ports of `items` that something else has, as far as the user may see. Raises ApiError.
+    """The new ports of `items` that are already in use, as far as the user may see. Raises ApiError.
 
-    leaving: the objects that the release removes. The client must be a blocking one."""
+    leaving: the objects that the release removes. The client must be a blocking one.
+    """
     if not any(_public_ports(each) or _host_ports(each) for each in items):
         return []
     ports = _Ports(http, [*items, *leaving])
@@ -47,7 +48,7 @@ class _Ports:
             services = [each for name in namespaces for each in list_all(http, SERVICES, name) or ()]
         self._services = {ref_of(each): each for each in services}
         self._holders: dict[Port, str] = {}
-        self._own: set[Port] = set()  # what the release's own objects have now
+        self._own: set[Port] = set()  # the ports that the release's own objects have now
         refs = set(map(ref_of, own))
         for ref, service in self._services.items():
             held = _node_ports(service) | (_balanced_ports(service) if self._is_on_nodes(service) else set())
@@ -102,7 +103,7 @@ def _uses(node: Object, port: Port) -> bool:
 def _is_bound(node: Object, address: str, port: Port) -> bool:
     """Whether a port is in use on a node.
 
-    A node does not report its loopback address, so that is tried if the node is this machine.
+    A node does not report its loopback address, so this tries that address if the node is this machine.
     """
     if address not in ("127.0.0.1", "::1") or port[0] != "TCP":
         return not address and _uses(node, port)

@@ -35,7 +35,7 @@ def leads_to(service: Object, workload: Object) -> bool:
 
 
 class Gates:
-    """before: the trials. routing: the Services and Ingresses as they will be."""
+    """Derives gates. before: the trials before the release. routing: the Services and Ingresses as they will be."""
 
     def __init__(self, before: Sequence[Trial], routing: Sequence[Object]) -> None:
         self._answered = [each for each in before if _has_answered(each)]
@@ -94,7 +94,8 @@ class Gates:
     def _port_by_name(self, trial: Trial, declared: set[int]) -> list[int]:
         """The ports to check for a Service without ports.
 
-        A port is still wanted if the new pod declares it. Without any declared port, a pod's only port is.
+        A port is checked if the new pod declares it. If no ports are declared, it is checked if it was the old pod's
+        only port.
         """
         if not trial.check:
             return []
@@ -116,7 +117,7 @@ def _is_published(service: Object) -> bool:
 def _check_at(trial: Trial, port: int) -> Check:
     """The check for a new pod's port.
 
-    A proxy may change a request, so only what the old pod itself answered is asked of the new one.
+    A proxy may change a request, so the new pod only has to match what the old pod answered directly.
     """
     status = trial.inside.status or (trial.outside.status if trial.key.kind == "published" else 0)
     if not (trial.check and 0 < status < 500):

@@ -40,7 +40,10 @@ def key_of(write: Write) -> Key:
 
 
 def entry_changes(http: HttpClient, entry: str) -> list[Change] | None:
-    """Newest first. None if the cluster keeps no history, or the user may not read it. Raises ApiError."""
+    """An entry's changes, newest first.
+
+    None if the cluster keeps no history, or the user may not read it. Raises ApiError.
+    """
     try:
         return finish(read_changes(http, entry=entry, secrets=True))
     except (Forbidden, HistoryUnavailable):
@@ -67,9 +70,9 @@ def is_last_edit(http: HttpClient, entry: str, changes: Sequence[Change], *, des
 
 
 def undo_entry(http: HttpClient, entry: str, seconds: float, checks: Checks, done: Collection[Key] = ()) -> list[str]:
-    """Returns what was not taken back. Raises ApiError.
+    """Undo an entry. Returns what was not taken back. Raises ApiError.
 
-    checks: those of the gate for a workload's earlier template. done: the objects to leave as they are.
+    checks: the gate's checks for a workload's earlier template. done: the objects to leave as they are.
     """
 
     def to_undo(changes: Sequence[Change]) -> list[Change]:

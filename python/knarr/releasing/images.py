@@ -34,7 +34,9 @@ PULL_HINT: Final = "correct the image's name, or the registry's login (docs/guid
 
 @dataclass(frozen=True, slots=True)
 class Waiting:
-    """on_pull: gets an image's name when a node takes a while for it. Any thread may call it.
+    """How to wait for pulls.
+
+    on_pull: gets an image's name when a node takes a while to pull it. Any thread may call it.
     stop: setting it raises KeyboardInterrupt.
     """
 
@@ -62,7 +64,7 @@ class NodeImage:
 
     @property
     def digest(self) -> str:
-        """The image's digest on the first node. Empty if any node has the image from elsewhere than a registry."""
+        """The image's digest on the first node. Empty if any node did not get the image from a registry."""
         digests = [each.digest for each in self.found]
         return digests[0] if digests and all(digests) else ""
 
@@ -72,7 +74,7 @@ class NodeImage:
 
     @property
     def failure(self) -> str:
-        """Why the release cannot work: no node gets the image, or one that runs the workload does not."""
+        """Why the release cannot work: no node gets the image, or a node that runs the workload does not get it."""
         lacking = self._reports_without_image()
         decisive = (each for each in lacking if len(lacking) == len(self.reports) or each.node in self.present)
         return next(map(self._describe, decisive), "")
@@ -112,7 +114,10 @@ class ImageProblem(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class PreparedImages:
-    """images: each workload, with its images by the container's name."""
+    """The images that were prepared.
+
+    images: each workload, with its images by the container's name.
+    """
 
     images: list[tuple[Object, dict[str, NodeImage]]]
 
@@ -131,7 +136,7 @@ def prepare_images(
 ) -> PreparedImages:
     """Pull as the pods of these workloads would. All objects have a kind and a namespace.
 
-    others: the release's objects, among which may be pull secrets and ServiceAccounts that are not written yet.
+    others: the release's objects, which may include pull secrets and ServiceAccounts that are not written yet.
     """
     wanted = [each for each in workloads if each["kind"] in POD_SPEC_PATHS and at(each, "spec", "replicas") != 0]
     with ThreadPoolExecutor(AT_ONCE) as pool:
@@ -140,7 +145,7 @@ def prepare_images(
 
 
 class ImageFinder:
-    """Asks for the images of one workload. pods: its present ones, if the caller knows them."""
+    """Asks for the images of one workload. pods: its present pods, if the caller knows them."""
 
     def __init__(
         self,
@@ -164,7 +169,8 @@ class ImageFinder:
     ) -> dict[str, NodeImage]:
         """The images, by the container's name. first: fields that replace those of the first container.
 
-        loaded_name: if an image was loaded under this name, the first container gets it under a tag that never moves.
+        loaded_name: if an image was loaded under this name, the first container gets that image under a tag that never
+        moves.
         """
         spec = self._pod["spec"]
         containers = [spec["containers"][0] | (first or {}), *spec["containers"][1:]]

@@ -16,10 +16,10 @@ GATEWAY_SECONDS: Final = 7.0
 OTHER_PORT_SECONDS: Final = 60.0
 START_SECONDS: Final = 120.0
 UNUSED_PORT_SECONDS: Final = 10.0
-#: A try may take longer than all these times.
+#: The fewest tries, because one try may take longer than all the times above.
 TRIES_MIN: Final = 3
 _GATEWAY_STATUSES: Final = (502, 503, 504)
-#: The wait for the rollouts has judged the pods already. Their node may be down.
+#: The codes for missing pods, which the wait for the rollouts has judged already. The pods' node may be down.
 _WITHOUT_PODS: Final = ("NoReadyPod", "NoEndpoints")
 _ENDS: Final = {
     "UnknownClass": "no ingress controller has the class {class}",
@@ -83,8 +83,9 @@ def of_new(
 ) -> list[Complaint]:
     """Judge the entrances of one Service or route that have no earlier answer to compare with.
 
-    Many programs use only some of their ports, so it fails only if none answers. One that did not answer before either
-    fails only with `is_strict`."""
+    Many programs use only some of their ports, so this fails only if no port answers. An entrance that did not answer
+    before either fails only with `is_strict`.
+    """
     complaints = []
     is_dead = not any(each.is_open for each in trials)
     for each in trials:
@@ -119,7 +120,7 @@ def is_bad_gateway(trial: Trial) -> bool:
 
 
 def is_erring(trial: Trial) -> bool:
-    """Whether hardly any application is meant to answer like this."""
+    """Whether the answer is an error that hardly any application gives on purpose."""
     return is_bad_gateway(trial) or (trial.outside.status or trial.inside.status) in (500, LOOP_STATUS)
 
 
@@ -140,7 +141,7 @@ def why_untried(trial: Trial) -> str:
 
 
 def _seconds_to_wait(trial: Trial, if_listening: float, if_silent: float = START_SECONDS) -> float:
-    """A program that has opened another port has probably finished its start."""
+    """How long to wait for a closed port. A program that has opened another port has probably finished its start."""
     code = trial.end.code if trial.end else ""
     if code in ("NotListening", "LoopbackOnly"):
         return if_listening if trial.listeners else if_silent

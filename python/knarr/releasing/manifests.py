@@ -54,7 +54,7 @@ _PREREQUISITES: Final = (
 
 
 class Manifest(NamedTuple):
-    """An object of a release. item: the object, with its name and, if its kind has one, its namespace."""
+    """An object of a release. item: the object, with its name and, for a namespaced kind, its namespace."""
 
     resource: Resource
     item: Object
@@ -75,10 +75,13 @@ class ManifestChange(Change):
 
     @abstractmethod
     def write(self, http: HttpClient, manifest: Manifest, *, is_trial: bool, is_dry_run: bool = False) -> Object:
-        """Create or update one object. is_trial: it is a dry run or on a plan's copy, so nothing is printed."""
+        """Create or update one object.
+
+        is_trial: the write is a dry run or goes to a plan's copy, so nothing is printed.
+        """
 
     def stale(self, live: Sequence[Object]) -> Sequence[Manifest]:
-        """The objects to remove. live: those of the manifests that exist."""
+        """The objects to remove. live: the existing objects of the manifests."""
         return ()
 
     def delete(self, http: HttpClient, manifests: Sequence[Manifest], *, is_trial: bool) -> None:
@@ -124,7 +127,10 @@ class ManifestChange(Change):
             return manifest.item
 
     def rehearse(self, rehearsal: Rehearsal) -> None:
-        """The order matters only to real containers. Objects of a kind that is not served yet are left out."""
+        """Write all objects to the plan's copy, where the order does not matter.
+
+        Kinds that are not served yet are left out.
+        """
         definitions = (each for each in self._writes.values() if each.resource == resources.CUSTOM_RESOURCE_DEFINITIONS)
         unserved = {each.name for each in definitions if is_changed(each)}
         for namespace in {each.ref.namespace for each in self._manifests if each.resource == resources.JOBS}:
@@ -151,7 +157,10 @@ class ManifestChange(Change):
         self.delete(self._http, self._removals, is_trial=False)
 
     def _goes_first(self, write: Write) -> bool:
-        """A new workload disturbs nothing, unless it gets the requests of a present Service."""
+        """Whether a write belongs to the first step.
+
+        A new workload does, unless an existing Service selects its pods.
+        """
         assert write.after is not None
         if is_routing(write.after):
             return only_opens(write)
@@ -162,7 +171,10 @@ class ManifestChange(Change):
         return is_unseen and write.resource != resources.JOBS
 
     def _follow_new_pods(self, switch: Switch) -> None:
-        """The old pods go as the new ones come, so their Service cannot wait for the end."""
+        """Switch a Service as soon as one of its new pods is ready.
+
+        It cannot wait for the end, because the old pods are going.
+        """
         serving = [
             each
             for each in self._writes.values()
@@ -199,7 +211,7 @@ def _rank(manifest: Manifest) -> int:
 
 
 def _claims(item: Object | None) -> set[tuple[str, str]]:
-    """The namespace and name of each claim that its pods can write to."""
+    """The namespace and name of each claim that an object's pods can write to."""
     rows = data_table([item] if item and runs_now(item) else []).items()
     return {(path.workload.namespace, row.claim) for path, row in rows if row.claim and not row.is_read_only}
 

@@ -26,7 +26,7 @@ _HINT = "move the data as the image's manual says. If you mean this, accept it w
 class MovedData:
     """Finds data that new images keep elsewhere.
 
-    Create this before the pull, which may replace a tag. The client must be a blocking one. Raises ApiError.
+    Create this before the pull, because a pull may move a tag. The client must be a blocking one. Raises ApiError.
     """
 
     def __init__(self, http: HttpClient, writes: Sequence[Write]) -> None:

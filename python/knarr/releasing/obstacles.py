@@ -80,7 +80,7 @@ def _ports(service: Object | None) -> set[tuple[int, str]]:
 
 
 def _routes_with_replaced_address(writes: Sequence[Write]) -> set[tuple[str, str, str]]:
-    """A host or path that goes while another one comes may be a typo, and only its user can tell."""
+    """The routes that lose one host or path and gain another. That may be a typo, and only the user can tell."""
     routes = [each for each in writes if is_routing(each.after or each.before or {})]
     earlier = {address for each in routes for address in _addresses(each.before)}
     later = {address for each in routes for address in _addresses(each.after)}

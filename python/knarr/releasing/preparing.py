@@ -30,11 +30,11 @@ from knarr.releasing.trial_pods import try_commands
 from knarr.releasing.writes import has_new_template, is_new, pod_spec_of, ref_of_write, stops_first
 
 _POLL_SECONDS: Final = 0.1
-_HOPELESS_BYTES: Final = 1 << 20  # such as 512m, which is half a byte
+_HOPELESS_BYTES: Final = 1 << 20  # A smaller limit is a typo, such as 512m, which is half a byte.
 
 
 class _Result(NamedTuple):
-    """stops: why the release must not begin."""
+    """The result of one check. stops: why the release must not begin."""
 
     stops: Sequence[str] = ()
     hint: str = ""
@@ -62,7 +62,10 @@ class Preparation:
         self._ended = threading.Event()
 
     def run(self, *others: Callable[[], object]) -> list[str]:
-        """Returns what could not be checked. others: more work to do meanwhile. Raises ReleaseFailed, ApiError."""
+        """Run the checks, and return what could not be checked.
+
+        others: more work to do meanwhile. Raises ReleaseFailed, ApiError.
+        """
         checks = [self._limits, self._plan, self._images, self._ports, *others]
         results: SimpleQueue[object] = SimpleQueue()
 

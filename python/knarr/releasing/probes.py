@@ -3,7 +3,7 @@
     probes = Probes(http, items)
     probes.try_before()
     probes.gate_for(workload)    what its new pods must answer before they get requests
-    probes.try_ahead(routes)     whether the pods answer to which these will lead
+    probes.try_ahead(routes)     whether the pods behind these routes answer
     probes.verify(clock)         when the routes have changed
 
 trials.py tries, and judging.py compares. The client must be a blocking one, and the methods raise ApiError.
@@ -38,11 +38,15 @@ _SOURCES: Final = ("Service", "Ingress", "HTTPRoute")
 
 @dataclass(slots=True)
 class Verification:
-    """untried: a sentence for each reason why entrances were not tried in full.
-    worse: each entrance that answers worse than before, also if that does not count yet.
+    """The result of trying the entrances.
+
+    untried: a sentence for each reason why entrances were not tried in full.
+    worse: each entrance that answers worse than before, even if that is no failure yet.
     bad_gateways: the public entrances whose proxy found no server before the release, and still finds none.
-    erring, still_erring: the public entrances that give an error, and did not answer before, or gave one too.
-    removed: the entrances that answered before, and that the release has removed."""
+    erring, still_erring: the public entrances that give an error. Before the release, the first did not answer, and the
+    second gave an error too.
+    removed: the entrances that answered before, and that the release has removed.
+    """
 
     failures: list[Problem] = field(default_factory=list)
     warnings: list[Problem] = field(default_factory=list)
@@ -85,7 +89,7 @@ class Probes:
         self._begin(survey, self._trials.run(survey, self._rows(survey, without=())))
 
     def save(self) -> list[Any]:
-        """What `try_before` has seen, for `json.dumps`."""
+        """The results of `try_before`, in a form for `json.dumps`."""
         return list(self._before.values())
 
     def restore(self, saved: Sequence[Any]) -> None:
@@ -111,7 +115,7 @@ class Probes:
         return [each for each in self._before.values() if each.check and each.is_open and self.reaches(each, workload)]
 
     def forget_faults(self) -> None:
-        """After a repair, each fault gets its whole time again."""
+        """Restart each fault's grace period, after a repair."""
         self._faulty_since = {}
         self._bad_tries.clear()
 
@@ -124,7 +128,8 @@ class Probes:
 
     def try_ahead(self, routes: Sequence[Object], clock: Clock) -> list[Problem]:
         """The entrances that would answer worse, because these routes lead to other pods or ports than the present
-        ones. Only the pods are judged: a controller has yet to see the routes."""
+        routes. Only the pods are judged: no controller has seen the routes yet.
+        """
         routes = [each for each in routes if each["kind"] in _SOURCES]
         while routes and any(map(_was_served, self._before.values())):
             present = Survey(self._http, self._namespaces)
@@ -148,9 +153,9 @@ class Probes:
         seconds_max: float = judging.START_SECONDS,
         say: Callable[[str], object] = lambda text: None,
     ) -> Verification:
-        """Try all entrances, and those with a fault again until it has gone or counts.
+        """Try all entrances, and repeat the faulty ones until the fault has gone or has lasted too long.
 
-        is_strict: whether an entrance can fail that did not answer before either.
+        is_strict: whether an entrance that did not answer before can fail the release.
         seconds_max: how long a new program may take to open its first port. say: is told of a long wait.
         """
         settled: dict[Key, Trial] = {}
@@ -205,7 +210,11 @@ class Probes:
                 yield Complaint(trial, text, judging.STATUS_SECONDS)
 
     def _removed(self, survey: Survey, after: dict[Key, Trial], faulty: Collection[Key]) -> list[Key]:
-        """A public entrance stands for its Service's own. The ports behind a mere name come and go with its pods."""
+        """The entrances that the release has removed.
+
+        A Service's internal entrance is left out if it had a public one. So are the ports of a Service without declared
+        ports, which come and go with its pods.
+        """
         lost = [each for key, each in self._before.items() if each.is_open and key not in after and key not in faulty]
         stopped = {each.source for each in lost if any(map(_is_scaled_to_zero, self._workloads_behind(each)))}
         kept = survey.items.keys() - self._leaving - stopped
@@ -302,7 +311,7 @@ class Probes:
 
 
 def _was_served(trial: Trial) -> bool:
-    """Whether a real container was behind it."""
+    """Whether a real container was behind the entrance."""
     return trial.is_open and bool(trial.target)
 
 
@@ -319,6 +328,6 @@ def _is_scaled_to_zero(workload: Object) -> bool:
 
 
 def _is_inner_node_port(survey: Survey, row: Entrance) -> bool:
-    """Nobody but a load balancer uses the node ports of its Service."""
+    """Whether a row is a node port of a LoadBalancer Service. Only the load balancer uses such a port."""
     is_node_port = row.key.kind == "published" and not row.addresses and row.key.name.endswith("of the nodes")
     return is_node_port and at(survey.items.get(row.source), "spec", "type") == "LoadBalancer"

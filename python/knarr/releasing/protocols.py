@@ -1,7 +1,7 @@
 """Decides whether a port may get an HTTP request.
 
-Other servers take one for an attack or for data: Redis warns, PostgreSQL logs an error, a log collector stores it and a
-printer prints it. So a port gets a request only if something says that it speaks HTTP.
+Other servers mistake a request for an attack or for data: Redis warns, PostgreSQL logs an error, a log collector stores
+it and a printer prints it. So a port gets a request only if something says that it speaks HTTP.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _FETCHERS: Final = re.compile(r"\b(curl|wget)\b|https?://")
 
 
 def protocol_of(pod: Object, number: int, service_port: Object | None = None) -> Protocol:
-    """What a container's port speaks. service_port: the entry of a Service that leads to it."""
+    """What a container's port speaks. service_port: the Service's port that leads to it."""
     service_port = service_port or {}
     if stated := service_port.get("appProtocol"):
         return _NAMES.get(stated.lower(), "tcp")

@@ -16,7 +16,10 @@ from knarr.releasing.writes import has_new_template, has_rollouts, is_new, pod_s
 
 
 def with_other_readers(http: HttpClient, writes: Sequence[Write]) -> list[Write]:
-    """These writes, and one that changes nothing for each other reader, so that it is watched too. Raises ApiError."""
+    """These writes, plus a no-op write for each other reader, so that the release watches that reader too.
+
+    Raises ApiError.
+    """
     changed = _changed_configuration(writes)
     own = {ref_of_write(each) for each in writes}
     others = [
@@ -31,7 +34,7 @@ def with_other_readers(http: HttpClient, writes: Sequence[Write]) -> list[Write]
 def readers(writes: Sequence[Write], *, are_restarted: bool) -> list[Write]:
     """The readers of changed configuration to which the release itself gives no new pods.
 
-    are_restarted: whether a controller does.
+    are_restarted: True selects the readers that a controller restarts, and False the others.
     """
     changed = _changed_configuration(writes)
     found = (each for each in writes if not is_new(each) and not has_new_template(each) and _reads(each, changed))

@@ -1,8 +1,8 @@
-"""The record of a release that has not ended well yet: a Lease in each of its namespaces.
+"""The record of a release that has not succeeded yet: a Lease in each of its namespaces.
 
-Its command renews it, so releases with a common object take turns. If the command is killed or leaves a failed release
-in place, the Lease stays, and the next release of those objects learns from it what worked before. The history does not
-record Leases, and `admin` in a namespace may write them.
+The running command renews the Lease, so releases with a common object take turns. If the command is killed or leaves a
+failed release in place, the Lease stays, and the next release of those objects learns from it what worked before. The
+history does not record Leases, and `admin` in a namespace may write them.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ Stage = Literal["preparing", "switching", "watching", "failed", "going-back"]
 class Record:
     """The record of a release. session: together with the user, it gives the id of the entry in the history.
     answers: how the entrances answered before the release; only probes.py reads it.
-    working, started: the workloads that worked before it, and those to which it has given new pods.
+    working, started: the workloads that worked before it, and the workloads to which it has given new pods.
     claims: the claims that existed before it, as NAMESPACE/NAME; None if they could not be listed.
     hold: why going back is not safe; "" if it is.
     """
@@ -61,7 +61,7 @@ class Turn:
     def __init__(self, http: HttpClient, scope: Collection[ObjectRef], record: Record) -> None:
         self.record = record
         self.forbidden: set[str] = set()  # the namespaces in which the user may not keep a Lease
-        self.is_lost = False  # Another command has taken over, while this one was suspended or cut off.
+        self.is_lost = False  # Another command took over while this command was suspended or cut off.
         self._http = http
         self._name = f"knarr-release-{record.session[:8]}"
         self._objects = set(map(str, scope))
@@ -72,7 +72,7 @@ class Turn:
         self._seen: dict[tuple[str, str], float] = {}  # when each version of another Lease was first seen
 
     def take(self, wait: Callable[[str, float], object]) -> Record | None:
-        """Returns the record that an earlier command has left, and carries it on until `record` is replaced.
+        """Take the turn. Returns the record of an earlier command, which stays in the Lease until `record` is replaced.
 
         wait: gets the user of a running release and the seconds to sleep. It raises to give up.
         """
@@ -88,7 +88,7 @@ class Turn:
             self.save()
             if set(map(_version, self._rivals())) <= set(map(_version, rivals)):
                 break
-            self._delete_own()  # Two have come at once, and each may have seen the other.
+            self._delete_own()  # Two commands started at once, and each may have seen the other.
             wait("", random.uniform(0, _POLL_SECONDS))
         for each in rivals:
             self._delete(each)
@@ -155,7 +155,8 @@ class Turn:
     def _is_held(self, lease: Object) -> bool:
         """Whether the Lease is still held.
 
-        Only a holder on this host has the same clock. Any other must be seen not to renew.
+        Only a holder on this host has the same clock. For any other holder, this must observe that the Lease is not
+        renewed.
         """
         holder = at(lease, "spec", "holderIdentity")
         age = time.time() - seconds_or_zero(at(lease, "spec", "renewTime"))

@@ -44,7 +44,7 @@ _REPLAY_SECONDS: Final = 10.0
 class Rollout:
     """A workload and its pods.
 
-    new_pods: the pods of the present template. Until the controller has seen that, all pods count as old.
+    new_pods: the pods of the present template. Until the controller has seen that template, all pods count as old.
     """
 
     workload: Object
@@ -96,7 +96,10 @@ class Rollout:
 
     @property
     def stopping_pods(self) -> list[Object]:
-        """Includes new pods, because after an undo a stopping pod may have the current template."""
+        """The pods that are stopping.
+
+        This includes new pods, because after an undo a stopping pod may have the current template.
+        """
         return [each for each in (*self.old_pods, *self.new_pods) if not is_active(each) and not has_ended(each)]
 
 

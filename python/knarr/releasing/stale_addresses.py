@@ -1,4 +1,4 @@
-"""Restarts the programs that keep the address of a pod that a release, or its way back, has replaced.
+"""Restarts the programs that keep the address of a pod that a release, or its rollback, has replaced.
 
 The name of a Compose service leads to its pods' own addresses, and a proxy such as nginx resolves it only at its start.
 That shows only when the old pod has stopped, which may be half a minute after the switch.
@@ -34,13 +34,13 @@ def _status(trial: Trial) -> int:
 def without_paths(checks: Iterable[Check]) -> list[Check]:
     """The checks with their ports only, for the gate of a mere restart.
 
-    To hold such a pod for its status would only keep one with a dead address.
+    Holding the new pod for a bad HTTP status would only keep the old pod, which has a dead address.
     """
     return list(dict.fromkeys(Check(each.port) for each in checks))
 
 
 class StaleAddresses:
-    """A suspect is restarted at most once. The methods raise Fault and ApiError."""
+    """Restarts the suspects, each at most once. The methods raise Fault and ApiError."""
 
     def __init__(
         self, http: HttpClient, change: Change, options: Options, switching: Switching, probes: Probes
@@ -68,13 +68,13 @@ class StaleAddresses:
     def _is_suspect(self, client: Object, replaced: Sequence[Object]) -> bool:
         """Whether a client may have kept a replaced pod's address.
 
-        Only a server of HTTP would show its fault to a trial.
+        Only HTTP servers count, because a trial cannot see the fault in other programs.
         """
         servers = (each for each in replaced if ref_of(each) != ref_of(client) and self._probes.trials_before(each))
         return any(map(_status, self._probes.trials_before(client))) and any(servers)
 
     def _follow(self, replaced: Sequence[Object], clients: Sequence[Object]) -> None:
-        """A restart changes an address too, so a proxy in front of another one comes after it."""
+        """Restart clients in order. A restart changes an address too, so a proxy restarts after any proxy behind it."""
         self._since = time.monotonic()
         self._replaced += [each for each in replaced if self._probes.trials_before(each)]
         known = [each for each in clients if self._change.must_follow(each, replaced)]
@@ -88,7 +88,7 @@ class StaleAddresses:
 
     @property
     def may_be_hidden(self) -> bool:
-        """Whether an entrance may answer only because an old pod still runs."""
+        """Whether an old pod that still runs may be the only reason that an entrance answers."""
         for workload in self._replaced if self._suspects else ():
             rollout = read_rollout(self._http, ref_of(workload))
             for pod in rollout.stopping_pods if rollout else ():
@@ -101,7 +101,8 @@ class StaleAddresses:
     def repair(self, trials: Sequence[Trial], *, only_gateways: bool) -> bool:
         """Restart the suspects behind these bad entrances. Returns whether there was any.
 
-        only_gateways: leave those that answer with an error of their own, which a new version may have caused."""
+        only_gateways: skip the entrances that answer with an error of their own, which a new version may have caused.
+        """
         trials = [each for each in trials if each.is_open and (_status(each) in _NO_UPSTREAM or not only_gateways)]
         found = [each for each in self._suspects if any(self._probes.reaches(x, each) for x in trials)]
         if not found:

@@ -29,7 +29,7 @@ T = TypeVar("T")
 
 POLL_SECONDS: Final = 0.2
 OTHER_ANSWER: Final = "if it is meant to answer differently now, use --accept entrance"
-#: If no container of a new pod has started for this long, `why` decides whether that is a fault or only slow.
+#: If no container of a new pod has started for this long, `why` decides whether the start has failed or is only slow.
 _STALL_SECONDS: Final = 15.0
 #: A restart on change begins about seven seconds after the change, and never on Kubernetes.
 _RESTART_SECONDS: Final = 20.0
@@ -41,7 +41,7 @@ class Switching:
     def __init__(
         self, http: HttpClient, options: Options, title: Callable[[ObjectRef], str], guard: Callable[[], object]
     ) -> None:
-        """guard: raises if this command must not go on."""
+        """guard: a function that raises if this command must not go on."""
         self.followed: set[ObjectRef] = set()
         self.newcomers: set[ObjectRef] = set()  # Nothing that worked before depends on these workloads.
         # For each workload: its template as the server stores it, and the checks.
@@ -82,7 +82,7 @@ class Switching:
             self.rollouts[ref_of(item)] = Rollout(item, [], [])
 
     def note_old_ports(self, rollout: Rollout) -> None:
-        """Note the ports on which the old pods listen, before the first write. Only knarr's nodes tell."""
+        """Note the ports on which the old pods listen, before the first write. Only knarr's nodes report them."""
         pod = next((each for each in (*rollout.new_pods, *rollout.old_pods) if is_ready(each)), None)
         if pod is not None:
             with suppress(ApiError, ValueError, TypeError, KeyError, AttributeError):
@@ -107,7 +107,10 @@ class Switching:
             self.sleep(POLL_SECONDS)
 
     def await_restarts(self, workloads: Sequence[Object]) -> None:
-        """Wait until a controller has restarted these for their new configuration. workloads: as they were before."""
+        """Wait until a controller has restarted these workloads for their new configuration.
+
+        workloads: as they were before.
+        """
         end = time.monotonic() + _RESTART_SECONDS
         for workload in workloads:
             ref = ref_of(workload)
@@ -147,7 +150,7 @@ class Switching:
         return [ref for ref in self.followed if ref[1:] in names or (ref.kind, "", ref.name) in names]
 
     def look(self, refs: Collection[ObjectRef]) -> bool:
-        """Fail if the new pods of these workloads clearly cannot work. Returns False if the server is away."""
+        """Fail if the new pods of these workloads clearly cannot work. Returns False if the server is unavailable."""
         self._guard()
         try:
             for ref in sorted(refs):
@@ -159,7 +162,7 @@ class Switching:
         return True
 
     def retry_read(self, read: Callable[[], T]) -> T:
-        """Repeat a step that writes nothing while the server is away."""
+        """Run a read-only step, and repeat it while the server is unavailable."""
         while True:
             try:
                 result = read()
@@ -198,7 +201,7 @@ class Switching:
             if now - self._since.setdefault((ref, each.key), now) >= each.seconds:
                 raise Fault(f"{self._title(ref)} {each.text}", rollout.workload, OTHER_ANSWER if each.is_answer else "")
         self._ask_about_stalled_pod(ref, rollout)
-        # While a new pod is unready, the new template must not reach the data of another one.
+        # Delete stuck pods only while all new pods are ready. A broken template must not reach the data of more pods.
         is_stuck = all(map(is_ready, rollout.new_pods)) and not all(map(is_ready, rollout.old_pods))
         if ref.kind == "StatefulSet" and is_stuck:
             with suppress(Forbidden):
@@ -212,7 +215,7 @@ class Switching:
         return last if last and (last.is_done or condition(last.workload, "Failed", "True")) else None
 
     def _ask_about_stalled_pod(self, ref: ObjectRef, rollout: Rollout) -> None:
-        """A volume that cannot be mounted shows only in Events."""
+        """Ask `why` about a pod that does not start. A volume that cannot be mounted shows only in Events."""
         pod = next((each for each in rollout.new_pods if _is_being_created(each)), None)
         if pod is None or rollout.stopping_pods:
             return

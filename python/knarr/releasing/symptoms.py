@@ -16,7 +16,7 @@ RESTARTS_MAX: Final = 3
 _NO_IMAGE: Final = ("ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
 _NO_START: Final = ("CreateContainerConfigError", "CreateContainerError", "RunContainerError")
 _BRIEF_SECONDS: Final = 5.0
-#: How long a pod may give a wrong answer. It is longer while old pods serve, because waiting then costs nothing.
+#: How long a pod may give a wrong answer. The limit is longer while old pods serve, because waiting then costs nothing.
 _PATIENCE_SECONDS: Final = 20.0
 _WARMING_UP: Final = (502, 503, 504)
 
@@ -27,11 +27,14 @@ class Symptom(NamedTuple):
     key: str
     text: str
     seconds: float = 0.0
-    is_answer: bool = False  # The gate holds the pod for an answer that its user may have meant.
+    is_answer: bool = False  # The gate holds the pod because of an answer that may be intended.
 
 
 def symptoms(rollout: Rollout, restarts_max: int, old_ports: Collection[int]) -> Iterator[Symptom]:
-    """restarts_max: after this many restarts, the next exit counts. old_ports: those on which old pods listened."""
+    """The symptoms of a rollout's new pods.
+
+    restarts_max: after this many restarts, the next exit counts. old_ports: the ports on which old pods listened.
+    """
     workload = rollout.workload
     yield from _of_workload(workload)
     failed = [pod for pod in rollout.new_pods if at(pod, "status", "phase") == "Failed"]
@@ -97,9 +100,10 @@ def _of_container(pod: Object, status: Object, restarts_max: int) -> Iterator[Sy
 
 
 def must_not_exit(pod: Object, name: str, *, is_server: bool = False) -> bool:
-    """Whether even the code 0 is a crash. Many programs exit with it when a probe has them stopped.
+    """Whether even exit code 0 counts as a crash. Many programs exit with 0 when a failed probe stops them.
 
-    is_server: whether an entrance leads to the pod. That says nothing about one of several containers."""
+    is_server: whether an entrance leads to the pod. This is ignored for a pod with several containers.
+    """
     container = container_named(pod, name) or {}
     has_signs = any(map(container.get, ("ports", "readinessProbe", "livenessProbe", "startupProbe")))
     return _must_keep_running(pod, name) and (has_signs or (is_server and len(pod["spec"]["containers"]) == 1))
@@ -113,7 +117,7 @@ def _must_keep_running(pod: Object, name: str) -> bool:
 def _is_wrong_answer(hold: Hold, old_ports: Collection[int]) -> bool:
     """Whether a held pod gives a wrong answer, and is not merely slow.
 
-    A slow starter may open another port first, such as one for metrics. Its predecessor then had both.
+    A slow starter may open another port first, such as a metrics port. The old pod then listened on both.
     """
     if hold.reason is HoldReason.NOT_LISTENING:
         open_ports = {int(port) for each in hold.detail.split(", ") if (port := each.rpartition(":")[2]).isdecimal()}

@@ -49,14 +49,18 @@ from knarr.releasing.writes import (
     runs_now,
 )
 
-#: A release that was cut off while it only watched has proved itself after this time.
+#: A release that was interrupted in its final watch counts as successful after this time.
 _PROVEN_SECONDS: Final = 3600.0
 
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """entry: the id in the history. unchecked: sentences, which `Options.warn` has got too.
-    unknowns: what it has changed without seeing the outcome, unless that is accepted. The caller must tell its user."""
+    """The result of a release.
+
+    entry: its id in the history.
+    unchecked: sentences about what was not checked. `Options.warn` has got them too.
+    unknowns: the changes whose outcome was not seen, unless they are accepted. The caller must tell its user.
+    """
 
     entry: str
     is_changed: bool
@@ -204,7 +208,10 @@ class _Transaction:
         return Outcome(self._entry, is_needed, tuple(self._unchecked), unaccepted)
 
     def _starting_workloads(self, present: dict[ObjectRef, Rollout]) -> list[Write]:
-        """The workloads whose new pods must work. Another command's rollout counts only if there is nothing else."""
+        """The workloads whose new pods must work.
+
+        Another command's rollout counts only if this release changes nothing.
+        """
         workloads = [each for each in self._writes if each.after and runs_now(each.after)]
         started = self._turn.record.started
         own = [
@@ -236,7 +243,7 @@ class _Transaction:
             record.claims = self._list_claims()
         refs = list(map(ref_of_write, starting))
         record.started = sorted({*record.started, *map(str, refs)})
-        # Any other workload counts only if it worked, so that a fault that was there before stops nothing.
+        # Any other workload counts only if it worked, so that an earlier fault does not stop the release.
         others = (
             ref_of_write(each) for each in self._writes if each.after and runs_now(each.after) and is_changed(each)
         )
@@ -295,7 +302,7 @@ class _Transaction:
     def _watched(self, present: dict[ObjectRef, Rollout]) -> list[Object]:
         """The workloads to watch.
 
-        Another workload's change or a new ConfigMap can also break one that keeps its pods.
+        Another workload's change or a new ConfigMap can also break a workload that keeps its pods.
         """
         steady = {ref for ref, rollout in present.items() if rollout.is_steady}
         watched = self._switching.followed | steady

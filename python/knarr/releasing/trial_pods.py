@@ -35,7 +35,7 @@ _CONTAINER_FIELDS: Final = ("name", "image", "imagePullPolicy", "securityContext
 
 
 def try_commands(http: HttpClient, writes: Sequence[Write], stop: Event) -> tuple[list[Problem], list[ObjectRef]]:
-    """The workloads that lack their command, and those for which that stays open. Raises ConnectionFailed."""
+    """The workloads that lack their command, and those that could not be checked. Raises ConnectionFailed."""
     with ThreadPoolExecutor(AT_ONCE) as pool:
         results = list(pool.map(lambda each: _try(http, each, stop), writes))
     untried = [
@@ -77,7 +77,7 @@ def _containers(workload: Object) -> list[Object]:
 
 
 def _new_programs(http: HttpClient, before: Object, after: Object) -> dict[str, str]:
-    """By container: what the user has told it to run, unless the same image runs that already."""
+    """The command of each container, unless the same image runs that command already."""
 
     def start_of(container: Object) -> tuple[str, list[str]]:
         return container.get("image", ""), (container.get("command") or container.get("args") or [])[:1]
@@ -125,7 +125,7 @@ def _trial_pod(workload: Object, programs: dict[str, str], node: str) -> Object:
 
 
 def _run(http: HttpClient, wanted: Object, stop: Event) -> dict[str, Object]:
-    """How each container has ended, as far as it has."""
+    """Run the trial pod. Returns how each container has ended, for those that have."""
     namespace = namespace_of(wanted)
     name = name_of(finish(http.create(PODS, wanted, namespace)))
     end = time.monotonic() + _TRIAL_SECONDS

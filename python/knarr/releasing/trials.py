@@ -41,7 +41,7 @@ _CLIENT_CODES: Final = ("ClientNotAllowed", "EgressNotAllowed", "DnsNotAllowed")
 
 
 class Trial(NamedTuple):
-    """What an entrance did. The first three fields are those of its row.
+    """What an entrance did. The first three fields come from its row.
 
     end: where the table says that its way ends.
     target: identifies the pods and the port that it leads to; "" if no real container is behind it.
@@ -64,7 +64,10 @@ class Trial(NamedTuple):
 
     @property
     def is_open(self) -> bool:
-        """A real status outweighs the table. If some pods have the port and others do not, it is not open."""
+        """Whether the entrance answers.
+
+        A real HTTP status overrides the table. If only some pods have the port, it is not open.
+        """
         return self.end is None or (self.end.link != "pod" and 0 < self.outside.status < 400)
 
     @property
@@ -98,7 +101,7 @@ class _Attempts(NamedTuple):
 
 
 class Trials:
-    """Remembers what would be in vain or annoying to repeat."""
+    """Tries entrances, and remembers which attempts are useless or intrusive to repeat."""
 
     def __init__(self, http: HttpClient) -> None:
         self._http = http
@@ -107,7 +110,9 @@ class Trials:
         # The protocols of the entrances that answered over HTTP before the release.
         self._protocols: dict[Key, Protocol] = {}
         self._unreachable: set[Key] = set()
-        self._connected: set[Key] = set()  # without HTTP, since the release. Their sockets tell the rest.
+        # The entrances without HTTP that have accepted a connection since the release. Later trials only read their
+        # sockets.
+        self._connected: set[Key] = set()
 
     def remember(self, trials: Sequence[Trial]) -> None:
         """Remember the trials from before the release."""
@@ -249,7 +254,7 @@ def _end_of(row: Entrance) -> Obstacle | None:
 
 
 def _first_pod(survey: Survey, row: Entrance) -> tuple[Target, Pod] | None:
-    """The ready pod that started last, so that it is a new one."""
+    """The ready pod that started last, which is therefore a new pod."""
     pods = [
         (target, pod)
         for target in row.way.targets
@@ -267,14 +272,17 @@ def _service_port(survey: Survey, row: Entrance) -> Object | None:
 
 
 def _public_address(survey: Survey, row: Entrance, pod: Object) -> tuple[str, int]:
-    """Where a user connects; "" for an entrance inside the cluster. The pod's own node is known to work."""
+    """Where a user connects; "" for an entrance inside the cluster.
+
+    The pod's own node is used, because it is known to work.
+    """
     node = at(pod, "status", "hostIP") or ""
     if row.key.kind == "route":
         url = urlsplit(row.key.name)
         addresses, port = _route_addresses(survey, survey.items[row.source]), url.port or _PORTS.get(url.scheme, 0)
     elif row.key.kind == "published" and row.key.name.startswith("port "):
         addresses, port = list(row.addresses) or [node], published_port(row.key)
-    elif row.key.kind == "published":  # A port on a node's loopback address is not on this machine's.
+    elif row.key.kind == "published":  # A node's loopback address cannot be reached from here.
         addresses, port = list(row.addresses), published_port(row.key)
     else:
         return "", 0

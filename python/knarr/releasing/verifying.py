@@ -79,9 +79,9 @@ class Verifying:
     def watch(
         self, workloads: Sequence[Object], awaited: set[ObjectRef], seconds: float, remove: Callable[[], object]
     ) -> None:
-        """remove: is called once, when the entrances have answered.
+        """Watch the workloads. `remove` is called once, when the entrances have answered.
 
-        A new workload may exit while another one is still starting. The watch then begins again when it is back.
+        A new workload may exit while another one is still starting. The watch begins again when it has restarted.
         """
         switching = self._switching
         crashes = self._begin(workloads)
@@ -129,7 +129,7 @@ class Verifying:
     def check_still_in_place(self, writes: Sequence[Write]) -> None:
         """Check that the new templates are still in place.
 
-        Otherwise it would be the earlier version that has passed the checks.
+        Otherwise the checks may have tested the earlier version.
         """
         for write in filter(has_new_template, writes):
             assert write.before is not None
@@ -155,7 +155,7 @@ class Verifying:
     def unknowns(self) -> list[Unknown]:
         """The unknowns for entrances that answer with an error.
 
-        An error is no failure without a better answer from before, because other paths may work.
+        Such an error fails the release only if the entrance answered better before, because other paths may work.
         """
         erring = [*self._last.erring, *(self._last.still_erring if self._change.is_strict else ())]
         return [unknown("entrance", ref_of(each.item), f"whether any path works: {each.text}") for each in erring]

@@ -14,7 +14,7 @@ from knarr.planning.writes import Write
 
 RESTARTED_AT: Final = "kubectl.kubernetes.io/restartedAt"
 _ROUTING_KINDS: Final = ("Service", "Ingress", "NetworkPolicy", "Gateway", "ListenerSet", *ROUTE_KINDS)
-#: In these lists, an additional item lets less through.
+#: In these lists, each additional item lets less traffic through.
 _NARROWING_LISTS: Final = ("except", "matchExpressions", "policyTypes")
 
 
@@ -44,7 +44,7 @@ def has_rollouts(item: Object) -> bool:
 
 
 def deletes_itself(item: Object) -> bool:
-    """Whether an object is a Job that goes when it has ended."""
+    """Whether an object is a Job that is deleted when it has ended."""
     return at(item, "spec", "ttlSecondsAfterFinished") is not None
 
 
@@ -78,7 +78,7 @@ def is_mere_restart(write: Write) -> bool:
 
 
 def stops_first(workload: Object) -> bool:
-    """Whether a workload has a moment without any pod in a rollout, or keeps data in each of them."""
+    """Whether a workload has a moment without any pod in a rollout, or keeps data in each pod."""
     spec = workload["spec"]
     if workload["kind"] == "Deployment":
         return at(spec, "strategy", "type") == "Recreate" or at(spec, "strategy", "rollingUpdate", "maxSurge") in (
@@ -91,7 +91,10 @@ def stops_first(workload: Object) -> bool:
 
 
 def only_opens(write: Write) -> bool:
-    """Whether a Service or a policy lets through all that it did before. New pods may need what it adds."""
+    """Whether a Service or a policy still lets through everything that it did before.
+
+    New pods may need what it adds.
+    """
     assert write.after is not None
     if write.resource.kind == "Service":
         return write.before is None or _includes(write.after["spec"], write.before["spec"])

@@ -66,7 +66,7 @@ impl Attribute {
 pub struct DeviceVariable<'a>(Result<Val<'a>, String>);
 
 impl<'a> DeviceVariable<'a> {
-    /// An attribute or capacity whose name has no domain is in that of the driver.
+    /// An attribute or capacity whose name has no domain is in the driver's domain.
     pub fn new(
         driver: &'a str,
         is_shareable: bool,

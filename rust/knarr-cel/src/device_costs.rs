@@ -25,7 +25,8 @@ pub fn compile_pattern(source: &str, work: &mut u64) -> Result<Regex, String> {
     result
 }
 
-/// To ignore case, the parser visits each character of a class. For a wide class that takes milliseconds.
+/// The cost of parsing a pattern. To ignore case, the parser visits each character of a class. For a wide class that
+/// takes milliseconds.
 fn parsing_cost(pattern: &str) -> u64 {
     const WIDE_CLASS_COST: u64 = 100_000;
     const WIDE_CLASSES: [&str; 9] = [r"\p", r"\P", r"\x{", r"\u", r"\U", r"\D", r"\S", r"\W", "[:^"];

@@ -38,8 +38,8 @@ impl Budget {
         if self.is_exhausted() { Err(Failure::SearchLimit) } else { Ok(()) }
     }
 
-    /// The part of the budget that one node may use. It shrinks towards the free steps, so that any number of hard
-    /// nodes leaves enough for an easy one. Only an expensive selector, which is not interrupted, exhausts the whole
+    /// The part of the budget that one node may use. It shrinks towards the free steps, so that an easy node still gets
+    /// enough after any number of hard ones. Only an expensive selector, which is not interrupted, exhausts the whole
     /// budget.
     pub(crate) fn part_for_node(&self) -> Self {
         Self::new(if self.is_exhausted() { 0 } else { self.left / 4 + DEVICE_SEARCH_FREE_STEPS / 2 })

@@ -63,7 +63,7 @@ pub struct Capacity {
 #[derive(Clone, Debug)]
 struct RequestPolicy {
     default: Option<Quantity>,
-    /// In ascending order. A policy has either these or a range.
+    /// The valid values, in ascending order. A policy has either values or a range.
     values: Vec<Quantity>,
     min: Option<Quantity>,
     max: Option<Quantity>,

@@ -8,7 +8,8 @@ use knarr_value::{Str, Value};
 use crate::capacity::Amounts;
 use crate::{Allocation, Failure, field, flag, selectors, text, texts};
 
-/// An allocation repeats them for each device. Kubernetes documents this limit, but its validation does not check it.
+/// The most tolerations per request. An allocation repeats them for each device. Kubernetes documents this limit, but
+/// its validation does not check it.
 const TOLERATIONS_MAX: usize = 16;
 
 /// The API's limit for the length of a prioritized list.
@@ -48,7 +49,7 @@ pub struct Alternative {
 
 #[derive(Clone, Debug)]
 pub struct Constraint {
-    /// Empty means all.
+    /// The requests that the constraint applies to. Empty means all.
     pub requests: Vec<Str>,
     pub attribute: Str,
     /// Whether the values must differ, rather than match.
@@ -142,7 +143,7 @@ impl Alternative {
         self.name.split_once('/').map_or(&self.name, |(_, subrequest)| subrequest)
     }
 
-    /// Whether the `requests` of a constraint or configuration include this one. An empty list includes all.
+    /// Whether the `requests` of a constraint or configuration include this alternative. An empty list includes all.
     pub fn is_among(&self, names: &[Str]) -> bool {
         let request = self.request_name();
         names.is_empty() || names.iter().any(|name| *name == self.name || name == request)

@@ -6,7 +6,7 @@ use knarr_value::Str;
 
 use crate::allocation::DEVICES_MAX;
 
-/// The messages are those of kube-scheduler.
+/// Why an allocation failed. The messages match kube-scheduler's.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum Failure {
     /// The node lacks devices. [`crate::Inventory::explain`] says which.
@@ -20,7 +20,7 @@ pub enum Failure {
     SearchLimit,
     #[error("request {request}: device class {class} does not exist")]
     MissingClass { request: Str, class: Str },
-    /// An error that ends the attempt on all nodes, such as that of a selector.
+    /// An error that ends the attempt on all nodes, such as a selector's error.
     #[error("{0}")]
     Invalid(String),
 }

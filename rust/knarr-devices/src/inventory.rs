@@ -83,7 +83,7 @@ impl Inventory {
         self.classes.values().map(Arc::as_ref)
     }
 
-    /// The class that serves an extended resource. Of several, the newest wins, and then the first by name.
+    /// The class that serves an extended resource. If there are several, the newest wins, and then the first by name.
     pub fn class_for_resource(&self, resource: &str) -> Option<&Class> {
         if let Some(name) = resource.strip_prefix(CLASS_RESOURCE_PREFIX) {
             return self.class(name);

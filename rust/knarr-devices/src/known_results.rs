@@ -20,7 +20,8 @@ impl KnownResults {
         self.0.iter().map(|slot| slot.load(Relaxed))
     }
 
-    /// Replaces an arbitrary result if all slots are taken. Replacing the oldest would always miss in a cycle.
+    /// Adds a result. If all slots are taken, it replaces an arbitrary one: replacing the oldest would always miss when
+    /// selectors come in a cycle.
     pub fn insert(&self, code: u64) {
         let arbitrary = || self.codes().fold(code, |hash, known| mix(hash ^ known)) as usize % self.0.len();
         self.0[self.codes().position(|known| known == 0).unwrap_or_else(arbitrary)].store(code, Relaxed);

@@ -9,7 +9,7 @@
 //!          once a pod         once a node           best node
 //! ```
 //!
-//! The search tries devices in Kubernetes' order, so both choose the same ones. Start reading at [`Inventory`], then
+//! The search tries devices in Kubernetes' order, so both choose the same devices. Start reading at [`Inventory`], then
 //! `search/`. Source: k8s.io/dynamic-resource-allocation 0.37, `structured`, with the default feature gates.
 
 #![forbid(unsafe_code)]

@@ -34,7 +34,7 @@ pub struct Generation {
     has_duplicate_devices: bool,
     counter_error: Option<String>,
     pub counters_left: Amounts,
-    /// Whether the devices in use exceed a counter. Then no further device may consume any.
+    /// Whether the devices in use exceed a counter. Then no further device may consume any counter.
     pub is_overdrawn: bool,
 }
 
@@ -87,7 +87,7 @@ impl Pool {
         let generation = if is_newest && newest.slice_count as i64 == expected_count {
             Cow::Borrowed(newest)
         } else if visible.len() as i64 == expected_count {
-            // Kubernetes does not look at other nodes if this one has enough slices.
+            // Kubernetes does not look at other nodes if this node has enough slices.
             Cow::Owned(self.summarize(visible))
         } else if is_newest {
             return Err(Cause::IncompletePool);

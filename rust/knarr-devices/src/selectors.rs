@@ -13,7 +13,7 @@ use knarr_value::{Str, Value};
 use crate::slice::{Device, PoolId};
 use crate::{Budget, Failure, HashMap};
 
-/// The fixed steps of compiling a selector, and of showing it a device.
+/// The fixed steps of compiling a selector, and of evaluating it for a device.
 const COMPILE_STEPS: u64 = 200;
 const EVALUATION_STEPS: u64 = 30;
 const MISSING_KEY_HINT: &str = ". consider using CEL optional chaining (.? followed by orValue()) or guarding the check with has() for optional fields";
@@ -26,7 +26,7 @@ pub fn sources_of(owner: &Value) -> Vec<Str> {
 #[derive(Debug)]
 pub struct Selectors {
     /// The list has the codes from here to `first_code + compiled.len()`: one for each number of selectors that a
-    /// device can pass. No other list in the process has them.
+    /// device can pass. No other list in the process has these codes.
     first_code: u64,
     compiled: Vec<Result<Selector, knarr_cel::Error>>,
 }
@@ -92,12 +92,12 @@ pub struct SelectorCache(Arc<Mutex<CachedLists>>);
 #[derive(Debug, Default)]
 struct CachedLists {
     by_source: HashMap<Vec<Str>, Arc<Selectors>>,
-    /// The steps that compiling them took, as a measure of their size.
+    /// The steps that compiling the selectors took, as a measure of their size.
     steps: u64,
 }
 
 impl SelectorCache {
-    /// As in Kubernetes, an invalid selector only fails when a device reaches it.
+    /// Compiles the selectors. As in Kubernetes, an invalid selector only fails when a device reaches it.
     pub fn compile(&self, sources: &[Str], budget: &mut Budget) -> Result<Arc<Selectors>, Failure> {
         static NEXT_CODE: AtomicU64 = AtomicU64::new(1);
         let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);

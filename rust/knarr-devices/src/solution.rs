@@ -99,7 +99,7 @@ fn share_id(rng: &mut SeededRng) -> String {
     format!("{:08x}-{:04x}-4{:03x}-{:04x}-{:012x}", bits(32), bits(16), bits(12), 0x8000 | bits(14), bits(48))
 }
 
-/// The configuration for the chosen alternatives: that of each class once, and then that of the claim.
+/// The configuration for the chosen alternatives: each class's configuration once, and then the claim's.
 fn config(claim: &Claim, chosen: &[&Request]) -> Value {
     let entry = |source: &str, names: &[Str], config: &Value| {
         let applies_to_all = chosen.iter().all(|request| request.spec.is_among(names));

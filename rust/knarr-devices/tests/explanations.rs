@@ -1,4 +1,4 @@
-//! An explanation names the request that lacks devices, and what is wrong with the others.
+//! An explanation names the request that lacks devices, and what is wrong with the other devices.
 
 use knarr_devices::{Budget, Inventory};
 use knarr_value::{Value, value};

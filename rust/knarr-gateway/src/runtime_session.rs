@@ -1,7 +1,7 @@
 //! Relays an exec, attach or port-forward between the node's client and the runtime's streaming server.
 //!
 //! This is the last hop, so it protects the runtime however the client, the master or the link between them ends.
-//! [`Intermediary`] says from what.
+//! [`Intermediary`] describes the dangers.
 
 use std::time::Duration;
 
@@ -162,7 +162,7 @@ mod tests {
         }
     }
 
-    /// A client that has opened the stream 1, the runtime that has seen it, and the relay between them.
+    /// Starts a client that has opened stream 1, the runtime that has seen it, and the relay between them.
     async fn start(stall_max: Duration) -> (Peer, Peer, JoinHandle<()>) {
         let ((client, near), (far, runtime)) = (duplex(256), duplex(1 << 20));
         let relay = tokio::spawn(relay_streams(near, far, stall_max, "/attach"));

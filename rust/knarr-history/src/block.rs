@@ -65,12 +65,12 @@ impl Batch {
 pub(crate) struct BlockEncoder(Compressor<'static>);
 
 impl BlockEncoder {
-    /// For new changes. This level skips the entropy coding of literals, which is half of zstd's work here.
+    /// The encoder for new changes. This level skips the entropy coding of literals, which is half of zstd's work here.
     pub fn fast() -> Self {
         Self::with_level(-1)
     }
 
-    /// For changes that are kept long.
+    /// The encoder for changes that are kept long.
     pub fn compact() -> Self {
         Self::with_level(1)
     }
@@ -94,7 +94,7 @@ fn checksum(length: [u8; 4], payload: &[u8]) -> u32 {
 }
 
 pub(crate) struct Block {
-    /// Never empty. They share one buffer.
+    /// Never empty. The changes share one buffer.
     pub changes: Vec<RecordedChange>,
     /// The block's size in its file.
     pub bytes: u64,

@@ -24,7 +24,7 @@ const NAMESPACES: &str = "core/namespaces/";
 /// Controllers replace these objects all day, and can make them again from their owner.
 const REPLACEABLE: [&str; 4] =
     ["core/pods/", "apps/replicasets/", "apps/controllerrevisions/", "discovery.k8s.io/endpointslices/"];
-/// A Job is replaceable only if a CronJob owns it. An operator would run a finished one again.
+/// A Job is replaceable only if a CronJob owns it. An operator would run a finished Job again.
 const JOBS: &str = "batch/jobs/";
 const CRON_JOB_OWNER: &[u8] = br#""kind":"CronJob""#;
 
@@ -73,8 +73,8 @@ impl Version {
         Self { value: record.value.clone(), created: record.create_revision, modified: record.mod_revision }
     }
 
-    /// Returns the complete object as JSON. Of a Secret whose key is gone, only the name is known. `version` is used if
-    /// the record does not name its own.
+    /// Returns the complete object as JSON. For a Secret whose encryption key is gone, only the name is known.
+    /// `version` is used if the record does not name its own.
     pub fn to_json(&self, object: &ObjectKey<'_>, kind: &str, version: &str) -> Vec<u8> {
         let header = stored::decode(&self.value).ok();
         let version = header.map(|header| header.version()).filter(|own| !own.is_empty()).unwrap_or(version);
@@ -101,7 +101,7 @@ impl Version {
     }
 }
 
-/// A change with neither `before` nor `after` says that the object's history was erased.
+/// One recorded change. A change with neither `before` nor `after` says that the object's history was erased.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordedChange {
     pub revision: Revision,
@@ -119,7 +119,7 @@ pub struct RecordedChange {
 }
 
 impl RecordedChange {
-    /// `now` is the time of a write without an author.
+    /// Records a change. `now` is the time of a write without an author.
     pub(crate) fn new(
         revision: Revision,
         key: Bytes,
@@ -144,7 +144,7 @@ impl RecordedChange {
         Author::decode(&self.author).unwrap_or_default()
     }
 
-    /// The namespace whose history shows this change. A Namespace is part of its own.
+    /// The namespace whose history shows this change. A Namespace object is shown in its own history.
     pub(crate) fn shown_in(&self) -> &str {
         let object = self.object();
         if self.key.starts_with(NAMESPACES.as_bytes()) { object.name } else { object.namespace }
@@ -170,7 +170,7 @@ impl RecordedChange {
         }
     }
 
-    /// The result shares the reader's buffer.
+    /// Decodes a change, which shares the reader's buffer.
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, Malformed> {
         let revision = Revision(reader.read_counter()?);
         let time = WallTime(reader.varint()?.cast_signed());
@@ -212,7 +212,8 @@ impl RecordedChange {
     }
 }
 
-/// Controllers delete a namespace's objects, and an undo needs them long afterwards.
+/// Whether a controller's deletion is a lasting change. Controllers delete a namespace's objects, and an undo needs
+/// them long afterwards.
 fn is_deletion_worth_keeping(key: &[u8], before: Option<&Version>) -> bool {
     let is_owned = || {
         let header = before.and_then(|version| stored::decode(&version.value).ok());

@@ -1,7 +1,8 @@
 //! Erasing an object's history.
 //!
-//! The request is a key in the store, so every master obeys it, also one that is away now or joins later. It applies to
-//! all changes before its own revision. Answers leave these out at once, and the segments are then written again.
+//! The request is a key in the store, so every master obeys it, even a master that is away now or joins later. It
+//! applies to all changes before its own revision. Answers leave those changes out at once, and the segments are then
+//! written again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! [`History`]: what a server uses.
+//! [`History`]: the interface that a server uses.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,7 +36,7 @@ pub struct History {
 }
 
 impl History {
-    /// Begins to follow `store`, which must be the one below the encryption. A thread must then call [`Self::run`].
+    /// Begins to follow `store`, which must be the layer below the encryption. A thread must then call [`Self::run`].
     pub fn new(store: Arc<dyn Store>, host: Arc<dyn Host>, clock: Arc<dyn Clock>, settings: Settings) -> Self {
         let queue = Arc::new(Queue::default());
         store.subscribe(queue.clone());
@@ -135,7 +135,7 @@ impl History {
         self.parts.store.txn(Txn { space: KeySpace::Cluster, compare: Vec::new(), then, otherwise: Vec::new() })
     }
 
-    /// Adds what this history lacks of a piece from [`View::export`]. Returns whether there was anything.
+    /// Adds the missing changes from a piece made by [`View::export`]. Returns whether there was anything.
     pub fn fill(&self, piece: Bytes) -> Result<bool, Error> {
         let piece_bytes = piece.len() as u64;
         let piece = Piece::decode(piece)?;
@@ -145,7 +145,7 @@ impl History {
         let Some((start, end)) = view.missing_part(&piece) else { return Ok(false) };
         let settings = &self.parts.settings;
         let expired_before = WallTime(self.parts.clock.wall().0.saturating_sub(settings.keep.as_micros() as i64));
-        // What the cap has removed must not come back.
+        // Changes that the size limit has removed must not come back.
         let is_over_cap = view.disk_bytes() + piece_bytes > settings.bytes_max / 4 * 3;
         if end.time < expired_before || (is_over_cap && end.revision <= view.begins().revision) {
             return Ok(false);

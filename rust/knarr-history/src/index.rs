@@ -69,7 +69,7 @@ pub(crate) struct IndexEntry {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Index {
-    /// In the order of the blocks.
+    /// The entries, in the order of the blocks.
     Memory(Arc<Vec<IndexEntry>>),
     File {
         offset: u64,

@@ -18,7 +18,7 @@ const INDEX_ENTRIES_MAX: usize = 1 << 17;
 
 pub(crate) struct Log {
     disk: Arc<dyn Disk>,
-    /// In the order of their revisions, without the one that is being written.
+    /// The finished segments, in the order of their revisions.
     pub segments: Vec<Arc<Segment>>,
     pub active: Option<SegmentWriter>,
     /// Changes that wait for their block.
@@ -33,7 +33,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// `start` is where an empty log begins.
+    /// Opens the log. `start` is where an empty log begins.
     pub fn open(disk: Arc<dyn Disk>, start: Point, segment_bytes: u64) -> Result<Self, Error> {
         let mut serials = Vec::new();
         for name in disk.list()? {
@@ -144,7 +144,7 @@ impl Log {
         }
     }
 
-    /// Adds a segment in place of all that it overlaps.
+    /// Adds a segment in place of all segments that it overlaps.
     fn insert(&mut self, segment: Segment) {
         self.remove(|other| other.overlaps(segment.head.start.revision, segment.end.revision));
         let position = self.segments.partition_point(|other| other.end.revision <= segment.head.start.revision);
@@ -155,7 +155,7 @@ impl Log {
         self.segments.extract_if(.., |segment| is_unwanted(segment)).for_each(|segment| segment.file.discard());
     }
 
-    /// Writes a new segment with the changes that `write` gives it. It replaces all that it overlaps.
+    /// Writes a new segment with the changes that `write` gives it. It replaces all segments that it overlaps.
     pub fn write_segment(
         &mut self,
         head: Head,
@@ -271,7 +271,8 @@ fn open_segment(file: &Arc<SegmentFile>) -> Result<Option<Segment>, Error> {
     }
 }
 
-/// On a full disk the index stays in memory, and the next start finishes the segment. Removes an empty segment.
+/// Finishes a segment. On a full disk the index stays in memory, and the next start finishes the segment. Removes an
+/// empty segment.
 fn finish_or_keep_index(mut writer: SegmentWriter) -> Option<Segment> {
     let unfinished = writer.segment();
     if writer.end.revision <= writer.head.start.revision {

@@ -35,7 +35,8 @@ impl View {
             }
             true
         })?;
-        // Without the details, the revision may be later than the time, and objects of controllers with it.
+        // Without the details, the revision may be later than the time, so it may include objects that controllers made
+        // later.
         let created_by = (revision < self.details_begin().revision).then(|| time.rfc3339());
         let mut objects = Vec::with_capacity(versions.len());
         for (key, mut version) in versions {

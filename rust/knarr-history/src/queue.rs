@@ -1,4 +1,4 @@
-//! Passes the store's changes to the recorder. Every write waits for this, so it only copies references.
+//! Passes the store's changes to the recorder. Every write waits for the queue, so the queue only copies references.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use knarr_machinery::author::LEASES;
 use knarr_store::{Change, KeySpace, Sink};
 use parking_lot::{Condvar, Mutex};
 
-/// Beyond this the queue is dropped, and the recorder reads from the store's own history instead.
+/// Beyond this size the queue is dropped, and the recorder reads from the store's own history instead.
 const BYTES_MAX: usize = 64 << 20;
 
 #[derive(Default)]

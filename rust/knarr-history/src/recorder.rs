@@ -22,7 +22,7 @@ use crate::secrets::{self, KEYRING, SECRETS};
 const SPACE: KeySpace = KeySpace::Cluster;
 /// How long details wait for a fuller block. After a crash, the store's own history still has them.
 const FLUSH_DELAY: Duration = Duration::from_secs(10);
-/// A master on etcd starts without the store's history, so what waits here would be lost.
+/// The delay on etcd. Such a master starts without the store's history, so what waits here would be lost.
 const ETCD_FLUSH_DELAY: Duration = Duration::from_secs(1);
 /// How long a block waits for its sync. The store keeps its own history for five minutes.
 const SYNC_DELAY: Duration = Duration::from_secs(30);
@@ -83,7 +83,7 @@ impl Recorder {
 
     pub fn record(&mut self, queued: Queued) {
         self.is_behind |= queued.has_overflowed;
-        // A compaction during the attempt makes it fail. The next one starts behind that compaction.
+        // A compaction during the attempt makes it fail. The next attempt starts after that compaction.
         while self.is_behind {
             match self.catch_up() {
                 Ok(()) => self.is_behind = false,
@@ -235,7 +235,7 @@ impl Recorder {
         self.problem = Some(error);
     }
 
-    /// Flushes and syncs what is due. Returns the time until something else is.
+    /// Flushes and syncs what is due. Returns the time until the next thing is due.
     pub fn write_what_is_due(&mut self) -> Option<Duration> {
         let now = self.parts.clock.now();
         if self.log.batch.last.is_some() {

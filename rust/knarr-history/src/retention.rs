@@ -15,8 +15,8 @@ const ACTIVE_AGE_MAX: Duration = Duration::from_secs(6 * 3600);
 /// Thinned segments are merged while the result is small and covers at most a day.
 const MERGED_BYTES_MAX: u64 = 512 << 10;
 const MERGED_SPAN_MAX: Duration = Duration::from_secs(24 * 3600);
-/// A clock that is set far ahead by mistake must not expire everything at once. Expiry follows it only this many times
-/// faster than time really passes.
+/// A clock that is set far ahead by mistake must not expire everything at once. Expiry catches up with it at most this
+/// many times faster than real time.
 const EXPIRY_SPEED_MAX: u32 = 24;
 
 /// How much a master keeps.
@@ -25,7 +25,7 @@ pub struct Settings {
     pub bytes_max: u64,
     /// The lifetime of lasting changes.
     pub keep: Duration,
-    /// The lifetime of all others.
+    /// The lifetime of all other changes.
     pub recent: Duration,
 }
 
@@ -108,7 +108,8 @@ pub(crate) fn next_step(log: &Log, settings: &Settings, now: WallTime) -> Option
     }
     let thinned = segments.iter().filter(|segment| segment.head.is_thinned);
     let lasting_bytes: u64 = thinned.map(|segment| segment.disk_bytes()).sum();
-    // Details keep a part of the cap, or the past of the last minutes would be inexact once edits have filled it.
+    // Reserve a part of the cap for details. Otherwise the last minutes would be inexact once edits have filled the
+    // cap.
     match oldest_with_details {
         Some(position) if lasting_bytes < settings.bytes_max / 8 * 5 => Some(Step::Thin(position)),
         _ => Some(largest_namespace_step(segments, lasting_bytes / 4).unwrap_or(Step::RemoveOldest)),
@@ -126,8 +127,8 @@ fn can_merge(first: &Segment, second: &Segment, settings: &Settings) -> bool {
         && second.end.time.0.saturating_sub(first.head.start.time.0) <= micros(MERGED_SPAN_MAX)
 }
 
-/// A namespace whose lasting changes take more than `share_bytes` loses its own oldest changes, so that it cannot push out
-/// those of the others.
+/// A namespace whose lasting changes take more than `share_bytes` loses its own oldest changes, so that it cannot push
+/// out other namespaces' changes.
 fn largest_namespace_step(segments: &[Arc<Segment>], share_bytes: u64) -> Option<Step> {
     let mut sums: BTreeMap<&str, (u64, usize)> = BTreeMap::new();
     for (position, segment) in segments.iter().enumerate() {

@@ -44,7 +44,7 @@ pub struct Search<'a> {
 
 #[derive(Debug, Default)]
 pub struct Page {
-    /// Secrets are decrypted.
+    /// The changes that were found, with Secrets decrypted.
     pub changes: Vec<RecordedChange>,
     /// The `before` of the next page.
     pub next: Option<Revision>,
@@ -54,7 +54,7 @@ pub struct Page {
 }
 
 impl Search<'_> {
-    /// The most selective term comes first.
+    /// The index terms to look up, the most selective first.
     fn terms(&self) -> Vec<Term> {
         let namespace = self.namespace.unwrap_or_default();
         let object = ObjectKey { group: self.group, plural: self.plural, namespace, name: self.name };

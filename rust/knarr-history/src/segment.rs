@@ -4,9 +4,9 @@
 //! magic | frame(head) | blocks ... | index pages | frame(summary) | length of that frame u32
 //! ```
 //!
-//! The index and the summary are added when the segment is finished. Without them, as after a crash, its valid blocks
-//! are read again. The file's name is a serial number. If two files cover the same revision, the newer one was written
-//! to replace the other.
+//! The index and the summary are added when the segment is finished. Without them, as after a crash, the segment's
+//! valid blocks are read again. The file's name is a serial number. If two files cover the same revision, the newer one
+//! was written to replace the other.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -46,7 +46,7 @@ impl Head {
         [MAGIC.as_slice(), &frame(&fields)].concat()
     }
 
-    /// Also returns the offset of the first block.
+    /// Reads the head, and returns it with the offset of the first block.
     pub fn read(file: &dyn File) -> Result<(Self, u64), Error> {
         if read_exactly(file, 0, MAGIC.len())? != MAGIC {
             return Err(Malformed("segment").into());
@@ -67,7 +67,7 @@ pub(crate) struct SegmentFile {
     pub disk: Arc<dyn Disk>,
     pub serial: u64,
     pub is_obsolete: AtomicBool,
-    /// Set by the first reader that notices it.
+    /// Set by the first reader that notices the damage.
     pub is_damaged: AtomicBool,
 }
 
@@ -99,7 +99,7 @@ impl Drop for SegmentFile {
 pub(crate) struct Segment {
     pub file: Arc<SegmentFile>,
     pub head: Head,
-    /// The last revision that it covers.
+    /// The last revision that the segment covers.
     pub end: Point,
     pub file_bytes: u64,
     pub index: Index,
@@ -154,8 +154,8 @@ impl Segment {
         self.file.is_damaged.load(Ordering::Relaxed)
     }
 
-    /// Lets `read` use the blocks that have all `terms`. Returns None if the file cannot be read. Answers then show it as
-    /// a gap, until the recorder has saved its valid part.
+    /// Lets `read` use the blocks that have all `terms`. Returns None if the file cannot be read. Answers then show the
+    /// segment as a gap, until the recorder has saved its valid part.
     pub fn read<T>(&self, terms: &[Term], read: impl FnOnce(&Blocks) -> Result<T, Error>) -> Option<T> {
         let result = self.find_blocks(terms).and_then(|blocks| read(&blocks));
         if let Err(error) = &result

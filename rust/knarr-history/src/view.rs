@@ -47,7 +47,7 @@ impl View {
         last_thinned.map_or(self.begins(), |segment| segment.end)
     }
 
-    /// Oldest first. Call it after a search, which may have come upon a damaged segment.
+    /// The gaps, oldest first. Call this after a search, which may have found a damaged segment.
     pub fn gaps(&self) -> Vec<Gap> {
         let mut gaps: Vec<Gap> = Vec::new();
         let mut add = |start: Point, end: Point, namespace: Option<&String>| {

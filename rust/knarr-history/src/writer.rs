@@ -29,12 +29,12 @@ pub(crate) struct SegmentWriter {
 }
 
 impl SegmentWriter {
-    /// Creates the file under `name`, which is its final or a temporary one.
+    /// Creates the file under `name`, which is its final name or a temporary one.
     pub fn create(file: Arc<SegmentFile>, name: &str, head: Head) -> Result<Self, Error> {
         let mut content = file.disk.create(name, 0)?;
         let start = head.encode();
         if let Err(error) = content.write_at(0, &start) {
-            let _ = file.disk.remove(name); // Otherwise the next start removes it.
+            let _ = file.disk.remove(name); // If this fails, the next start removes the file.
             return Err(error.into());
         }
         Ok(Self::resume(file, content, head, start.len() as u64))

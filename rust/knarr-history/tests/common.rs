@@ -35,7 +35,7 @@ impl Clock for TestClock {
     }
 }
 
-/// Its "ciphertext" is `key`, a digit for the key, and the plain value.
+/// A host whose "ciphertext" is `key`, a digit for the key, and the plain value.
 pub struct TestHost {
     pub disk: SimDisk,
     pub free_bytes: AtomicU64,

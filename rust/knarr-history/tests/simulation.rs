@@ -26,7 +26,7 @@ struct Run {
     seed: u64,
     rng: SeededRng,
     master: Master,
-    /// It shares the store and the clock, and never fails.
+    /// A second master. It shares the store and the clock, and never fails.
     other: Master,
     writes: BTreeMap<Revision, Write>,
     /// Whether anything has happened that may leave a gap.

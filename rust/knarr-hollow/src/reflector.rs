@@ -17,7 +17,7 @@ const WATCH_SECONDS: u64 = 600;
 const RETRY_PAUSE: Duration = Duration::from_millis(500);
 const LIST_PAGE_SIZE: usize = 500;
 
-/// Keeps what it needs of the objects.
+/// The state that a reflector keeps up to date.
 pub(crate) trait Cache: Send + 'static {
     type Object<'a>: Deserialize<'a>;
 
@@ -88,7 +88,7 @@ impl<C: Cache> Reflector<C> {
 
 struct Follower<C> {
     client: Client,
-    /// Ends with `?` or `&`.
+    /// The path, which ends with `?` or `&`.
     path: String,
     shared: Arc<Mutex<Shared<C>>>,
     last_error: Arc<LastError>,

@@ -33,7 +33,7 @@ pub enum Class {
     Status = 2,
 }
 
-/// The author of one write. The default is an unknown one.
+/// The author of one write. The default is an unknown author.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Author<'a> {
     pub class: Class,
@@ -53,7 +53,7 @@ pub struct Author<'a> {
 }
 
 impl<'a> Author<'a> {
-    /// Sets the entry from a hash. It is shown as ten hexadecimal digits.
+    /// Sets the entry from a hash. The entry is shown as ten hexadecimal digits.
     #[must_use]
     pub fn with_entry(self, hash: u64) -> Self {
         Self { entry: hash >> 24, ..self }
@@ -99,7 +99,8 @@ impl<'a> Author<'a> {
 }
 
 /// Whether a write only says that something is alive: any write of a Lease, or an update of a Node that changes only
-/// heartbeat times. These have no author, and the history skips them, so an idle cluster writes no more than without it.
+/// heartbeat times. Such writes have no author, and the history skips them, so an idle cluster writes no more than
+/// without it.
 pub fn is_heartbeat(key: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) -> bool {
     match (old, new) {
         (Some(old), Some(new)) if key.starts_with(NODES) => differ_only_in_heartbeat_times(old, new),

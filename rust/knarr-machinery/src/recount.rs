@@ -1,5 +1,5 @@
-//! Corrects the counters to which an object's contribution depends on other objects, which may change after it has been
-//! added. The leader visits the objects that report such counters in turn.
+//! Corrects counters that can go stale: an object's share of them depends on other objects, which may change later. The
+//! leader visits the objects that report such counters in turn.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::status::Status;
 use crate::write::allocate::allocation_key;
 use crate::write::count::synthetic_create_request;
 
-/// The average number of objects that are counted again in a second. They take a few hundredths of a core.
+/// The average number of objects that are counted again in a second. That takes a few hundredths of a core.
 const OBJECTS_PER_SECOND: usize = 1_000;
 
 /// Continues the round; call it once a second.

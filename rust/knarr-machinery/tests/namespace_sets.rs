@@ -1,5 +1,5 @@
-//! Goal: a list or watch with `namespaces` has exactly the objects of these. Method: lists, and watchers that are live,
-//! resume or begin with the existing objects.
+//! Goal: a list or watch with `namespaces` has exactly the objects of those namespaces. Method: lists, and watchers
+//! that are live, resume or begin with the existing objects.
 
 use knarr_value::Value;
 

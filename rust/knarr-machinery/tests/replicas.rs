@@ -1,6 +1,6 @@
-//! Goal: a pod that is created from the template of an earlier one is, byte for byte, what the normal path makes of it.
-//! Method: two worlds with the same random numbers get the same requests. One gets each body with another number of
-//! spaces at its end, so it never sees a request twice.
+//! Goal: a pod that is created from the template of an earlier pod is, byte for byte, what the normal path makes of it.
+//! Method: two worlds with the same random numbers get the same requests. One world gets each body with another number
+//! of spaces at its end, so it never sees a request twice.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -60,7 +60,7 @@ impl Devices {
         self.has_grown = true;
     }
 
-    /// Must be called when a node changes.
+    /// Clears the cached verdicts. Must be called when a node changes.
     pub(crate) fn clear_verdicts(&mut self) {
         self.verdicts.clear();
     }
@@ -77,7 +77,7 @@ impl Devices {
             && new.version == known.stored.version
             && new.parsed.uid == known.stored.parsed.uid
         {
-            return; // listed again, so a write may still succeed
+            return; // The claim was only listed again, so a write may still succeed.
         }
         let previous = self.claims.remove(key);
         let held = previous.as_ref().and_then(|claim| claim.allocation().cloned());
@@ -110,7 +110,8 @@ impl Devices {
         self.recount(key, held);
     }
 
-    /// Counts a claim's current allocation in place of the one that it `held`. Returns whether devices became free.
+    /// Counts a claim's current allocation in place of the allocation that it `held`. Returns whether devices became
+    /// free.
     fn recount(&mut self, key: &ClaimName, held: Option<Arc<Allocation>>) -> bool {
         let current = self.claims.get(key).and_then(|claim| claim.allocation());
         if current == held.as_ref() {
@@ -155,7 +156,7 @@ impl Devices {
         names.into_iter().flatten().map(|name| (pod.namespace.clone(), name.clone())).collect()
     }
 
-    /// The pod's claims that are being deleted. Its reservation would keep them and their devices for ever.
+    /// The pod's claims that are being deleted. The pod's reservation would keep them and their devices for ever.
     pub(crate) fn deleted_claims(&self, pod: &Pod) -> Vec<ClaimName> {
         named_claims(pod).filter(|key| self.claims.get(key).is_some_and(|claim| claim.stored.is_deleting)).collect()
     }

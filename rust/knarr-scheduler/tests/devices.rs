@@ -1,5 +1,5 @@
 //! Goal: a pod is bound only with its claims allocated and reserved, and no device is allocated twice.
-//! Method: the API server of `device_world.rs`, which checks the second after every write.
+//! Method: the API server of `device_world.rs`, which checks for double allocation after every write.
 
 #![allow(clippy::expect_used)]
 
@@ -257,7 +257,7 @@ fn a_namespace_with_hard_claims_does_not_hold_up_other_pods() {
     let device = |number: i64| value!({"name": format!("a{number}"), "attributes": {"rack": {"int": (number / 3)}}});
     world.patch("slice-a", value!({"spec": {"devices": (Value::from_iter((0..60).map(device)))}}));
     for number in 0..20 {
-        // 21 devices in distinct racks, of which there are 20. No two claims are alike.
+        // Asks for 21 devices in distinct racks, but there are only 20 racks. No two claims are alike.
         let request = value!({"name": format!("r{number}"), "exactly": (gpus(21))});
         let devices = value!({"requests": [request], "constraints": [{"distinctAttribute": "driver/rack"}]});
         let claim = format!("c{number}");

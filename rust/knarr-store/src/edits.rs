@@ -1,4 +1,4 @@
-//! Describes a value by the pieces that it has in common with another, its base.
+//! Describes a value by the pieces that it has in common with another value, its base.
 //!
 //! ```text
 //!   (number of own bytes, offset in the base, number of copied bytes, the own bytes)*      numbers: u16

@@ -20,14 +20,14 @@ use crate::types::Record;
 
 /// A smaller value saves too little.
 const VALUE_BYTES_MIN: usize = 512;
-/// A smaller value is shared only in its first version. One that changes is most likely a heartbeat.
+/// A smaller value is shared only in its first version. A small value that changes is most likely a heartbeat.
 const CHANGED_VALUE_BYTES_MIN: usize = 2 << 10;
 /// Values are compared only if their lengths are in the same step of this size.
 const LENGTH_STEP: usize = 128;
 /// The number of families whose base is remembered. Each takes a value and an index of 4 KiB.
 const FAMILIES_MAX: usize = 512;
 
-/// A record as the store holds it. Keeping a clone takes no memory, unlike keeping the result of [`Self::read`].
+/// A record as the store holds it. Keeping a clone takes no extra memory, unlike keeping the result of [`Self::read`].
 #[derive(Clone, Debug)]
 pub struct HeldRecord(Form);
 
@@ -92,7 +92,7 @@ impl HeldRecord {
 /// The values that new values are compared with: one for each family that was written lately.
 #[derive(Debug, Default)]
 pub(crate) struct Bases {
-    /// Indexed by the family's hash; a family replaces another in the same place. Empty until the first one comes.
+    /// Indexed by the family's hash; a family replaces another in the same place. Empty until the first value arrives.
     slots: Vec<Option<Box<Base>>>,
 }
 
@@ -105,7 +105,7 @@ struct Base {
 }
 
 impl Bases {
-    /// Returns the form in which to keep a record. One that resembles no base becomes the base of its family.
+    /// Returns the form in which to keep a record. A record that resembles no base becomes the base of its family.
     pub fn hold(&mut self, key: &[u8], record: &Arc<Record>) -> HeldRecord {
         let bytes_min = if record.version == 1 { VALUE_BYTES_MIN } else { CHANGED_VALUE_BYTES_MIN };
         if record.lease != 0 || !(bytes_min..=edits::VALUE_BYTES_MAX).contains(&record.value.len()) {
@@ -136,8 +136,8 @@ impl Base {
     }
 }
 
-/// Hashes what similar values have in common: about their length, and their key up to its last hyphen or slash, where a
-/// generated suffix begins. The length separates the stages of their lives.
+/// Hashes what similar values have in common: their approximate length, and their key up to its last hyphen or slash,
+/// where a generated suffix begins. The length separates the stages of an object's life.
 fn family_of(key: &[u8], value_len: usize) -> u64 {
     let stem_len = key.iter().rposition(|byte| matches!(byte, b'-' | b'/')).unwrap_or(0);
     mix(u64::from(crc32fast::hash(&key[..stem_len])) << 32 | (value_len / LENGTH_STEP) as u64)

@@ -1,5 +1,5 @@
-//! Goal: replicas stay shared in every way of holding them, and after a restore. Method: reading a shared record makes a
-//! copy, and reading a whole one does not.
+//! Goal: replicas stay shared however they are held, and after a restore. Method: reading a shared record makes a
+//! copy, and reading a whole record does not.
 
 use std::borrow::Cow;
 

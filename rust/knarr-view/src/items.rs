@@ -38,7 +38,7 @@ impl ItemIndex {
         self.entries.range((Box::from(value), first, 0)..=(Box::from(value), last, u32::MAX)).map(|(_, _, id)| *id)
     }
 
-    /// Errors: the field is absent, or is not a list of objects.
+    /// The index entries of a record. Fails if the field is absent, or is not a list of objects.
     fn entries_of(&self, pool: &TextPool, id: u32, record: &Record) -> Result<Vec<Entry>, Error> {
         let list = pool.text(record.slots[self.slot]);
         let mut entries = Vec::new();
@@ -55,7 +55,7 @@ impl ItemIndex {
     }
 }
 
-/// Copies the JSON of an object or of a list of objects, keeping only these members. Errors: it is neither.
+/// Copies the JSON of an object or of a list of objects, keeping only these members. Fails for any other JSON.
 pub(crate) fn keep_members(text: &[u8], members: &[Box<str>]) -> Result<Vec<u8>, Error> {
     let copy_object = |object: &mut Cursor<'_>| {
         let mut kept = Vec::new();

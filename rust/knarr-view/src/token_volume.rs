@@ -5,12 +5,12 @@ use std::sync::LazyLock;
 use memchr::memmem::Finder;
 
 const SUFFIX_BYTES: usize = 5;
-/// What follows the suffix in the volume and in its mounts. Neither can occur in a map of labels.
+/// What follows the suffix in the volume and in its mounts. Neither text can occur in a map of labels.
 const AFTER_SUFFIX: [&[u8]; 2] = [br#"","projected":{"#, br#"","readOnly":true"#];
 
 static BEFORE_SUFFIX: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(r#"{"name":"kube-api-access-"#));
 
-/// Replaces the random part of that name by `xxxxx` in the JSON of pods, in the volume and in its mounts.
+/// Replaces the random part of the volume's name by `xxxxx` in the JSON of pods, in the volume and in its mounts.
 pub fn mask_token_volumes(mut json: &mut [u8]) {
     while let Some(found) = BEFORE_SUFFIX.find(json) {
         json = &mut json[found + BEFORE_SUFFIX.needle().len()..];

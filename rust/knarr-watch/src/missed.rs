@@ -1,7 +1,7 @@
 //! The events that a watcher has found in the store's history, and has not delivered yet.
 //!
-//! Their records are copies, so a slow watcher must not keep them. It uses those that a cached replay or the ring still
-//! has, and reads the others again when their turn comes.
+//! Their records are copies, so a slow watcher must not keep them. The watcher uses the records that a cached replay or
+//! the ring still has, and reads the others again when their turn comes.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -38,7 +38,7 @@ impl MissedEvents {
         self.0.is_empty()
     }
 
-    /// Takes the next event. None at the end, or if the store has compacted it; then it stays.
+    /// Takes the next event. Returns None at the end, or if the store has compacted the event, which then stays queued.
     pub fn pop(&mut self, store: &dyn Store) -> Option<(Arc<RingEntry>, Kind)> {
         let next = self.0.front()?;
         let entry = next.entry.upgrade().or_else(|| next.read_again(store))?;

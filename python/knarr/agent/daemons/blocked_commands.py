@@ -41,7 +41,7 @@ async def end_blocked_commands(containerd: Containerd) -> None:
     """Raises OSError."""
     for output in await asyncio.to_thread(_abandoned_outputs, containerd):
         ids: dict[str, Any] = {"container_id": output.container, "exec_id": output.command}
-        with suppress(Error, TimeoutError):  # The command has ended, or the next sweep tries again.
+        with suppress(Error, TimeoutError):  # The command has ended. Otherwise the next sweep tries again.
             async with asyncio.timeout(CALL_SECONDS), Client(containerd.endpoint, NAMESPACE) as client:
                 pid = (await client.tasks.get(**ids)).process.pid
                 if _is_full_pipe(Path(f"/proc/{pid}/fd/{output.descriptor}")):

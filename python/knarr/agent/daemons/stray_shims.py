@@ -31,7 +31,7 @@ _TASKS = "io.containerd.runtime.v2.task"
 
 
 class StrayShims:
-    """Handles stray shims, but only those of knarr's own containerd, in the namespace of its pods."""
+    """Handles stray shims, but only for knarr's own containerd and its namespace for pods."""
 
     def __init__(self, containerd: Containerd, clock: Callable[[], float] = time.monotonic) -> None:
         self._containerd = containerd
@@ -43,7 +43,7 @@ class StrayShims:
         shims = await asyncio.to_thread(self._containerd.shims, NAMESPACE)
         try:
             known = await self._known_ids() if shims else set()
-        except (Error, RuntimeCallError, TimeoutError):  # Without an answer, no shim is stray.
+        except (Error, RuntimeCallError, TimeoutError):  # Without an answer, no shim counts as stray.
             self._stray_since = {}
             return
         now = self._clock()

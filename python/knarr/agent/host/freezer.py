@@ -33,8 +33,9 @@ class Freezer:
 
     @asynccontextmanager
     async def freeze(self, paths: Sequence[str]) -> AsyncIterator[None]:
-        """Freeze these cgroups while the block runs. One that does not exist has no process, and is skipped. It waits
-        as long as a process is in a system call that cannot be interrupted. Raises OSError."""
+        """Freeze these cgroups while the block runs. A missing cgroup has no process, and is skipped. This waits
+        as long as a process is in a system call that cannot be interrupted. Raises OSError.
+        """
         if not self.root.is_dir():
             raise OSError("this kernel has no freezer for cgroups")
         files = [self.root / path.lstrip("/") / self.control for path in paths]
@@ -63,11 +64,11 @@ class Freezer:
                 self._thaw(group / self.control)
 
     def has_processes(self, path: str) -> bool:
-        """Whether freezing this cgroup stops anything. The kernel calls an empty one frozen too."""
+        """Whether freezing this cgroup stops anything. The kernel reports an empty cgroup as frozen too."""
         return any(read_or_empty(group / "cgroup.procs") for group in self._groups(path))
 
     def _groups(self, path: str) -> Iterator[Path]:
-        """The cgroup and all below it. Unlike Python 3.11's rglob, this continues after one that vanishes."""
+        """The cgroup and all below it. Unlike Python 3.11's rglob, this continues if a cgroup vanishes."""
         return (Path(group) for group, _, _ in os.walk(self.root / path.lstrip("/")))
 
     def _try_to_freeze(self, file: Path) -> bool:

@@ -14,7 +14,7 @@ from knarr.kits.system.netns import inside_namespace
 
 from .tcp_connections import is_serving, stalled_ports
 
-_SOCKETS_MAX: Final = 512  # for each table. A pod with more is not reported.
+_SOCKETS_MAX: Final = 512  # the most sockets per table. A pod with more is not reported.
 _TCP_IN_USE: Final = re.compile(r"^TCP6?: inuse (\d+)", re.MULTILINE)
 _LISTENING_STATES: Final = {"TCP": "0A", "UDP": "07"}
 
@@ -24,7 +24,7 @@ StalledPort = tuple[int, int, int]
 
 class Traffic(NamedTuple):
     accepted_count: int  # all TCP connections so far
-    is_serving: bool  # on a connection that is still open
+    is_serving: bool  # whether a connection that is still open is in use
 
 
 def read_traffic(directory: Path, seconds: float) -> Traffic:
@@ -44,7 +44,10 @@ def read_listeners(directory: Path) -> list[Listener]:
 
 
 def read_stalled_ports(directory: Path, listeners: Sequence[Listener]) -> list[StalledPort]:
-    """Listing connections takes the kernel milliseconds, so a pod that has none is skipped."""
+    """The ports whose server has stalled.
+
+    Listing connections takes the kernel milliseconds, so a pod that has none is skipped.
+    """
     servers = sum(protocol == "TCP" for protocol, _, _ in listeners)
     with suppress(OSError):  # The sandbox has ended, or the kernel lacks tcp_diag.
         counters = "".join(each.read_text() for each in directory.glob("sockstat*")) if servers else ""

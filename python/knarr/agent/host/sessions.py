@@ -15,7 +15,7 @@ ROUNDS_MAX = 10
 
 
 def kill_session(leader: int, container_id: str, earlier: Collection[Process] = ()) -> None:
-    """Kill the members of a session, and those that were its members `earlier`. Blocks."""
+    """Kill the members of a session, and the former members in `earlier`. Blocks."""
     killed: set[Process] = set()
     for _ in range(ROUNDS_MAX):
         if not (alive := session_members(leader, container_id).union(earlier) - killed):

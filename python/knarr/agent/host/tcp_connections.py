@@ -15,7 +15,7 @@ from knarr.network.linux.listeners import SOCK_DIAG, SOCK_DIAG_BY_FAMILY
 
 ESTABLISHED, CLOSE_WAIT, LISTEN = 1, 8, 10
 STALLED_SECONDS = 30
-_UNREAD_MIN = 3  # Fewer accepted connections may have been forgotten by a server that works.
+_UNREAD_MIN = 3  # Even a working server may leave a few accepted connections unread.
 INET_DIAG_INFO = 2
 _REQUEST = struct.Struct("=BBBxI48x")  # family, protocol, extensions, states
 _RESPONSE = struct.Struct("=xB2x2s50xI8xI")  # state, local port, unread bytes, inode
@@ -29,7 +29,7 @@ class _Socket(NamedTuple):
     state: int
     port: bytes
     inode: int  # 0 until the socket is accepted
-    unread_bytes: int  # The peer's FIN counts as one.
+    unread_bytes: int  # The peer's FIN counts as one byte.
     sent_seconds_ago: float = 0
     received_seconds_ago: float = 0
     sent_bytes: int = 0
@@ -58,8 +58,10 @@ def silent_seconds(pid: int) -> list[float]:
 
 def stalled_ports(seconds: float = STALLED_SECONDS) -> list[tuple[int, int, int]]:
     """The listening ports of this thread's network namespace whose server has neither taken up a waiting connection nor
-    sent anything for so long. Each is the port, the number of such connections, and the seconds of the longest wait.
-    Blocks. Raises OSError."""
+    sent anything for `seconds`. Each item has the port, the number of such connections, and the seconds of the longest
+    wait.
+    Blocks. Raises OSError.
+    """
     by_port = defaultdict(list)
     for each in _all_sockets(1 << ESTABLISHED | 1 << CLOSE_WAIT | 1 << LISTEN):
         by_port[int.from_bytes(each.port)].append(each)

@@ -16,7 +16,10 @@ log = logging.getLogger(__name__)
 
 
 class NodeAddresses:
-    """ips: IPv4 first. ipv6_problem: why pods cannot have IPv6 here, or "". The listeners learn of new `ips`."""
+    """The node's addresses.
+
+    ips: IPv4 first. ipv6_problem: why pods cannot have IPv6 here, or "". The listeners learn of new `ips`.
+    """
 
     def __init__(self, config: AgentConfig) -> None:
         self._config = config
@@ -25,7 +28,7 @@ class NodeAddresses:
         self.listeners: list[Callable[[], None]] = []
 
     def refresh(self, pod_cidrs: Sequence[str]) -> None:
-        """Look at the host again. It has an IPv6 address only once its Node has an IPv6 range."""
+        """Read the host's addresses again. An IPv6 address counts only once its Node has an IPv6 range."""
         config = self._config
         try:
             if config.real:
@@ -58,6 +61,9 @@ class NodeAddresses:
 
 
 def addresses_patch(old: Sequence[Mapping[str, Any]], new: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
-    """The list for a strategic merge patch. That merges addresses by their type, so it would join two InternalIPs."""
+    """The list for a strategic merge patch.
+
+    Such a patch merges addresses by their type, so it would join two InternalIPs.
+    """
     repeats_type = any(len({each.get("type") for each in listed}) < len(listed) for listed in (old, new))
     return [*new, {"$patch": "replace"}] if repeats_type else list(new)

@@ -21,7 +21,7 @@ log = logging.getLogger(__name__)
 
 CHECK_SECONDS: Final = 60.0
 CLOCK_DOUBT_SECONDS: Final = 3600.0
-"""How long the wall clock must call an entry too old. A clock that is wrong for a while then deletes nothing."""
+"""How long an entry must stay too old by the wall clock, so that a briefly wrong clock deletes nothing."""
 
 
 class BinKeeper:

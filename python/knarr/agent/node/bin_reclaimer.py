@@ -1,6 +1,7 @@
-"""Deletes entries of the bin when their disk runs low, so that no pod pays for data that was deleted anyway.
+"""Deletes entries of the bin when their disk runs low, so that no pod is evicted for data that was deleted anyway.
 
-The oldest entries go first, and only as many as needed. A namespace that hogs the disk loses its own before others do.
+The oldest entries go first, and only as many as needed. A namespace that hogs the disk loses its entries before others
+do.
 """
 
 from __future__ import annotations
@@ -55,7 +56,10 @@ class _Limit(NamedTuple):
 
 
 def measure_disk(directory: Path, thresholds: Mapping[str, str] | None = None) -> Disk:
-    """The limits of a directory's file system. thresholds: for eviction, by the signals that are about it. Blocks."""
+    """The limits of a directory's file system.
+
+    thresholds: the eviction thresholds for that file system, by signal. Blocks.
+    """
 
     def limits(seen: pressure.Observation, counts_inodes: bool) -> Limits:
         own = pressure.threshold_value(OWN_THRESHOLD, seen.capacity)
@@ -72,9 +76,12 @@ def measure_disk(directory: Path, thresholds: Mapping[str, str] | None = None) -
 
 
 class BinReclaimer:
-    """remove_garbage(): frees what is cheaper to lose. reclaim_images(is_short): has unused loaded images removed,
+    """Frees disk space by deleting entries of the bin.
+
+    remove_garbage(): frees what is cheaper to lose. reclaim_images(is_short): has unused loaded images removed,
     and returns whether to wait for that. find_hogs(directory, counts_inodes): the namespaces that hog that file system.
-    `bin_changed` is set when the bin changes. thresholds: for eviction, by signal."""
+    `bin_changed` is set when the bin changes. thresholds: for eviction, by signal.
+    """
 
     def __init__(
         self,
@@ -133,8 +140,10 @@ class BinReclaimer:
                 await self._reclaim(limit)
 
     async def make_room(self, signals: Iterable[str], thresholds: Mapping[str, str]) -> list[str]:
-        """Delete entries for these signals of disks. Returns those for which pods have to pay: they are still below
-        their thresholds, and their disk has no entry left that can be deleted, or is being deleted."""
+        """Delete entries for these disk signals. Returns the signals for which pods must be evicted.
+
+        Those are still below their thresholds, and their disk has no entry that can be deleted or is being deleted.
+        """
         unrelieved = []
         for signal in signals:
             counts_inodes = pressure.resource(signal) == "inodes"
@@ -143,7 +152,10 @@ class BinReclaimer:
         return unrelieved
 
     async def _reclaim(self, limit: _Limit) -> bool:
-        """Returns whether the limit is broken although unused images and the bin have given all that they can."""
+        """Free space for a limit.
+
+        Returns whether it is still broken after all unused images and entries of the bin are gone.
+        """
         device = await in_disk_thread(lambda: os.stat(limit.directory).st_dev)
         has_entries = bool(await in_disk_thread(partial(self._deletable_entries, device)))
         if (running := self._deletions.get(device)) is not None and not running.done():
@@ -207,5 +219,5 @@ class BinReclaimer:
 
 
 def _next_victim(oldest_first: list[BinEntry], hogs: Collection[str]) -> BinEntry:
-    """A deletion that has begun comes first, because that data is lost already."""
+    """The next entry to delete. An entry whose deletion has begun comes first, because its data is lost already."""
     return min(oldest_first, key=lambda entry: (entry.reason != "purging", entry.namespace not in hogs))

@@ -1,7 +1,7 @@
 """The images in a Node's status. Pure.
 
 As with kubelet, the list has a limit. `knarr image` must know of every loaded image, so an annotation has a short hash
-for each one that does not fit.
+for each loaded image that does not fit.
 """
 
 from __future__ import annotations

@@ -22,7 +22,10 @@ class RuntimeStatus(NamedTuple):
 
 
 class RuntimeStatusReader:
-    """`responses` returns the number of the agent's calls to which the runtime has responded."""
+    """Reads the runtime's status.
+
+    `responses` returns the number of the agent's calls to which the runtime has responded.
+    """
 
     def __init__(self, responses: Callable[[], int]) -> None:
         self._responses = responses

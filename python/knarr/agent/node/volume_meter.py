@@ -1,4 +1,6 @@
-"""Compares each local volume's size with its claim's request: as metrics, and with an Event when it passes it."""
+"""Compares each local volume's size with its claim's request: as metrics, and with an Event when it exceeds the
+request.
+"""
 
 from __future__ import annotations
 
@@ -41,7 +43,10 @@ class _Reading(NamedTuple):
 
 
 class VolumeMeter:
-    """is_in_use(NAMESPACE/NAME): whether a pod of this node has the claim. Only then may the node read its volume."""
+    """Measures the local volumes.
+
+    is_in_use(NAMESPACE/NAME): whether a pod of this node has the claim. Only then may the node read its volume.
+    """
 
     def __init__(
         self,
@@ -119,7 +124,7 @@ class VolumeMeter:
 
     async def _with_current_request(self, name: str, record: Record) -> Record:
         self._requested_at[name] = self._clock()
-        with suppress(ApiError):  # The recorded request serves meanwhile.
+        with suppress(ApiError):  # The recorded request is used meanwhile.
             current = Record.of((await self._client.get(PERSISTENT_VOLUMES, name))["spec"])
             return replace(record, size=current.size)
         return record
@@ -134,5 +139,5 @@ class VolumeMeter:
 
 
 def _has_passed_request(record: Record, used: int) -> bool:
-    """Whether a volume is above a request that it has had no Event for."""
+    """Whether a volume exceeds its request, and has had no Event for that yet."""
     return 0 < record.size_bytes < used and record.exceeded != record.size

@@ -15,7 +15,7 @@ from ..local_volumes import inode_of
 
 INTERVAL_SECONDS_MIN: Final = 60.0
 SCAN_FRACTION: Final = 0.005
-"""Periodic scans take this fraction of the time together. A lone scan of 10 s is repeated after 33 minutes."""
+"""All periodic scans together take this fraction of the time. A lone scan of 10 s is repeated after 33 minutes."""
 CHEAP_SECONDS: Final = 0.01
 QUICK_FILES_MAX, QUICK_SECONDS = 20_000, 2.0
 """A request measures only directories with at most this many files, and begins no scan after this time."""
@@ -30,8 +30,11 @@ class Size:
 
 
 class VolumeSizes:
-    """A result follows its directory through renames. The methods block, and may be called from several threads.
-    A directory that is missing or cannot be read has the size None."""
+    """The last size of each directory, which stays valid when the directory is renamed.
+
+    The methods block, and may be called from several threads.
+    A directory that is missing or cannot be read has the size None.
+    """
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
@@ -70,8 +73,11 @@ class VolumeSizes:
         return sizes
 
     def due(self, volumes: Collection[Path], entries: Iterable[Path]) -> list[Path]:
-        """The directories that need a periodic scan, the quickest first. An entry of the bin needs only one, because
-        it does not change. The results for all other directories are dropped."""
+        """The directories that need a periodic scan, the quickest first.
+
+        An entry of the bin needs only one scan, because
+        it does not change. The results for all other directories are dropped.
+        """
         keys = {path: key for path in (*volumes, *entries) if (key := _identity(path)) is not None}
         for key in self._sizes.keys() - set(keys.values()):
             self._sizes.pop(key, None)

@@ -110,7 +110,10 @@ class VolumeWatch:
             await self._client.patch(NODES, name_of(node), patch)
 
     def _find_unrecorded(self) -> set[str]:
-        """The directories that a host has kept while it lost its records. A pod's start records them again."""
+        """The volume directories that have no record, as after a host lost its records.
+
+        A pod's start records them again.
+        """
         return {path.name for path in self._volumes.directory.glob("pvc-*")} - set(self._volumes.names())
 
     def _examine_all(self, names: Collection[str]) -> dict[str, _Directory]:

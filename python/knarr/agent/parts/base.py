@@ -30,7 +30,10 @@ from ..runtime.gate import CallGate
 
 @dataclass
 class StatusSources:
-    """What parts that need the Node add to its status. Each entry is empty until its part is built."""
+    """The inputs to the Node's status from parts that are built after the Node.
+
+    Each entry is empty until its part is built.
+    """
 
     device_amounts: Callable[[], Mapping[str, tuple[int, int]]] = dict
     unused_images: Callable[[], str] = str

@@ -50,7 +50,7 @@ def build_housekeeping(
     disk = DiskAccounting(
         config.data_dir, runtime.runtime, runtime.facts, volumes.local_volumes, volumes.sizes, runtime.cgroups
     )
-    # The keeper calls the two reclaimers, and they first have it remove what is cheaper to lose.
+    # The keeper calls the two reclaimers. They call it back first, to remove garbage that is cheaper to lose.
     built_keeper: asyncio.Future[Housekeeper] = asyncio.Future()
 
     async def remove_garbage() -> bool:

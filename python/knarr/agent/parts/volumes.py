@@ -1,4 +1,4 @@
-"""What provides the volumes of pods, and the tasks that look after local volumes."""
+"""The parts that provide the volumes of pods, and the tasks that look after local volumes."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The node's part in a release: it holds a new pod until that answers, and lets an old one serve until requests cease.
+"""The node's part in a release: a new pod is held until it answers, and an old one serves until requests cease.
 
 conventions/release_gate.py has the protocol.
 """
@@ -64,7 +64,10 @@ class ReleaseActions(PodActions):
         self._is_drained = False
 
     def _read_gate(self) -> None:
-        """Follow the annotation. A pod that is ready is never held, as when an agent of release 0.5 has started it."""
+        """Read the gate from the pod's annotation.
+
+        A pod that is already ready is never held, for example if an agent of release 0.5 started it.
+        """
         text = (self.pod["metadata"].get("annotations") or {}).get(GATE)
         if text == self._gate_text:
             return
@@ -96,7 +99,10 @@ class ReleaseActions(PodActions):
         self._has_answered = True
 
     async def _first_failure(self, checks: list[Check]) -> Hold | None:
-        """Removes the checks that pass. MySQL blocks a client that keeps connecting without a word."""
+        """The first check that fails.
+
+        Checks that pass are removed, because MySQL blocks a client that keeps connecting without logging in.
+        """
         pools = self._shared.pools
         while checks:
             await pools.probe_rate.wait()
@@ -173,7 +179,7 @@ async def try_check(address: str, check: Check) -> Hold | None:
 
 
 def with_listeners(hold: Hold, listeners: Sequence[Listener]) -> Hold:
-    """Add to a failed connection where the pod listens."""
+    """Add the addresses on which the pod listens to the report of a failed connection."""
     sockets = [(address, port) for protocol, address, port in listeners if protocol == "TCP"]
     bound = [(address, port) for address, port in sockets if port == hold.port]
     detail = ", ".join(join_host_port(*each) for each in (bound or sockets)[:LISTENERS_MAX])

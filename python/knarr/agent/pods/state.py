@@ -50,7 +50,10 @@ class ContainerRun:
 
 
 class PodState:
-    """A pod on this node, with its records in the runtime and its tasks. The latch is set whenever one changes."""
+    """A pod on this node, with its records in the runtime and its tasks.
+
+    The latch is set whenever any of them changes.
+    """
 
     def __init__(
         self,
@@ -195,7 +198,8 @@ class PodState:
     def on_relist(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None:
         """Replace the pod's sandboxes and containers by the runtime's complete records."""
         if ("sandbox", "") in self._running_actions:
-            # The action adds its sandbox itself. Docker lists it before it has an address, when it looks unusable.
+            # The action adds its sandbox itself. Docker lists a sandbox before it has an address, and then it looks
+            # unusable.
             sandboxes = {key: s for key, s in sandboxes.items() if key in self.sandboxes}
         # Keep the known IPs: lists omit them, and containers that outlive their sandbox still use them.
         known = {key: sandbox.ips for key, sandbox in self.sandboxes.items()}

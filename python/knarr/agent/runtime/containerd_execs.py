@@ -1,7 +1,8 @@
 """Enforces the timeout of ExecSync on containerd.
 
 containerd counts the timeout from the command's start, as it should. But it then kills only the command, and waits for
-the end of the output, which the command's children keep open. Its events tell which commands have started and ended.
+the end of the output, which the command's children keep open. containerd's events tell which commands have started and
+ended.
 With them, this module kills the children, and tells a command that hangs from a runtime that is stalled.
 """
 
@@ -50,7 +51,10 @@ class _Command:
 
 @dataclass(eq=False)
 class _Call:
-    """The CRI does not tell a call's exec id, so `commands` has all that have started in its container since."""
+    """One ExecSync.
+
+    The CRI does not tell its exec id, so `commands` has all commands that have started in the container since.
+    """
 
     container_id: str
     began_at: float  # monotonic
@@ -104,8 +108,8 @@ class ExecTimeouts:
                 if command.exit_code is None and command.seen_at <= cutoff + LEAD_SECONDS:
                     command.processes |= await asyncio.to_thread(session_members, command.pid, command.container_id)
             overdue = [each for each in unfinished if each.seen_at <= cutoff]
-            # These calls can be the owners of the overdue commands. If there are fewer commands, this call's may not
-            # have started. If there are more, one is a user's, whose children may be meant to stay.
+            # These calls may own the overdue commands. With fewer commands than calls, this call's command may not have
+            # started. With more, one command is a user's, and its children may be meant to stay.
             older = [each for each in self._calls[call.container_id] if each.began_at <= cutoff]
             owners = [each for each in older if each.commands.keys() <= call.commands.keys()]
             for command in [*call.killed(), *(overdue if len(overdue) == len(owners) else ())]:
@@ -118,7 +122,10 @@ class ExecTimeouts:
                 raise RuntimeCallError(f"timeout {seconds}s exceeded", timed_out=True)
 
     async def _is_unfinished(self, command: _Command) -> bool:
-        """containerd forgets a command when its output has ended. While containerd is stalled, this waits."""
+        """Whether a command's output is still open.
+
+        containerd forgets the command afterwards. This waits while containerd is stalled.
+        """
         request = tasks_pb2.GetRequest(container_id=command.container_id, exec_id=command.id)
         try:
             with ignore_not_found():
@@ -129,7 +136,10 @@ class ExecTimeouts:
         return False
 
     async def _confirm_timeout(self, call: _Call) -> bool:
-        """Whether containerd had to kill a command. After a stall, it also reports a timeout for one that has ended."""
+        """Whether containerd had to kill a command.
+
+        After a stall, it also reports a timeout for a command that has ended.
+        """
         for _ in range(GRACE_POLLS):
             if killed := call.killed():
                 for command in killed:
@@ -166,5 +176,5 @@ class ExecTimeouts:
 
 
 async def _kill_children(command: _Command) -> None:
-    if Process.of(command.pid) is None:  # Otherwise the pid is not the command's, but that of a virtual machine.
+    if Process.of(command.pid) is None:  # Otherwise the pid belongs to a virtual machine, and not to the command.
         await asyncio.to_thread(kill_session, command.pid, command.container_id, command.processes)

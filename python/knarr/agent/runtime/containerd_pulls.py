@@ -30,7 +30,10 @@ class PullProgress:
         self._began_ns = time.time_ns()
 
     async def read(self, image_directory: str) -> Progress:
-        """image_directory: the CRI's image filesystem, which containerd names after its snapshotter."""
+        """Read the progress.
+
+        image_directory: the CRI's image filesystem, which containerd names after its snapshotter.
+        """
         content = containerd_service(self._channel, content_pb2)
         try:
             listed = await content.call("ListStatuses", content_pb2.ListStatusesRequest(), CALL_SECONDS)

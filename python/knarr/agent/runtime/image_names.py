@@ -1,4 +1,4 @@
-"""Chooses among the names of an image. A runtime reports any of them, also one that only another pod uses."""
+"""Chooses among the names of an image. A runtime may report any of them, even a name that only another pod uses."""
 
 from __future__ import annotations
 

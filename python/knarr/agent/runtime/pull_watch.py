@@ -44,8 +44,10 @@ class Progress:
 
 
 def is_stalled(progress: Progress, others_advance: bool, silent_seconds: Sequence[float], limit_seconds: float) -> bool:
-    """Judge a pull that has reported no progress for `limit_seconds`. silent_seconds: of each of the runtime's
-    connections, of which it is not known to which pull they belong."""
+    """Judge a pull that has reported no progress for `limit_seconds`.
+
+    silent_seconds: how long each of the runtime's connections has been silent. They may belong to any pull.
+    """
     has_silent = any(seconds >= limit_seconds for seconds in silent_seconds)
     has_active = any(seconds < limit_seconds for seconds in silent_seconds)
     if progress.is_unpacking:
@@ -65,7 +67,7 @@ async def watch_pull(
         while (await asyncio.wait([task], timeout=POLL_SECONDS))[1]:
             try:
                 progress = await read_progress()
-            except RuntimeCallError as error:  # A busy runtime says nothing about the download.
+            except RuntimeCallError as error:  # A busy runtime's error says nothing about the download.
                 log.info("the progress of a pull is unknown", extra={"error": error})
                 continue
             idle_polls = idle_polls + 1 if progress.own == before.own else 0

@@ -25,7 +25,8 @@ _LOCAL_TYPES: Final = frozenset({"ext2", "ext3", "ext4", "xfs", "btrfs", "f2fs",
 _DEAD_MOUNT: Final = (errno.ENOTCONN, errno.ESTALE)
 #: The container has ended or has changed its root, or the mount is a file.
 _NOTHING_THERE: Final = (errno.ENOENT, errno.ESRCH, errno.ENOTDIR)
-_SERVED_TYPES: Final = ("nfs", "cifs", "smb", "ceph", "fuse", "9p", "virtiofs")  # prefixes, as of nfs4 and fuse.sshfs
+# Name prefixes, which also match nfs4 and fuse.sshfs.
+_SERVED_TYPES: Final = ("nfs", "cifs", "smb", "ceph", "fuse", "9p", "virtiofs")
 _OCTAL: Final = re.compile(r"\\([0-7]{3})")
 
 
@@ -78,7 +79,10 @@ def examine(container: RunningContainer, node_device: int) -> Iterator[Trouble]:
 
 
 def _is_failure(error: OSError, container: RunningContainer) -> bool:
-    """Whether there was something to examine. While a process ends, /proc also returns EACCES and EINVAL for it."""
+    """Whether an error is a real failure, and not just a process that has ended.
+
+    While a process ends, /proc also returns EACCES and EINVAL for it.
+    """
     if error.errno in _NOTHING_THERE:
         return False
     try:
@@ -89,7 +93,10 @@ def _is_failure(error: OSError, container: RunningContainer) -> bool:
 
 
 def _judge_error(error: OSError, mount: VolumeMount, table: Sequence[_Row]) -> tuple[State, str]:
-    """A file server that denies access to root, as NFS does by default, works as it was set up."""
+    """The state that an error on a mount stands for.
+
+    It is no fault if a file server denies access to root, as NFS does by default.
+    """
     above = [row for row in table if PurePosixPath(mount.path).is_relative_to(row.point)]
     if isinstance(error, PermissionError) and above and above[-1].kind.startswith(_SERVED_TYPES):
         return "denied", ""
@@ -122,7 +129,7 @@ def _examine_mount(
     except OSError as error:
         if error.errno in _DEAD_MOUNT and source.host_path and source.host_path.is_dir():
             return "detached", str(source.host_path)
-        # For the reader, this mount is as unchecked as a mount that hangs.
+        # Report it like a mount that hangs, because neither could be checked.
         if error.errno in (*_DEAD_MOUNT, errno.EIO):
             return "hanging", ""
         raise
@@ -142,7 +149,7 @@ def _judge_users(container: RunningContainer, directory: int) -> tuple[State, st
 
 
 def judge_space(usage: os.statvfs_result) -> State | None:
-    """A size or a number of inodes of 0 means that there is no limit."""
+    """Whether a file system is full. A size or a number of inodes of 0 means that there is no limit."""
     if usage.f_bavail < usage.f_blocks * NEARLY_FULL_FRACTION and usage.f_bavail * usage.f_frsize < FULL_BYTES:
         return "full"
     return "no-inodes" if usage.f_files and not usage.f_ffree else None
@@ -164,7 +171,7 @@ def _compare(mounted: os.stat_result, row: _Row, host_path: Path) -> State | Non
 
 
 def _read_table(process: Path) -> list[_Row]:
-    """Ordered by the length of the mount point, and then from the lowest mount to the highest."""
+    """A process's mounts, ordered by the length of the mount point, and then from the lowest mount to the highest."""
     rows = []
     for line in (process / "mountinfo").read_bytes().split(b"\n")[:-1]:
         fields = os.fsdecode(line).split(" ")

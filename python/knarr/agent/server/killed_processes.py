@@ -48,7 +48,7 @@ def examine_kills(container_id: str, processes: Sequence[Path]) -> tuple[State, 
 
 @lru_cache(maxsize=256)
 def _seen_victims(_container_id: str) -> list[Process]:
-    """The list in which a container's victims outlast the kernel's log, which a busy host overwrites in minutes."""
+    """The list that remembers a container's killed processes. A busy host overwrites the kernel's log in minutes."""
     return []
 
 
@@ -70,7 +70,7 @@ def judge_kills(victims: Sequence[Process], living: Sequence[Process], now: floa
             episodes.append(victim.time)
     if len(episodes) >= REPEATED_KILLS:
         return "killed-often", victims[-1].name
-    for name, killed in dict(victims).items():  # the last one of each name
+    for name, killed in dict(victims).items():  # the last victim of each name
         is_replaced = any(each.name == name and each.time > killed - 1 for each in living)  # The clocks differ a bit.
         if not is_replaced and now - killed >= REPLACEMENT_SECONDS:
             return "killed-and-missing", name

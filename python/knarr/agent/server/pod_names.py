@@ -34,7 +34,7 @@ _DOMAINS_MAX: Final = 256  # the most domains in the cache
 _LABEL: Final = "[a-z0-9][-a-z0-9]{0,62}"
 _DOMAIN: Final = re.compile(r"([-\w]{1,63}\.){0,10}[-\w]{1,63}", re.ASCII)
 _HOST: Final = rf"(?P<host>[a-z][-a-z0-9]{{0,62}}(\.{_LABEL}){{0,6}})"
-#: A host in a URL, before a port, or in a variable or an option that is named for one.
+#: Matches a host name in a URL, before a port, or as the value of a variable or option whose name suggests a host.
 _ADDRESSES: Final = (
     re.compile(rf"://([^/@\s]{{0,200}}@)?{_HOST}(?![-\w.@]|:[^/\s]{{0,200}}@)"),
     re.compile(rf"(^|[=,\s]){_HOST}:\d{{2,5}}(?=$|[,/\s])"),
@@ -55,7 +55,10 @@ class SearchDomains:
         self._states: dict[str, tuple[float, State | None]] = {}
 
     def find_wildcard(self, container: RunningContainer, node: NodeFacts) -> Trouble | None:
-        """A pod keeps the search domains with which it has started, so its own file counts."""
+        """Find a search domain with a wildcard.
+
+        A pod keeps the search domains with which it has started, so this reads the pod's own resolv.conf.
+        """
         servers, searches, options = parse_resolv_conf(_read_settings(container, "resolv.conf"))
         searches_first = any(re.fullmatch(r"ndots:([2-9]|\d\d)", each) for each in options)
         if not searches_first or not servers or servers[0] not in node.cluster_dns:
@@ -84,8 +87,10 @@ class SearchDomains:
 
 
 def find_unresolved_service(pod: v1.Pod, node: NodeFacts, containers: Sequence[RunningContainer]) -> Trouble | None:
-    """A Service that a pod with the host's DNS servers is configured with, and that these do not know. The trouble's
-    detail is NAME.NAMESPACE."""
+    """Find a Service that the pod's settings name, although the pod uses the host's DNS servers, which do not know it.
+
+    The trouble's detail is NAME.NAMESPACE.
+    """
     spec = pod["spec"]
     if not node.cluster_dns or spec.get("dnsPolicy") == "None" or (spec.get("dnsConfig") or {}).get("nameservers"):
         return None

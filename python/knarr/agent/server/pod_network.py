@@ -1,4 +1,6 @@
-"""Tries the network as a running pod has it: its way to the API, its unanswered connections, and its DNS settings."""
+"""Tests the network from inside a running pod: its access to the API, its unanswered connections, and its DNS
+settings.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +34,8 @@ if TYPE_CHECKING:
 
 API_PORT: Final = 443
 SETTLE_SECONDS: Final = 30.0  # A new pod's rules may still change.
-#: The number of connections and the seconds to wait, in each round. The Service may still lead some to a dead master.
+#: The number of connections and the seconds to wait, in each round. The Service may still send some connections to a
+#: dead master.
 API_ROUNDS: Final = ((1, 0.2), (8, 1.0))
 RETRY_SECONDS: Final = 45
 """Attempts must be this far apart. A client that looks the name up again has the new address sooner."""
@@ -65,7 +68,7 @@ class PodNetworkChecks:
         self._read_at = -math.inf
 
     def prepare(self, pod: v1.Pod) -> NetworkCheck:
-        """Call this in the event loop. The check that it returns blocks."""
+        """Prepare a pod's check. Call this in the event loop, and the returned check in a thread, because it blocks."""
         local = self._network.local_pod(pod["metadata"]["uid"])
         is_free = local is not None and self._network.may_connect_anywhere(local)
         address = local.address if local else ""
@@ -97,7 +100,10 @@ class PodNetworkChecks:
             yield Trouble("api-unreachable", detail=f"{self._api_address}:{API_PORT}")
 
     def _dead_address_of(self, client: str) -> str:
-        """One read of the kernel's table serves all pods of a request."""
+        """The unused cluster IP that a client keeps connecting to.
+
+        One read of the kernel's table serves all pods of a request.
+        """
         with self._lock:
             if time.monotonic() - self._read_at > _ATTEMPTS_CACHE_SECONDS:
                 self._dead_addresses = dead_addresses(unanswered_attempts(_ATTEMPTS_MAX), self._service_ranges)

@@ -1,6 +1,7 @@
 """Looks inside running pods, on request; see conventions/container_troubles.py.
 
-A mount can hang for ever. So each pod is examined by a thread that nobody has to wait for, and by one at a time.
+A mount can hang for ever. So each pod is examined by a thread that nobody has to wait for, and by only one thread at a
+time.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ class Subject(NamedTuple):
 class _Examination(NamedTuple):
     thread: threading.Thread
     began: float
-    # The list grows during the examination, so that a mount that hangs hides only what comes after it.
+    # The list grows during the examination, so that a mount that hangs hides only the troubles after it.
     troubles: list[Trouble]
 
 
@@ -90,7 +91,7 @@ def _result(examination: _Examination) -> list[Trouble]:
 def find_troubles(
     cgroups: Cgroups, data_dir: Path, subject: Subject, check_network: NetworkCheck | None = None
 ) -> Iterator[Trouble]:
-    """Blocks, perhaps for ever."""
+    """Examine one pod. Blocks, perhaps for ever."""
     if limit := cgroups.reached_process_limit(subject.cgroup, _PIDS_MARGIN):
         yield Trouble("no-pids", detail=str(limit))
     if subject.pod["spec"].get("runtimeClassName"):  # With gVisor or Kata, the host sees only the sandbox's processes.

@@ -43,7 +43,10 @@ class _Mount(NamedTuple):
 
 
 def find_stray_data(container: RunningContainer, claims: Sequence[tuple[str, str]]) -> Trouble | None:
-    """claims: the path and the name of each that the container mounts writable."""
+    """Find data that a container has written beside its empty claims.
+
+    claims: the path and the name of each claim that the container mounts writable.
+    """
     try:
         return _find(container, claims)
     except (FileNotFoundError, ProcessLookupError):  # The container has ended.
@@ -63,7 +66,8 @@ def _find(container: RunningContainer, claims: Sequence[tuple[str, str]]) -> Tro
     path, claim = claims[0]
     for file, status in _written_files(root, mounts):
         is_late = status.st_mtime > container.started + START_UP_SECONDS
-        is_own = status.st_mtime > container.started - START_UP_SECONDS  # A chown copies the image's old files up.
+        # A chown copies the image's old files into the container's layer.
+        is_own = status.st_mtime > container.started - START_UP_SECONDS
         if is_own and _DATABASE.fullmatch(file.name):
             return Trouble("data-beside-claim", container.name, path, claim, str(file))
         if is_late or (is_own and status.st_size >= LARGE_BYTES):
@@ -72,9 +76,9 @@ def _find(container: RunningContainer, claims: Sequence[tuple[str, str]]) -> Tro
 
 
 def find_unkept_data(container: RunningContainer, paths: Sequence[str], prepared: float) -> Iterator[Trouble]:
-    """What is in the volumes that end with the pod: those at `paths`, and the image's VOLUMEs.
+    """Find data in the volumes that end with the pod: the volumes at `paths`, and the image's VOLUMEs.
 
-    prepared: when the init containers had ended. They write older files again for the next pod.
+    prepared: when the init containers had ended. Older files do not count, because the next pod gets them again.
     """
     try:
         mounts = _read_mounts(container)

@@ -14,7 +14,7 @@ from typing import Final, NamedTuple
 
 from knarr.conventions.container_troubles import State
 
-ENTRIES_MAX: Final = 200  # A larger volume gets the benefit of the doubt.
+ENTRIES_MAX: Final = 200  # A volume with more entries is assumed to be writable.
 _DAC_OVERRIDE: Final = 1 << 1
 _WRITE, _WRITE_AND_ENTER = 0o2, 0o3
 _DIRECTORY: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -69,7 +69,8 @@ def judge_access(directory: int, users: Collection[User], started: float) -> Sta
     files = [each for each in entries if stat.S_ISREG(each.st_mode) and any(u.may(_WRITE, each) for u in users)]
     if not files:
         return "unwritable" if entries else "unwritable-empty"
-    # Files that were prepared for the user are fine. Several that it has not written since a chmod or chown are not.
+    # Files that were prepared for the user are fine. It is a fault if there are several, and none was written since a
+    # chmod or chown.
     last_write = max(top.st_mtime, *(each.st_mtime for each in files))
     if len(files) == 1 or top.st_ctime <= last_write:
         return None
@@ -77,7 +78,10 @@ def judge_access(directory: int, users: Collection[User], started: float) -> Sta
 
 
 def _list_unwritable_tree(top: int, users: Collection[User]) -> list[os.stat_result] | None:
-    """Everything below a directory. None if a directory is writable or has an ACL, or if there is too much."""
+    """All entries below a directory.
+
+    None if a directory is writable or has an ACL, or if there are too many entries.
+    """
     found: list[os.stat_result] = []
     pending = deque([(top, ".")])
     with ExitStack() as stack:

@@ -36,12 +36,15 @@ def needs_filling(volume: Path) -> bool:
 
 
 def fill(volume: Path, image: Path, mount_path: str) -> None:
-    """image: the root of the image's files. Raises OSError."""
+    """Copy an image's files into a volume.
+
+    image: the root of the image's files. Raises OSError.
+    """
     parts = resolve(image, mount_path)
     if parts is None:
         return
     with tree.open_directory(image, parts) as source, tree.open_directory(volume) as root:
-        try:  # Waiting would let a container that holds the lock keep this thread for ever.
+        try:  # Do not wait for the lock: a container that holds it could block this thread for ever.
             fcntl.flock(root, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             raise OSError(errno.EBUSY, "another pod is filling it") from None
@@ -57,8 +60,11 @@ def fill(volume: Path, image: Path, mount_path: str) -> None:
 
 
 def move_in(volume: Path, directory: Path) -> None:
-    """Give an empty volume the files of a directory, which is gone afterwards if both share a file system. Without
-    the directory, finish an earlier attempt. Raises OSError."""
+    """Give an empty volume the files of a directory.
+
+    They are moved if both share a file system, and otherwise copied. Without
+    the directory, finish an earlier attempt. Raises OSError.
+    """
     if directory.is_dir() and not os.path.lexists(volume / COPIED):
         with suppress(OSError):  # If the rename fails, the directory is copied instead.
             directory.rename(volume / COPIED)
@@ -70,7 +76,10 @@ def move_in(volume: Path, directory: Path) -> None:
 
 
 def _empty_into_place(volume: Path, root: int, source: int) -> None:
-    """source: the directory whose owner and mode the volume gets."""
+    """Move the copied files into the volume's top directory.
+
+    source: the directory whose owner and mode the volume gets.
+    """
     with tree.open_directory(volume, [COPIED]) as copied:
         for name in set(os.listdir(copied)) - set(os.listdir(root)):
             os.rename(name, name, src_dir_fd=copied, dst_dir_fd=root)
@@ -111,7 +120,10 @@ class _Copier:
         self._first_names: dict[tuple[int, int], Sequence[str]] = {}  # the first name of each file with hard links
 
     def copy_contents(self, source: int, target: int, parts: Sequence[str]) -> None:
-        """parts: the path of `target` in the volume."""
+        """Copy a directory's contents.
+
+        parts: the path of `target` in the volume.
+        """
         if len(parts) > _DEPTH_MAX:
             raise OSError(errno.ELOOP, "the image's directories are nested too deeply")
         for name in os.listdir(source):

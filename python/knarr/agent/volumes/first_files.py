@@ -81,7 +81,7 @@ async def _fill(
                 image.rmdir()
             id_file.unlink(missing_ok=True)
 
-        await disk.run(release_image)  # after a crash
+        await disk.run(release_image)  # Release what a crash has left behind.
         await disk.run(keep_image)
         try:
             source = await context.images.acquire(image_id)

@@ -46,7 +46,7 @@ def directory_beside(pods_dir: Path) -> Path:
 
 
 def wanted_claims(pod: v1.Pod) -> dict[str, str]:
-    """The uid of the claim for each path. What is not valid is left out."""
+    """The uid of the claim for each path. Invalid entries are left out."""
     with suppress(AttributeError, KeyError, TypeError, ValueError):
         return {path: uid for path, uid in json.loads(annotations_of(pod)[HAND_OVER]).items() if _UID.fullmatch(uid)}
     return {}
@@ -112,7 +112,7 @@ def take_over(volume: Path, entry: Path) -> None:
 
 
 def remove_expired(directory: Path, now: float) -> None:
-    """Blocks."""
+    """Remove the handovers that have expired. Blocks."""
     for entry in directory.glob("*/*"):
         with suppress(OSError):
             if now - entry.stat().st_mtime > KEPT_SECONDS:

@@ -7,8 +7,11 @@ from typing import NamedTuple
 
 
 class VolumeSource(NamedTuple):
-    """host_path: of a directory that the administrator provides. The node itself watches those that it has created.
-    has_own_space: whether it may fill up without a fault of the node's disks."""
+    """A volume's source.
+
+    host_path: set for a directory that the administrator provides. The node already watches its own directories.
+    has_own_space: whether the volume can fill up while the node's disks are fine.
+    """
 
     claim: str = ""
     host_path: Path | None = None

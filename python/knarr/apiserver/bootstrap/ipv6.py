@@ -1,4 +1,4 @@
-"""Puts the IPv6 ranges of a server's options into the store, unless the cluster already has others."""
+"""Puts the IPv6 ranges of a server's options into the store, unless the cluster already has other ranges."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """Creates bootstrap objects again after somebody has deleted them.
 
 A check reads only this master's memory, and writes nothing while all objects exist. An object is created once it has
-been missing at two checks in a row, so that `kubectl replace --force` can put its own in place. Objects that exist are
-never changed here.
+been missing at two checks in a row, so that `kubectl replace --force` can put its own object in place. Objects that
+exist are never changed here.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class _Address(NamedTuple):
 
 
 class Repairer:
-    """Keeps `objects`, in their order. creators: for the plurals that need more than a plain create."""
+    """Recreates missing `objects`, in their order. creators: for the plurals that need more than a plain create."""
 
     def __init__(
         self, machinery: _core.Machinery, local: Local, objects: Iterable[Object], creators: Mapping[str, Create]
@@ -49,7 +49,7 @@ class Repairer:
         self._creators = creators
         # As text, the hundreds of roles take a tenth of the memory.
         self._wanted = {_Address(*local.of(each), each["metadata"]["name"]): json.dumps(each) for each in objects}
-        # Each missing object has the error of its last attempt, or None before one.
+        # Each missing object has the error of its last attempt, or None before the first attempt.
         self._missing: dict[_Address, str | None] = {}
 
     @property
@@ -58,7 +58,7 @@ class Repairer:
         return None in self._missing.values()
 
     def check(self) -> None:
-        """Find the missing objects, and create those that the last check has missed too. Raises StatusError."""
+        """Find the missing objects, and create those that were also missing at the last check. Raises StatusError."""
         before = self._missing
         self._missing = {address: before.get(address) for address in self._find_missing()}
         for address in [each for each in self._missing if each in before]:
@@ -102,7 +102,10 @@ class Repairer:
             log.warning("created a deleted object again", extra={"object": str(address)})
 
     def _finish_deletion(self, address: _Address, wanted: Object) -> None:
-        """A deleted range gives out no addresses, and waits for its Services. The API's own Service never goes."""
+        """Finish the deletion of the default ServiceCIDR.
+
+        A deleted range gives out no addresses, and waits for its Services to go. But the API's own Service never goes.
+        """
         found = self._read(address)
         if found is not None and "deletionTimestamp" in found["metadata"]:
             wanted["spec"]["cidrs"] += found["spec"]["cidrs"][1:]  # The IPv6 range comes back too.

@@ -11,8 +11,8 @@ from knarr.kits.objects import Object
 MALFORMED: Final = (ValueError, TypeError, KeyError, AttributeError, RecursionError)
 """Reading a document of an unexpected shape raises one of these."""
 DEPTH_MAX: Final = 150
-"""Levels of JSON. The protobuf encoder takes up to four of Python's 1,000 stack frames for each."""
-_KEY_CHARACTERS_MAX: Final = 160  # YAML allows 1,024, and an escape has six.
+"""The most levels of JSON. The protobuf encoder takes up to four of Python's 1,000 stack frames per level."""
+_KEY_CHARACTERS_MAX: Final = 160  # YAML allows 1,024 characters, and escaping one can take six.
 _TYPES: Final = ("array", "boolean", "integer", "number", "object", "string")
 _PREFIX: Final = "#/definitions/"
 
@@ -24,7 +24,7 @@ def check_depth(value: Any) -> None:
 
 
 def check_v2_schema(schema: Object, names: Container[str]) -> None:
-    """Raises one of MALFORMED if kubectl would reject the schema. `names` are those that it may refer to."""
+    """Raises one of MALFORMED if kubectl would reject the schema. `names` are the definitions that it may refer to."""
     defaults = (each for _, each in _containers(schema.get("default")) if isinstance(each, dict))
     if any(len(key) > _KEY_CHARACTERS_MAX for each in defaults for key in each):
         raise ValueError("a default has a key that is too long")

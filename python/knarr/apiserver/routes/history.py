@@ -50,7 +50,10 @@ def read_past(context: RouteContext, request: Request) -> Response | StreamedRes
 
 
 def _read_document(context: RouteContext, request: Request, path: str) -> Response | StreamedResponse | None:
-    """Today's version, discovery or OpenAPI. A request to the gateway would wait for a thread that this one holds."""
+    """The present version, discovery or OpenAPI document.
+
+    A request to the gateway could wait for the very thread that this request holds.
+    """
     if not context.gateway.authorize(request.user, {"verb": "get", "path": path})[0]:
         why = f'User "{request.user.name}" cannot get path "{path}"'
         raise StatusError.forbidden("", "", "", why)

@@ -9,7 +9,7 @@ while an image is `pulling`. With `looksOnly` in the query, where an audit log s
 | `secrets` | pull secrets that replace the stored ones of the same names |
 | `nodes` | where its predecessors run. These are asked first |
 | `attempt` | a text that is the same in each repetition |
-| `loadedName` | if an image was loaded under this name, the first container gets that under a tag that never moves |
+| `loadedName` | if an image was loaded under this name, the first container gets it under a tag that never moves |
 
 The response maps each container's name to its `image`, and to the nodes' `reports` (conventions/image_reports.py).
 """
@@ -35,13 +35,13 @@ from knarr.kits.objects import Object, annotations_of, at, is_ready, labels_of, 
 from knarr.pods import Placement
 from knarr.values import selector_text
 
-#: With more candidates, a pull on each would cost more than it saves.
+#: With more candidates, a pull on each node would cost more than it saves.
 NODES_MAX: Final = 8
 _LISTED_MAX: Final = 250
 _RESPONSE_SECONDS: Final = 10.0
 _ACCOUNT_WAITS: Final = (0.05, 0.1, 0.25, 0.5, 1.0, 2.0)
 _SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
-#: A quota has no room while the predecessors run. It is checked after all other rules.
+#: A quota may be full while the old pods run. Admission checks quotas after all other rules.
 _QUOTA: Final = re.compile(r'pods "[^"]*" is forbidden: (exceeded quota|status unknown for quota)')
 
 
@@ -124,7 +124,7 @@ def _pull_secrets(local: Local, namespace: str, spec: Object, given: Sequence[Ob
 
 
 def _nodes_for(local: Local, namespace: str, spec: Object, present: Sequence[str]) -> list[Object]:
-    """The nodes that are up, and that the pod and its volumes allow. A cordon may end, so `present` ignores it."""
+    """The nodes that are up, and that the pod and its volumes allow. Nodes in `present` may be cordoned."""
     own = Placement(spec)
     rules = [own, *_volume_rules(local, namespace, spec)]
 

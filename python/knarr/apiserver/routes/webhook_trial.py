@@ -22,7 +22,7 @@ from knarr.errors import StatusError
 from knarr.kits.objects import Object, at
 
 _RESOURCES: Final = ("mutatingwebhookconfigurations", "validatingwebhookconfigurations")
-#: The client's words for a failed handshake, without its advice about kubeconfigs. A closed connection is not one.
+#: The client's words for a failed handshake, without its advice about kubeconfigs. A closed connection does not match.
 _TLS_FAILURE: Final = re.compile(r"the server's certificate (cannot .*|[^:(]*\w)|TLS: received (corrupt|fatal) .*")
 _ENDPOINTS_MAX: Final = 4
 _TIMEOUT_SECONDS: Final = 2.0
@@ -73,7 +73,10 @@ def _endpoints(context: RouteContext, reference: Object) -> list[Address]:
 
 
 def try_endpoints(host: str, ca: bytes, addresses: list[Address]) -> str:
-    """Why calls fail, or "". One wrong certificate counts, but one endpoint without a connection may only be ending."""
+    """Why calls fail, or "".
+
+    One wrong certificate is a failure. One unreachable endpoint is not, because its pod may only be ending.
+    """
     with ThreadPoolExecutor(_ENDPOINTS_MAX) as pool:
         unreachable = list(pool.map(_connection_error, addresses))
         if all(unreachable):

@@ -75,6 +75,6 @@ def _output_holder(session: Session, place: Place, container: str) -> list[str]:
         return []
     finally:
         finish(probe.close())
-    if probe.exit_code:  # Docker reports a missing program so.
+    if probe.exit_code:  # This is how Docker reports a missing program.
         return []
     return ["bash" if STDOUT in channels else "/bin/sh", "-c", '(exec "$@"); exit $?', "sh"]

@@ -64,7 +64,10 @@ def logs(given: tuple[Selection, str], /, services: tuple[str, ...], **flags: An
 
 
 async def _print_all(searches: list[tuple[LogQuery, str]], *, has_timestamps: bool) -> None:
-    """One service after the other, unless they are followed. Raises Refusal if some lines could not be read."""
+    """Print the logs one service after another, unless they are followed.
+
+    Raises Refusal if some lines could not be read.
+    """
     import asyncio
 
     async with open_session().client() as http:
@@ -77,7 +80,7 @@ async def _print_all(searches: list[tuple[LogQuery, str]], *, has_timestamps: bo
 
 
 async def _print(http: HttpClient, query: LogQuery, prefix: str, has_timestamps: bool) -> str:
-    """Returns what is missing."""
+    """Print one service's log. Returns what could not be read."""
     from knarr.client.log_search import LogLine, LogNotice, PartialResult, search
     from knarr.kubectl.log_search import escape_controls, for_terminal
     from knarr.kubectl.remote.streams import write_unbuffered

@@ -36,12 +36,15 @@ COMMAND_FOLLOWS: Final = {"allow_interspersed_args": False}
 
 
 def always(*flags: str) -> Callable[[Decorated], Decorated]:
-    """Flags that users of Docker Compose type by habit."""
+    """Accept flags that users of Docker Compose type by habit. Their effect is always on."""
     return click.option(*flags, is_flag=True, expose_value=False, help="Accepted, and always the case.")
 
 
 def rejected(*flags: str, way: str, is_flag: bool = False) -> Callable[[Decorated], Decorated]:
-    """A flag of Docker Compose that cannot work. Undeclared, it might be taken for a global flag of the same name."""
+    """Declare a flag of Docker Compose that knarr rejects.
+
+    If it were not declared, it might be taken for a global flag of the same name.
+    """
 
     def reject(context: click.Context, _option: click.Parameter, value: object) -> None:
         if value not in (None, False) and not context.resilient_parsing:
@@ -64,12 +67,15 @@ def stream_flags(function: Decorated) -> Decorated:
 
 
 def wants_terminal(flags: Mapping[str, Any]) -> bool:
-    """A terminal changes line ends, so redirected input or output gets none."""
+    """Whether to allocate a terminal. A terminal changes line ends, so redirected input or output gets none."""
     return not flags["no_tty"] and sys.stdin.isatty() and sys.stdout.isatty()
 
 
 def parse_variables(given: Sequence[str]) -> dict[str, str]:
-    """A name without a value takes the one that it has here, if any."""
+    """Parse the values of --env.
+
+    A name without a value gets its value from this process's environment, if it is set.
+    """
     variables = {}
     for name, equals, value in (each.partition("=") for each in given):
         if not name or name.startswith("-"):

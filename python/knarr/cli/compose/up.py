@@ -22,7 +22,7 @@ _WATCH: Final = "10s"
 
 
 class _Result(NamedTuple):
-    """addresses: by the services' titles."""
+    """The result of `up`. addresses: by the services' titles."""
 
     project: str
     namespace: str

@@ -226,7 +226,7 @@ def _why_none(session: Session, filters: Filters) -> str:
 
 
 def _describe(filters: Filters) -> str:
-    """Such as ` of deployments/web in namespace shop`."""
+    """The filters in words, such as ` of deployments/web in namespace shop`."""
     subject = "/".join(filter(None, (filters.get("resource"), filters["name"])))
     parts = {"of": subject, "in namespace": filters["namespace"], "by": filters["user"]}
     return "".join(f" {word} {value}" for word, value in parts.items() if value)

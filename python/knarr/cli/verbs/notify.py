@@ -37,7 +37,7 @@ def test(data_dir: str | None) -> None:
 
 
 def _require_current_settings(saved: Config, configured: Config) -> None:
-    """Refuse settings that are newer than the start.
+    """Refuse to test receivers whose settings have changed since knarr started.
 
     A test of the earlier receivers would be taken for a test of the new ones.
     """

@@ -90,7 +90,7 @@ def command(
 
 
 def _split(arguments: tuple[str, ...]) -> tuple[str, str]:
-    """The entry's id and KIND/NAME; "" for one that is not given."""
+    """The entry's id and KIND/NAME; each is "" if it is not given."""
     entry, words = split_entry_id(arguments)
     if entry and split_entry_id(words)[0]:
         raise click.UsageError("an undo takes back one entry: run it for each id, the newest first")

@@ -15,7 +15,7 @@ EXTENDED: Final = "status.extendedResourceClaimStatus.resourceClaimName"
 CONSUMERS: Final = "status.reservedFor"
 RESULTS: Final = "status.allocation.devices.results"
 HAS_CLAIMS: Final = ((ENTRIES, '"'), (EXTENDED, '"'))
-"""Values for `Itself(containing=...)`. A pod without claims matches neither, so it never reaches Python."""
+"""Values for `Itself(containing=...)`. A pod without claims matches neither value, so it never reaches Python."""
 
 
 class Pod(DisruptablePod):
@@ -53,6 +53,6 @@ class ReservedClaim(OwnedClaim):
 
     @property
     def pods(self) -> dict[str, str]:
-        """The names of the pods for which it is reserved, by uid."""
+        """The names of the pods for which the claim is reserved, by uid."""
         core = (each for each in self.consumers or () if not each.get("apiGroup"))
         return {each["uid"]: each["name"] for each in core if each["resource"] == "pods"}

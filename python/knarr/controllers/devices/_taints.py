@@ -25,7 +25,8 @@ class Slice(ObjectRow):
     driver: Annotated[str, "spec.driver"]
     pool: Annotated[str, POOL]
     pool_generation: Annotated[int | None, "spec.pool.generation"]
-    devices: Annotated[list[Object] | None, "spec.devices{name,taints}"]  # Equal nodes share this in the view.
+    # Nodes with equal devices share this value in the view.
+    devices: Annotated[list[Object] | None, "spec.devices{name,taints}"]
 
 
 class Rule(ObjectRow):
@@ -35,7 +36,10 @@ class Rule(ObjectRow):
     conditions: Annotated[list[Object] | None, "status.conditions"]
 
     def selects(self, device: Object) -> bool:
-        """device: has `driver`, `pool` and `device`. An empty selector matches all devices, and a missing one none."""
+        """Whether the rule selects a device, given by `driver`, `pool` and `device`.
+
+        An empty selector matches all devices, and a missing selector matches none.
+        """
         return self.selector is not None and self.selector.items() <= device.items()
 
 
@@ -69,7 +73,7 @@ def is_evictable(pod: Pod, claim: Claim) -> bool:
 
 
 def evicting_taints(views: Views, result: Object) -> Iterator[tuple[Object, Rule | None]]:
-    """The NoExecute taints of an allocated device, each with its rule. A slice's taints have none."""
+    """The NoExecute taints of an allocated device, each with its rule. A slice's taints have no rule."""
     for taint in _taints_of_pool(views, result["pool"]).get((result["driver"], result["device"]), ()):
         if taint["effect"] == NO_EXECUTE:
             yield taint, None

@@ -38,7 +38,7 @@ class Eviction:
 
 @dataclass(slots=True)
 class Progress:
-    """What Events and the rules' statuses report. No eviction depends on it."""
+    """What Events and the rules' statuses report. No eviction depends on this record."""
 
     pending: dict[str, Eviction] = field(default_factory=dict)  # By the pod's key.
     pods_by_rule: dict[str, set[str]] = field(default_factory=dict)  # The keys of `pending`, by the rule's key.

@@ -53,7 +53,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     consumers = _remaining_consumers(views, plan, claim)
     consumers += _new_consumers(views, plan, claim)[: _CONSUMERS_MAX - len(consumers)]
     is_changed = consumers != (claim.consumers or [])
-    # An unused claim keeps what it has: the scheduler adds the finalizer first, and others may reserve it later.
+    # A claim that was never used keeps its allocation and finalizer: the scheduler adds the finalizer first, and others
+    # may reserve the claim later.
     is_released = is_changed or claim.deleted is not None or (deallocated == claim.uid and claim.allocation is None)
     if is_released and not consumers and FINALIZER in (claim.finalizers or ()):
         views.memory[key] = claim.uid
@@ -61,7 +62,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     elif is_changed:
         plan.writes.append(_write_status(claim, reservedFor=consumers or None))
     elif not consumers and claim.deleted is None and (owner := _owner(views, claim)) and owner.is_done:
-        # If the pod is gone, the garbage collector does this.
+        # If the pod is gone, the garbage collector deletes the claim.
         plan.writes.append(delete_object(RESOURCE_CLAIMS, claim, revision=claim.revision))
     return plan
 
@@ -134,7 +135,9 @@ def _may_have_work(views: Views, key: str) -> bool:
 
 
 def _claims_of_pod(views: Views, key: str) -> list[str]:
-    """The claims that a pod needs but has not reserved, and those that it or an earlier namesake no longer needs."""
+    """The claims that a pod needs but has not reserved, and the claims that it, or an earlier pod of its name, no
+    longer needs.
+    """
     namespace, name = split(key)
     pod = views[Pod].get(namespace, name)
     held: list[Claim] = core_lens(views, Claim).with_item(CONSUMERS, "name", name, namespace)

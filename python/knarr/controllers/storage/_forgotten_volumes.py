@@ -33,7 +33,10 @@ from knarr.kits.text.wording import format_names
 WAIT_SECONDS_MIN: Final = 30.0
 """Nodes that joined after the snapshot have this long to register again."""
 WAIT_SECONDS_MAX: Final = 180.0
-"""Nodes that appear within this time are asked. One that is ready for so long, and silent, runs an earlier release."""
+"""Nodes that appear within this time are asked.
+
+A node that is ready for this long without reporting runs an earlier release.
+"""
 
 
 class _Report(NamedTuple):
@@ -48,7 +51,8 @@ def find_forgotten(views: Views, claim: Claim, chosen_node: str) -> UnconfirmedV
     trusts_all = views.settings.get("restored_group") or views.settings.get("is_on_etcd")
     for each in from_all_rows(views, Node, _marks, _marks_by_claim).get((claim.namespace, claim.name), ()):
         if (each.name, each.node) == (f"pvc-{claim.uid}", chosen_node):
-            continue  # The snapshot has this very claim, from before it was bound. It gets its directory back.
+            # The snapshot has this very claim, from before it was bound, so the claim gets its directory back.
+            continue
         volume = views[Volume].get("", each.name)
         if (trusts_all or each.node == chosen_node) and not each.is_known(volume.claim_uid if volume else None):
             return each

@@ -13,7 +13,7 @@ from knarr.controllers.runtime.plan import Event, Write
 from knarr.conventions.release_gate import DRAIN, GATE
 
 GATE_FIELD: Final = f"metadata.annotations['{GATE}']"
-_LAST_GROUP: Final = 1000  # A failure of these writes holds up no other.
+_LAST_GROUP: Final = 1000  # These writes come last, so that their failure delays no other write.
 
 
 class GatedPod(Protocol):
@@ -59,7 +59,7 @@ def request_drain(owner: Object, pods: Iterable[GatedPod], group: int) -> list[W
 
 
 def end_gate(resource: Resource, row: ObjectRow, annotations: Mapping[str, str] | None) -> list[Write]:
-    """Remove the gate of a complete rollout. Through the status, which leaves the generation as it is."""
+    """Remove the gate of a complete rollout. The write goes through the status, so the generation stays the same."""
     if GATE not in (annotations or {}):
         return []
     body = {"metadata": {"annotations": {GATE: None}}}

@@ -3,7 +3,7 @@
 Each reconcile compares the workload with its record (`_restart/record.py`):
 
     no record, or another template   -> record it: its pods start with the present values
-    other values                     -> wait until they rest, annotate the template, and record it
+    other values                     -> wait until they stop changing, annotate the template, and record it
     only that annotation has gone    -> put it back, because a rewrite of the object must not replace the pods
 
 The keys are `namespace/name` for the workloads of that name, `/namespace` for a change of a ConfigMap or Secret there,
@@ -43,8 +43,8 @@ from knarr.kits.text.timestamps import format_time
 
 # A restart waits until nothing has changed for this long, so that one apply causes one restart.
 QUIET_SECONDS: Final = 5.0
-WAIT_SECONDS_MAX: Final = 60.0  # Values that never rest cause a restart after this long.
-SOURCES_MAX: Final = 256  # ConfigMaps and Secrets of one workload
+WAIT_SECONDS_MAX: Final = 60.0  # Values that keep changing cause a restart after this long.
+SOURCES_MAX: Final = 256  # the most ConfigMaps and Secrets per workload
 _NAMES_MAX: Final = 3  # the most names in a message
 
 
@@ -199,7 +199,8 @@ def _compare_values(state: _ReconcileState, before: Record, present: Record) -> 
     elif wait := _seconds_until_quiet(tracked, present.digests, state.now):
         requeue(state.plan, wait)
     elif not has_updated_pods(state.workload):
-        # Nothing has the old values. An Event would tell of a Secret that the workload's pods may be forbidden to use.
+        # No pod has the old values, so only record them. An Event would reveal a Secret that the pods may be forbidden
+        # to use.
         _record(state, updated)
     elif missing:
         message = f"Not restarting, because new pods could not start: {_names(missing)} must exist with all used keys"
@@ -245,7 +246,10 @@ def _annotate(state: _ReconcileState, mark: str, event: Event) -> None:
 
 
 def _record(state: _ReconcileState, record: Record) -> None:
-    """If the plan stops between a restart and this write, the next reconcile sees a new template, and records that."""
+    """Write the record.
+
+    If the plan stops between a restart and this write, the next reconcile sees a new template, and records that.
+    """
     key = f"{state.workload.namespace}/{state.workload.name}"
     state.plan.writes.append(records.write_record(state.resource.kind, key, state.stored, record))
 

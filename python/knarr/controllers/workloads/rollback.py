@@ -53,7 +53,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             _roll_back(plan, deployment, current, [row for row in sets if row.deleted is None])
     noted = noted_rollback(deployment.annotations)
     if not plan.writes and noted and parse_number((deployment.annotations or {}).get(REVISION)) > noted.revision:
-        # Through the status, because a write to the object itself would bump the generation.
+        # Write through the status, because a write to the object itself would bump the generation.
         body = {"metadata": {"annotations": {ROLLED_BACK: None}}}
         plan.writes.append(patch_status(DEPLOYMENTS, deployment, body, revision=deployment.revision, missing_ok=True))
     return plan
@@ -71,7 +71,7 @@ def _roll_back(plan: Plan, deployment: Deployment, current: ReplicaSet, sets: li
         return
     rollback = Rollback(parse_number(current.annotation(REVISION)), parse_number(target.annotation(REVISION)))
     own = deployment.annotations or {}
-    # The earlier revision may be from before the switches were set. They stay as they are now.
+    # Keep the switches as they are now, because the earlier revision may predate them.
     restored = {name: text for name, text in (target.annotations or {}).items() if name not in SWITCHES}
     restored |= {name: own[name] for name in SWITCHES if name in own}
     restored[ROLLED_BACK] = str(rollback)

@@ -34,7 +34,9 @@ SUSPICIOUS_BYTES: Final = 64 << 20
 NEARLY_FULL_FRACTION: Final = 0.05
 RESPONSE_SECONDS: Final = 10.0  # A sleeping disk needs some seconds to spin up.
 IO_ERROR_SECONDS: Final = 300.0
-"""An I/O error is a fault for this long, even if our own write works: it may have hit only some sectors."""
+"""An I/O error is a fault for this long, even if our own write works, because the error may have hit only some
+sectors.
+"""
 PURPOSES_MAX: Final = 6
 _STATES_BY_ERROR: Final[dict[int | None, State]] = {
     errno.ENOSPC: "full",
@@ -46,7 +48,7 @@ _IMPOSSIBLE_NAME: Final = "knarr-probe".ljust(256, "-")  # This name is longer t
 
 
 class Directory(NamedTuple):
-    """purpose: for people, such as `volumes-dir`.
+    """A directory to probe. purpose: its name for the user, such as `volumes-dir`.
 
     for_pods: its writers may lack the space that is reserved for root.
     has_eviction: the node's DiskPressure already says when it is nearly full.
@@ -63,7 +65,7 @@ class Directory(NamedTuple):
 
 class Trouble(NamedTuple):
     state: State
-    directories: Sequence[Directory]  # all on that file system
+    directories: Sequence[Directory]  # all directories on that file system
     error: str = ""
 
     def fields(self) -> dict[str, str]:
@@ -83,16 +85,17 @@ class _Freeze(NamedTuple):
 
 
 class _BlindSpell(NamedTuple):
-    """A time during which the search for a freeze cannot start."""
+    """A period in which the check for a frozen file system cannot be started."""
 
     since: float
     error: str
 
 
 class DirectoryProbe:
-    """Remembers the calls that still hang, and the writes that failed. It is for one thread at a time.
+    """Remembers the calls that still hang, and the writes that failed. Only one thread may use it at a time.
 
-    freeze_seconds_max: each probe looks for a freeze, and tolerates one this long. Otherwise, only a write does.
+    freeze_seconds_max: if set, each probe looks for a freeze, and tolerates one this long. Otherwise, only a write
+    finds a freeze.
     """
 
     def __init__(self, freeze_seconds_max: float = 0.0) -> None:
@@ -123,7 +126,8 @@ class DirectoryProbe:
                 if _is_fault(error):
                     troubles.append(Trouble("failing", [directory], error.strerror or ""))
             else:
-                is_read_only = bool(usage.f_flag & os.ST_RDONLY)  # One mount of a file system may be, and another not.
+                # Check each mount, because only some may be read-only.
+                is_read_only = bool(usage.f_flag & os.ST_RDONLY)
                 if not is_read_only:
                     self._were_writable.add(directory.path)
                 if not directory.is_foreign or directory.path in self._were_writable:
@@ -154,7 +158,7 @@ class DirectoryProbe:
                 return Trouble("hanging", directories, "its file system is frozen")
         elif own and is_write_due and (trouble := self._try_write(_write, own, directories)):
             return trouble
-        spell = self._blind_spells.get(device)  # A single probe has just written instead.
+        spell = self._blind_spells.get(device)  # A one-off probe has just tested with a write instead.
         if spell and 0 < self._freeze_seconds_max <= time.monotonic() - spell.since:
             return Trouble("unchecked", directories, spell.error)
         is_short |= usage.f_ffree < usage.f_files * NEARLY_FULL_FRACTION
@@ -163,7 +167,10 @@ class DirectoryProbe:
         return None
 
     def _judge_io_errors(self, device: int, directories: list[Directory]) -> Trouble | None:
-        """A file system that has given up logs no more errors, so only a write shows that the trouble is over."""
+        """The trouble that logged I/O errors show.
+
+        A file system that has given up logs no more errors, so only a write shows that the trouble is over.
+        """
         if (latest := self._disk_errors.latest(device)) is None:
             return None
         failing = Trouble("failing", directories, f"the kernel has logged I/O errors of {latest.device}")
@@ -236,14 +243,17 @@ class DirectoryProbe:
 
 
 def _is_fault(error: OSError) -> bool:
-    """Whether an error is one of the disk. Other checks report absent disks, and only root may enter everywhere."""
+    """Whether an error means that the disk is faulty.
+
+    Other checks report absent disks, and only root may enter everywhere.
+    """
     if isinstance(error, PermissionError):
         return os.geteuid() == 0
     return not isinstance(error, FileNotFoundError | NotADirectoryError)
 
 
 def _measure(path: str) -> tuple[int, os.statvfs_result]:
-    return os.stat(path + "/").st_dev, os.statvfs(path)  # With the slash, a file is an error.
+    return os.stat(path + "/").st_dev, os.statvfs(path)  # The slash makes this fail for a plain file.
 
 
 def _start_waiter(path: str) -> subprocess.Popen[bytes]:

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from knarr.kits.system.kernel_log import KernelLog
 
 DEVICES: Final = Path("/sys/dev/block")
-#: Disks also refuse operations that they lack, such as DISCARD, which harms nothing. The first pattern names a whole
+#: Disks also refuse operations that they lack, such as DISCARD, which is harmless. The first pattern names a whole
 #: disk, and the others the device of a file system.
 _ERROR: Final = re.compile(
     r"(?:\w+: )?(?:I/O|critical [a-z ]+|timeout|device offline) error, dev ([^\s,]+), sector \d+ op 0x[01]:"
@@ -51,7 +51,10 @@ class DiskErrors:
                 self._mounted[found[1]] = message.time
 
     def latest(self, device: int) -> DiskError | None:
-        """The last error of a file system's device or of its disk. One from before the mount may be of another disk."""
+        """The last error of a file system's device or of its disk.
+
+        An error from before the mount may belong to another disk.
+        """
         if not self._latest:
             return None
         folder = (DEVICES / f"{os.major(device)}:{os.minor(device)}").resolve()

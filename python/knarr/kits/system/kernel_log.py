@@ -12,7 +12,7 @@ from typing import Final, NamedTuple
 PATH: Final = "/dev/kmsg"
 _RECORD_BYTES_MAX: Final = 8192
 _RECORDS_MAX: Final = 100_000  # the most records per call, because the kernel may write faster than we read
-_KERNEL_DEBUG: Final = 7  # A higher priority has the facility of a program, which may write anything.
+_KERNEL_DEBUG: Final = 7  # Higher values are messages from programs, which may write anything.
 _USER_DEBUG: Final = 15
 
 
@@ -37,7 +37,7 @@ class KernelLog:
         for _ in range(_RECORDS_MAX):
             try:
                 record = os.read(self._descriptor, _RECORD_BYTES_MAX)
-            except BrokenPipeError:  # Some were overwritten, and the next read returns the oldest.
+            except BrokenPipeError:  # Some messages were overwritten. The next read returns the oldest.
                 continue
             except BlockingIOError:
                 return
@@ -48,9 +48,10 @@ class KernelLog:
 
 
 def clock_offset(note: str) -> float:
-    """What to add to a message's time to get that of `time.monotonic`; 0 if the log accepts no line.
+    """The offset from a message's time to `time.monotonic`; 0 if the log accepts no line.
 
-    The two clocks drift apart by seconds a day, and no call reads that of the log. So this writes a line to it.
+    The two clocks drift apart by seconds a day, and no system call reads the log's clock. So this writes a line to the
+    log.
     """
     with suppress(OSError), open(PATH, "r+b", buffering=0) as log:
         os.set_blocking(log.fileno(), False)

@@ -1,7 +1,8 @@
 """Finds the local users who could replace a file that knarr obeys.
 
 Whoever names a path in a setting trusts its owners, and the members of the groups that may write to its directories.
-That does not hold for what anybody can have created, as in /tmp, nor for `nobody` and ids without an account.
+That trust does not extend to files that anybody may have created, as in /tmp, or to `nobody` and ids without an
+account.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ def find_exposure(configured: Path, name: str = "") -> str:
 
 
 class _Exposed(Exception):
-    """The text names the path, and the cure."""
+    """A path that others could replace. The text names the path and the cure."""
 
 
 class _Walk:
@@ -56,7 +57,7 @@ class _Walk:
                 is_sticky = bool(self._status.st_mode & stat.S_ISVTX)
                 if not is_sticky:
                     self.require_closed()
-                if is_sticky or not is_link:  # Elsewhere, the owner of a link cannot change it.
+                if is_sticky or not is_link:  # Only in a sticky directory can a link's owner change it.
                     self._check_owner(entry, status.st_uid, is_configured)
             if not is_link:
                 self._path, self._status = entry, status

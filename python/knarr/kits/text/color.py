@@ -16,5 +16,5 @@ def wants_color(stream: IO[Any] | None) -> bool:
 
 
 def paint(text: str, style: Style, stream: IO[Any] | None) -> str:
-    """The text in this style if `stream` shows colour, and otherwise unchanged. Pad it before, not after."""
+    """The text in this style if `stream` shows colour, and otherwise unchanged. Pad the text before painting it."""
     return f"\x1b[{_CODES[style]}m{text}\x1b[0m" if text and wants_color(stream) else text

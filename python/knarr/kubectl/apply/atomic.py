@@ -1,4 +1,4 @@
-"""`knarr apply --atomic`: gives the manifests of the command line to a release. It is knarr's own, not kubectl's."""
+"""`knarr apply --atomic`: gives the manifests of the command line to a release. kubectl has no such flag."""
 
 from __future__ import annotations
 
@@ -73,7 +73,10 @@ def _printable(text: str) -> str:
 
 @contextmanager
 def _despite_closed_output() -> Iterator[None]:
-    """A reader that has gone, as in `| head`, must neither fail the release nor stop its way back."""
+    """Ignore a closed output.
+
+    A reader that has gone, as in `| head`, must neither fail the release nor stop its rollback.
+    """
     try:
         yield
     except OSError:
@@ -100,7 +103,7 @@ class _Files(ManifestChange):
         self._stale: list[Item] = []
 
     def _trial_session(self, http: HttpClient) -> Session:
-        """A plan runs in another thread, so it cannot borrow the command's session."""
+        """A separate session for a plan, which runs in another thread and so cannot use the command's session."""
         session = copy.copy(self._session)
         vars(session).update(http=http, warn=lambda text: None, _warnings=set())
         return session

@@ -1,4 +1,6 @@
-"""Says where in its file an object's error was made, and how to correct it. Only imported when something has failed.
+"""Says where in its file an object's error was made, and how to correct it.
+
+This package is imported only when something has failed.
 
 The server's errors are in Go's words, and some name no field. So field_types.py compares the object with its kind's
 fields, causes.py explains what the server's validation names, and locations.py finds the lines. A hint never shows a

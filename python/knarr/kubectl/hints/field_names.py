@@ -70,7 +70,7 @@ _COMPOSE_KEYS_BY_TYPE: Final = {
     "VolumeMount": {"source": "use name", "target": "use mountPath"},
     "ResourceRequirements": {"reservations": "use requests"},
 }
-#: Fields whose name in a similar type differs.
+#: Fields that have a different name in a similar type.
 _CONFUSED: Final = {
     ("ContainerPort", "port"): "containerPort",
     ("ContainerPort", "targetPort"): "containerPort",

@@ -30,7 +30,7 @@ _SCALARS: Final[dict[str, tuple[tuple[type, ...], str]]] = {
     "IntOrString": ((int, str), "a whole number or a string"),
     "Quantity": ((int, float, str), "a quantity such as 512Mi"),
 }
-#: How to write the fields whose form differs from Compose's, by the name of their type and their own.
+#: How to write the fields whose form differs from Compose's, by the names of their type and of the field.
 _EXAMPLES: Final = {
     ("Container", "env"): "write each variable as `- {name: NAME, value: VALUE}`",
     ("Container", "envFrom"): "write each source as `- secretRef: {name: NAME}`",
@@ -75,7 +75,10 @@ class _Walk:
         self._with_unknown_fields = with_unknown_fields
 
     def value(self, value: Any, schema: Schema, path: FieldPath, above: Ancestry, example: str) -> Iterator[Slip]:
-        """example: how to write the innermost field of the path."""
+        """Check one value.
+
+        example: how to write the innermost field of the path.
+        """
         shape = schema.shape
         if value is None:
             if shape.startswith("#") and isinstance(path[-1], int):

@@ -19,7 +19,7 @@ class Location:
 
     value: Any
     root: YamlNode  # the root node of the document
-    path: FieldPath  # from there to the object, which may be an item of a List
+    path: FieldPath  # from the root to the object, which may be an item of a List
     lines_before: int  # the lines of the file before this document
 
     def line_of(self, path: FieldPath) -> int:
@@ -36,7 +36,10 @@ class Location:
 
 
 def locate(data: bytes, document: Any) -> Location | None:
-    """Where a document was read from. By now it may have got a namespace, an annotation, or its List's kind."""
+    """Where a document was read from.
+
+    By now the document may have got a namespace, an annotation, or its List's kind.
+    """
     namesakes = [each for each in _locations(data) if _name(each.value) == _name(document)]
     return max(namesakes, key=lambda each: _likeness(each.value, document), default=None)
 

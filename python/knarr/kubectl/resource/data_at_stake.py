@@ -22,13 +22,16 @@ _BUILT_IN_WITH_CLAIMS: Final = ("namespaces", "persistentvolumeclaims", "statefu
 
 
 def confirm_loss_of_data(session: Session, places: Iterable[Place], orphans: bool) -> None:
-    """orphans: whether dependents stay. Raises CommandError if the user declines."""
+    """Warn about data that a deletion would lose, and ask.
+
+    orphans: whether dependents stay. Raises CommandError if the user declines.
+    """
     if not session.is_rehearsal:
         _confirm(session, _doomed_claims(session, places, orphans))
 
 
 def confirm_scaling(session: Session, workload: Object, replicas: int) -> None:
-    """Ask before scaling down a StatefulSet that deletes the claims of the pods that it no longer has."""
+    """Ask before scaling down a StatefulSet that deletes the claims of its removed pods."""
     if session.is_rehearsal or at(workload, "spec", "persistentVolumeClaimRetentionPolicy", "whenScaled") != "Delete":
         return
     templates = workload["spec"].get("volumeClaimTemplates") or ()

@@ -2,7 +2,7 @@
 
 operators.py   a program that does not run in the copy decides
 unjudged.py    the copy ignores what is written; for RBAC, see permissions.py
-releases.py    the copy's pods always work, and nothing would hold back real ones that do not; see unprobed.py
+releases.py    the copy's pods always work, and nothing would stop real pods that fail; see unprobed.py
 unread.py      the copy lacks something that matters to this change
 
 They ask change.py, which reads the real cluster only for what the change touches.

@@ -1,4 +1,4 @@
-"""Who owns what, and what the running pods use. It is noted while the cluster is copied, in little memory."""
+"""Who owns what, and what the running pods use. This is recorded while the cluster is copied, in little memory."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from knarr.kits.text.wording import format_count
 from knarr.planning.cleaning import UNKNOWN_OWNER
 from knarr.planning.unknowns.pod_specs import Use, configuration_uses, has_data, path_uses
 
-#: What is at stake if its owner changes, by kind.
+#: The noun for each kind of dependent that is at stake when its owner changes.
 _NOUNS: Final = {
     "Pod": "pod",
     **{kind: "workload" for kind in WORKLOAD_KINDS if kind != "ReplicaSet"},
@@ -34,7 +34,7 @@ class Ref(NamedTuple):
 
 @dataclass(slots=True)
 class Pods:
-    """The active pods of one controller, or one pod without a controller. The first stands for all."""
+    """The active pods of one controller, or one pod without a controller. The first pod represents all."""
 
     owner: Ref
     owner_uid: str
@@ -63,7 +63,7 @@ class Census:
         self.claims: defaultdict[str, set[str]] = defaultdict(set)  # By namespace.
         self._pods: defaultdict[str, dict[str, Pods]] = defaultdict(dict)  # By namespace, and the owner's uid.
         self._owned: defaultdict[str, Counter[str]] = defaultdict(Counter)  # Nouns, by the owner's uid.
-        self._dependents: defaultdict[str, list[str]] = defaultdict(list)  # Without pods.
+        self._dependents: defaultdict[str, list[str]] = defaultdict(list)  # The dependents other than pods.
         self._controllers: dict[str, Ref] = {}  # The controllers of ReplicaSets and Jobs, by their uid.
 
     def note(self, resource: Resource, items: Iterable[Object]) -> None:

@@ -25,7 +25,10 @@ _NOT_CONTENT: Final = ("apiVersion", "kind", "metadata", "status")
 
 @dataclass
 class Change:
-    """`real` must be read-only. `finalizers` has those that the copy dropped, for the objects that it holds."""
+    """A change and its surroundings. `real` must be read-only.
+
+    `finalizers` has the finalizers that the copy dropped from its objects.
+    """
 
     real: HttpClient
     served: Sequence[ServedResource]
@@ -81,7 +84,7 @@ class Change:
                 raise
             except NotFound:
                 item = None
-            except ApiError:  # The object is taken to have some file, which no other object has.
+            except ApiError:  # Assume one file with a unique name, so that losing it shows.
                 item = {"data": {f"of the {kind} {name}": ""}}
             self._keys[ref] = frozenset(entries_of(item))
         return self._keys[ref]

@@ -22,7 +22,7 @@ KeysOf = Callable[[str, str], Collection[str]]
 def lost_files(
     old: Object, former: Object, new: Object, container: Object, keys: tuple[KeysOf, KeysOf]
 ) -> Iterator[str]:
-    """The projected files that are gone or have another mode. old, new: the specs of the two containers' pods."""
+    """The projected files that are gone or have another mode. old, new: the pod specs before and after."""
     present = _files(new, container, keys[1])
     for path, mode in sorted(_files(old, former, keys[0]).items()):
         if path not in present:
@@ -36,7 +36,7 @@ def _volumes(spec: Object) -> dict[str, Object]:
 
 
 def _files(spec: Object, container: Object, keys_of: KeysOf) -> dict[str, int | None]:
-    """The modes of a container's mounted files, by path. An inner mount covers what an outer one has there."""
+    """The modes of a container's mounted files, by path. An inner mount hides the files of an outer mount."""
     volumes = _volumes(spec)
     found: dict[str, int | None] = {}
     for point, mount in sorted(mounts_of(container).items()):
@@ -56,7 +56,8 @@ def _files_of_volume(volume: Object, keys_of: KeysOf) -> Iterator[tuple[str, int
     for holder in (volume, *(at(volume, "projected", "sources") or ())):
         for field, source in holder.items():
             if field not in _FILE_SOURCES:
-                if isinstance(source, dict) and holder is not volume:  # A token, or certificates.
+                # The source is a token or a bundle of certificates.
+                if isinstance(source, dict) and holder is not volume:
                     yield source.get("path", field), None
                 continue
             mode = source.get("defaultMode", at(volume, "projected", "defaultMode"))

@@ -17,11 +17,11 @@ from knarr.planning.unknowns.census import Census, Ref, custom_owner
 from knarr.planning.unknowns.change import Change, changed_annotations, changes_content, ref_of, unknown
 from knarr.planning.writes import Write
 
-#: The finalizers of Kubernetes and knarr release only what belongs to their own object.
+#: The finalizers of Kubernetes and knarr affect only their own object.
 _KNOWN_FINALIZER: Final = re.compile(
     r"foregroundDeletion|orphan|(external-attacher|([^/]+\.)?(kubernetes\.io|k8s\.io|knarr\.dev))/.*"
 )
-#: An operator's switches have its own prefix. These annotations are for people and for other tools.
+#: These annotations are for people and other tools. Annotations that control an operator have the operator's prefix.
 _DESCRIPTIVE: Final = re.compile(r"[^/]*|(([^/]+\.)?(kubernetes\.io|helm\.sh|knarr\.dev))/.*")
 
 
@@ -43,7 +43,10 @@ def find(change: Change) -> Iterator[Unknown]:
 
 
 def split_budgets(census: Census, harms: Iterable[Harm]) -> tuple[list[Harm], list[Unknown]]:
-    """Take out the blocking budgets that an operator owns. It may give way, as after a database's switchover."""
+    """Take out the blocking budgets that an operator owns.
+
+    The operator may relax them, as after a database's switchover.
+    """
     certain, uncertain = [], []
     for harm in harms:
         ref = Ref(harm.kind, harm.namespace, harm.name)

@@ -1,4 +1,4 @@
-"""Whether a change of RBAC takes rights from running pods. A plan does not know which of them the pods use."""
+"""Whether a change of RBAC takes rights from running pods. A plan does not know which rights the pods use."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ def _aggregating_labels(role: Object) -> set[tuple[str, str]]:
 
 
 def _bindings(change: Change, write: Write) -> Iterator[Object]:
-    """The bindings of a role, and of the roles that it is a part of."""
+    """The bindings of a role, and of the aggregated roles that include it."""
     names = {write.name}
     bindings = change.before(resources.ROLE_BINDINGS, write.namespace, _QUESTION)
     if write.resource == resources.CLUSTER_ROLES:

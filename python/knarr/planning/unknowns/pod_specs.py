@@ -10,7 +10,8 @@ from knarr.diagnosis.sub_paths import open_variables, sub_path
 from knarr.kits.objects import at
 from knarr.kits.text.quantity import quantity
 
-#: The fields that cannot keep a program from serving, or whose effect the copy shows. Any other field can.
+#: The fields that cannot keep a program from serving, or whose effect the copy shows. Any other field may break the
+#: program.
 _SAFE_POD_FIELDS: Final = frozenset(
     {
         "affinity",
@@ -54,7 +55,7 @@ class Use(NamedTuple):
 
     kind: str
     name: str
-    keys: tuple[str, ...]  # () for all
+    keys: tuple[str, ...]  # empty for all keys
     container: str
     is_live: bool = False  # Whether a change reaches the running container.
     is_optional: bool = False
@@ -184,7 +185,7 @@ def _check_of(container: Object, field: str) -> Object:
 
 
 def probes_any(container: Object, ports: Collection[int]) -> bool:
-    """Whether the container stays unready unless one of the ports answers. A command is trusted to try that."""
+    """Whether the container stays unready unless one of the ports answers. An exec probe is assumed to try a port."""
     checks = (_check_of(container, each) for each in _GATES)
     return any(check and (check["handler"] == "exec" or check["port"] in ports) for check in checks)
 

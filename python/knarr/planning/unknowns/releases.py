@@ -1,7 +1,7 @@
-"""Where a new program or configuration takes the place of a working one, and nothing would hold back a bad one.
+"""Finds releases that replace a working program or configuration, where nothing would stop a broken version.
 
-What counts depends on what is at stake. With an address or data, it is any field that can keep a program from serving.
-Without either, it is only a new image or command.
+For a workload with an address or data, any field counts that can keep a program from serving. For other workloads, only
+a new image or command counts.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from knarr.planning.unknowns.pod_specs import Use
 from knarr.planning.unknowns.unprobed import unprobed_changes
 
 _PROGRAM_FIELDS: Final = frozenset({"image", "command", "args"})
-_FILE_FIELD: Final = re.compile("volume|env|ConfigMap |Secret ")  # Otherwise no keys need to be read.
+_FILE_FIELD: Final = re.compile("volume|env|ConfigMap |Secret ")  # Keys are read only if such a field has changed.
 _WHO_CALLS: Final = "whether new pods get requests before they work"
 
 
@@ -67,7 +67,7 @@ def _replacement(change: Change, workload: WorkloadChange) -> str:
         gap = ""
     elif not workload.ready_lowest or (has_host_port and workload.kind == "DaemonSet"):
         gap = "the old pod stops before the new one has shown that it works"
-    elif not is_exposed and at(after, "spec", "minReadySeconds"):  # All that such a program can show is a crash.
+    elif not is_exposed and at(after, "spec", "minReadySeconds"):  # Such a program can only fail by crashing.
         gap = ""
     else:
         gap = _probe_gap(old, new, differences, services) or _unready_gap(change, workload.namespace, services)
@@ -97,7 +97,9 @@ def _unprobed(
 def _differences(
     change: Change, workload: WorkloadChange, before: Object, old: Object, new: Object
 ) -> dict[str, list[str]]:
-    """The risky differences between the running pods and the new ones, also those that the spec does not show."""
+    """The risky differences between the running pods and the new ones, including differences that the spec does not
+    show.
+    """
     found = pod_specs.risky_differences(old, new)
     for use in pod_specs.configuration_uses(new):
         write = change.written.get(Ref(use.kind, workload.namespace, use.name))
@@ -121,7 +123,7 @@ def _has_outdated_pods(item: Object) -> bool:
 
 
 def _describe_new_workload(change: Change, workload: WorkloadChange) -> str:
-    """A new workload whose pods get the requests of a Service that works today, as a canary's do."""
+    """Describe a new workload whose pods get requests from a working Service, as a canary's pods do; otherwise ""."""
     write = change.written.get(ref_of(workload))
     if write is None or write.after is None:
         return ""
@@ -143,7 +145,10 @@ def _describe_new_workload(change: Change, workload: WorkloadChange) -> str:
 
 
 def _versions(change: Change, ref: Ref) -> tuple[Object | None, Object | None]:
-    """A workload before and after. One that is not written may restart because its configuration is."""
+    """A workload before and after the change.
+
+    An unwritten workload may still restart, because its configuration changes.
+    """
     if write := change.written.get(ref):
         return write.before, write.after
     if ref.kind not in ROLLOUT_KINDS:
@@ -168,7 +173,10 @@ def _selects(service: Object, labels: dict[str, str]) -> bool:
 
 
 def _services(change: Change, namespace: str, labels: dict[str, str], spec: Object | None = None) -> list[Object]:
-    """The Services that lead to such pods. One without ports is a mere name, unless the pods have or get a port."""
+    """The Services that select pods with these labels.
+
+    A Service without ports counts only if the pods declare a port, or something calls the Service.
+    """
     has_ports = spec is not None and any(each.get("ports") for each in spec["containers"])
     return [
         each
@@ -204,7 +212,7 @@ def _probe_gap(old: Object, new: Object, changed: Iterable[str], services: list[
 def _unready_gap(change: Change, namespace: str, services: list[Object]) -> str:
     """The doubt about a Service that sends requests to unready pods.
 
-    A headless Service beside a regular one is taken to be for peers, unless something is seen to call it.
+    A headless Service beside a regular one is assumed to be for peers, unless something is seen to call it.
     """
     has_regular = any(each["spec"].get("clusterIP") != "None" for each in services)
     for each in services:
@@ -242,7 +250,7 @@ def _uses_any(use: Use, keys: set[str]) -> bool:
 
 
 def _directories(change: Change) -> Iterator[Unknown]:
-    """A changed key that a subPathExpr is made of takes effect whenever a container starts again."""
+    """The unknowns for changed keys that a subPathExpr uses. Such a change takes effect at a container's next start."""
     for write in change.writes:
         if write.resource not in (resources.CONFIG_MAPS, resources.SECRETS) or not (write.before and write.after):
             continue
@@ -256,7 +264,10 @@ def _directories(change: Change) -> Iterator[Unknown]:
 
 
 def _mounted_files(change: Change, replaced: set[Ref]) -> Iterator[Unknown]:
-    """A changed file reaches all running pods at once. A program that is restarted for it is taken not to reload it."""
+    """The unknowns for changed files, which reach all running pods at once.
+
+    A program that is restarted for the change is assumed not to reload the file.
+    """
     for write in change.writes:
         if write.resource not in (resources.CONFIG_MAPS, resources.SECRETS) or write.before is None:
             continue
@@ -264,7 +275,7 @@ def _mounted_files(change: Change, replaced: set[Ref]) -> Iterator[Unknown]:
         reached: dict[Ref, int] = {}
         for pods in change.census.pods(write.namespace) if keys else ():
             uses = (each for each in pods.live_uses if (each.kind, each.name) == (write.resource.kind, write.name))
-            # A node keeps the files of a deleted object, unless it is optional.
+            # A node keeps the files of a deleted object, unless the volume is optional.
             is_reached = any(_uses_any(each, keys) and (write.after or each.is_optional) for each in uses)
             workload = change.census.workload_of(pods)
             if not is_reached or not pods.ready or workload in replaced or _is_deleted(change, workload):

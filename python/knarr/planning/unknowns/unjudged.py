@@ -1,4 +1,4 @@
-"""Writes whose effect a plan does not work out. Every kind is such a kind, unless `JUDGED` names it."""
+"""Writes whose effect a plan does not work out. That is the case for every kind outside `JUDGED`."""
 
 from __future__ import annotations
 
@@ -158,7 +158,7 @@ def _autoscaler(change: Change, write: Write) -> str:
     return f"it may scale {target.kind} {target.name} down from {format_count(count, 'pod')} to {fewest:,}"
 
 
-#: What is at stake for these kinds, or "" if nothing is.
+#: For each of these kinds, a function that says what is at stake, or "" if nothing is.
 _BY_KIND: Final[dict[str, Callable[[Change, Write], str]]] = {
     "APIService": _api_service,
     "CustomResourceDefinition": _definition,

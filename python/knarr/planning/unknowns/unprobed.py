@@ -1,6 +1,7 @@
-"""The changes of a pod whose faults a passing probe does not rule out.
+"""The changes to a pod that may break it even though its probe passes.
 
-A probe is trusted only with the fields of an ordinary release. Any other field, also a future one, is reported here.
+A probe is trusted only with the fields of an ordinary release. Any other field, including future ones, is reported
+here.
 """
 
 from __future__ import annotations
@@ -25,9 +26,9 @@ _ORDINARY_RESOURCES: Final = ("cpu", "memory", "ephemeral-storage")
 def unprobed_changes(
     old_pod: Object, new_pod: Object, keys: tuple[mounts.KeysOf, mounts.KeysOf] | None
 ) -> Iterator[tuple[str, str]]:
-    """Each as the changed field, and a clause about the doubt. The pods may be templates.
+    """The changes that probes do not cover, each as the field and a clause about the doubt. The pods may be templates.
 
-    keys: those before and after the change, or None if it cannot touch any file.
+    keys: the keys of ConfigMaps and Secrets before and after, or None if the change cannot touch any file.
     """
     old, new = old_pod["spec"], new_pod["spec"]
     fields = pod_specs.changed_pod_fields(old, new)
@@ -60,7 +61,7 @@ def unprobed_changes(
 
 
 def _is_lower(old: str | None, new: str | None) -> bool:
-    """Whether the new limit is lower than the old one. None and 0 mean that there is none."""
+    """Whether the new limit is lower than the old one. None and 0 mean no limit."""
     before, after = (quantity(each or "0") for each in (old, new))
     return bool(after) and (not before or after < before)
 

@@ -1,4 +1,4 @@
-"""What could not be read, and matters to this change."""
+"""Reports the objects that could not be read, if they matter to this change."""
 
 from __future__ import annotations
 

@@ -56,7 +56,8 @@ impl<'a> Search<'a> {
         Ok(Pick { request, candidate, consumed, consumes_counters })
     }
 
-    /// Looks ahead. An error counts as a fit, because it only matters if the search reaches the device.
+    /// Looks ahead to see whether a device may fit. An error counts as a fit, because it only matters if the search
+    /// reaches the device.
     pub(super) fn may_fit(&mut self, request: &'a Request, candidate: Candidate<'a>) -> Result<bool, Failure> {
         let result = self.check_fit(request, candidate);
         self.budget.spend(0)?;

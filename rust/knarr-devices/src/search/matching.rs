@@ -1,4 +1,5 @@
-//! Proves that a node has too few devices, without trying every order: nine requests for eight devices have 40,320.
+//! Proves that a node has too few devices, without trying every order: nine requests for eight devices have 40,320
+//! orders.
 //!
 //! It solves an easier problem, a bipartite matching of requests and devices. That ignores how picks affect each other
 //! through constraints, counters and capacity. If the easier problem has no solution, the real one has none.
@@ -16,7 +17,7 @@ struct Need {
 }
 
 impl<'a> Search<'a> {
-    /// The index of the first request that cannot have its devices together with the earlier ones.
+    /// The index of the first request that cannot have its devices together with the earlier requests.
     pub(super) fn find_impossible_request(&mut self) -> Result<Option<usize>, Failure> {
         let picks = std::mem::take(&mut self.picks);
         let result = self.match_requests();
@@ -40,7 +41,7 @@ impl<'a> Search<'a> {
         Ok(None)
     }
 
-    /// None if no alternative has enough devices.
+    /// The least that a request needs; None if no alternative has enough devices.
     fn least_need(&mut self, alternatives: &'a [Request]) -> Result<Option<Need>, Failure> {
         let mut least = None;
         for request in alternatives {
@@ -75,7 +76,7 @@ struct Matching {
 }
 
 impl Matching {
-    /// Gives a request one more device: a free one, or one whose owner finds another.
+    /// Gives a request one more device: a free device, or a taken one whose owner can switch to another.
     fn add_device(&mut self, request: usize, needs: &[Need], budget: &mut Budget) -> Result<bool, Failure> {
         if !self.visited.insert(request) {
             return Ok(false);

@@ -119,7 +119,7 @@ struct Search<'a> {
     budget: Budget,
     picks: Vec<Pick<'a>>,
     failure_count: usize,
-    /// The index of the last request that the search has reached, and of one that it can never pass.
+    /// The index of the last request that the search has reached, and of a request that it can never satisfy.
     furthest_request: usize,
     impossible_request: Option<usize>,
     /// Only recorded for an explanation.
@@ -278,7 +278,7 @@ impl<'a> Search<'a> {
         Ok(false)
     }
 
-    /// Picks all suitable devices, of which there must be one, and goes on to the next request.
+    /// Picks all suitable devices, of which there must be at least one, and goes on to the next request.
     fn pick_all(&mut self, request: &'a Request) -> Result<Outcome, Failure> {
         let devices = self.all_devices(request)?;
         if devices.len() > self.room_in_claim(request) {

@@ -78,7 +78,7 @@ async fn copy_both_ways(
 }
 
 /// Copies one direction, and passes its end on. Once the other direction has ended, silence counts as the end too.
-/// Errors: those of writing.
+/// Only write errors are returned.
 async fn copy(
     from: &mut (impl AsyncRead + Unpin),
     to: &mut (impl AsyncWrite + Unpin),

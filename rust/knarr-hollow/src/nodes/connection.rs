@@ -31,7 +31,7 @@ pub struct Connection {
     sibling: Option<Client>,
     /// The interval that the master has last announced; 0 for none.
     announced_seconds: Arc<AtomicU64>,
-    /// The same for the probes.
+    /// The announced interval of the probes; 0 for none.
     probe_seconds: Arc<AtomicU64>,
     pub moved: Arc<Notify>,
     /// Whether a task waits to return to the first master.
@@ -53,7 +53,7 @@ impl Connection {
         }
     }
 
-    /// The connection for watches, and for all requests but the Lease's.
+    /// The connection for watches, and for all requests except the Lease's renewals.
     pub fn requests(&self) -> &Client {
         self.sibling.as_ref().unwrap_or(&self.client)
     }

@@ -1,4 +1,4 @@
-//! Carries out the scheduler's writes to ResourceClaims, while it goes on placing pods.
+//! Carries out the scheduler's writes to ResourceClaims, while the scheduler goes on placing pods.
 
 use std::collections::HashMap;
 use std::sync::Arc;

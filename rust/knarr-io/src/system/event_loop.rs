@@ -11,7 +11,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::yield_now;
 use tokio::time::{Sleep, sleep_until};
 
-/// How long a loop that is dropped waits for the disk operations of its tasks.
+/// How long a dropped loop waits for the disk operations of its tasks.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A runtime that may be dropped anywhere, also inside another runtime. Its tasks and their sockets end with it.
@@ -26,7 +26,7 @@ impl OwnedRuntime {
         self.0.as_ref().expect("only `drop` takes the runtime")
     }
 
-    /// The task is boxed, so that tokio's task code is compiled once.
+    /// Spawns a task. It is boxed, so that tokio's task code is compiled once.
     pub fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         self.get().spawn(Box::pin(task) as BoxFuture<()>);
     }

@@ -13,7 +13,8 @@ use crate::list;
 /// The work of compiling all new selectors of an object. The scheduler must be able to repeat it within one attempt.
 const COMPILE_WORK_MAX: u64 = DEVICE_SEARCH_STEPS_MAX / 2;
 
-/// Compiles the selectors in the spec of a class or the `devices` of a claim. Those of the old object stay valid.
+/// Compiles the selectors in the spec of a class or the `devices` of a claim. Selectors that the old object has already
+/// stay valid.
 pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let stored = scope.old.into_iter().flat_map(|old| expressions(old, ""));
     let mut valid: BTreeSet<&str> = stored.map(|(_, source)| source).collect();

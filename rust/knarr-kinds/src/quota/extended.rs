@@ -22,7 +22,7 @@ pub fn is_extended(resource: &str) -> bool {
     resource.starts_with("requests.") && resource.contains('/') && !is_limit_of_class(resource)
 }
 
-/// The reference to the pod for whose extended resources a claim says that it was created.
+/// The reference to the pod, if a claim says that it was created for that pod's extended resources.
 pub fn owner(claim: &Value) -> Option<&Value> {
     if claim.str_at(&["metadata", "annotations", ANNOTATION]) != "true" {
         return None;
@@ -44,7 +44,7 @@ pub fn reads(request: &AdmissionRequest<'_>, claim: &Value, reads: &mut Vec<Obje
 }
 
 pub fn add_usage(request: &AdmissionRequest<'_>, claim: &Value, reads: Reads<'_>, usage: &mut Usage) {
-    // The pod may be gone, so it is unknown what the stored claim was charged. The next recount gives that back.
+    // The pod may be gone, so it is unknown what the stored claim was charged. The next recount corrects the charge.
     if owner(claim).is_some() && request.old.is_some_and(|old| std::ptr::eq(old, claim)) {
         return;
     }

@@ -35,7 +35,7 @@ impl<'v> FamilyFields<'v> {
         FieldError::invalid("spec.ipFamilyPolicy", self.policy, detail)
     }
 
-    /// Applies the policy to the lists: only SingleStack may shorten them, and it has no second entries.
+    /// Applies the policy to the lists: only SingleStack may shorten them, and SingleStack allows no second entries.
     fn apply_policy(&mut self, old: &FamilyFields<'_>) -> Vec<FieldError> {
         let mut details = Vec::new();
         for (list, before, singular, plural) in [
@@ -96,7 +96,8 @@ fn allows_any_family(spec: &Value) -> bool {
     text(spec, "clusterIP") == "None" && spec.get("selector").is_none_or(Value::is_empty)
 }
 
-/// Whether a PreferDualStack Service is left as it was. It then gets no second family, even if the cluster now has one.
+/// Whether a PreferDualStack Service is left as it was. It then gets no second family, even if the cluster now has
+/// IPv6.
 fn keeps_preference(spec: &Value, old: &Value) -> bool {
     let is_same = |field: &str| spec.get(field) == old.get(field);
     text(spec, "ipFamilyPolicy") == PREFER_DUAL_STACK

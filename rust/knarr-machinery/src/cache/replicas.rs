@@ -1,5 +1,5 @@
-//! Caches the results of creating pods, for the fast path in `verbs/replica`. They hold for one second of the clock,
-//! because a pod contains the time of its creation.
+//! Caches the results of creating pods, for the fast path in `verbs/replica`. The results are valid for one second of
+//! the clock, because a pod contains the time of its creation.
 
 use std::hash::BuildHasher;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 /// The most templates at a time. Each takes some ten times the size of its pod.
 const TEMPLATES_MAX: usize = 256;
 
-/// Everything about a create that its result depends on, but for the user and what admission reads.
+/// Everything about a create that its result depends on, except the user and what admission reads.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct CreateRequest {
     pub kind_serial: u64,
@@ -40,7 +40,7 @@ pub(crate) enum Hole {
 /// Where the name of a replica comes from.
 #[derive(Debug)]
 pub(crate) enum Naming {
-    /// From the first field `name` of its body.
+    /// From the first field `name` of the request's body.
     Given,
     /// From this prefix. The first field `name` is then something else, and must have this value.
     Generated { prefix: Str, first_name: Bytes },
@@ -64,7 +64,7 @@ pub(crate) struct ReplicaTemplate {
 
 /// What the cache knows about a request.
 pub(crate) enum Lookup {
-    /// The pod is the first of its kind in this second. Most pods that are no replicas end here.
+    /// The pod is the first of its kind in this second. Most pods that are not replicas end here.
     First,
     /// Such a pod has come before, so a template is worth making.
     Repeated,

@@ -1,8 +1,8 @@
-//! A fast path for creating a pod whose request is the same as one before, but for the name.
+//! A fast path for creating a pod whose request is the same as an earlier one, except for the name.
 //!
 //! Defaults, field tracking, validation and the built-in admission plugins are pure functions of the request, the user,
-//! the second of the clock, and the objects that admission reads. So their result is kept with holes for what is
-//! random. The transaction checks that those objects are unchanged, as it does on the normal path. Quotas are counted
+//! the second of the clock, and the objects that admission reads. So their result is kept with holes for the random
+//! parts. The transaction checks that those objects are unchanged, as it does on the normal path. Quotas are counted
 //! each time. Webhooks, policies, hooks, audited requests, warnings and all rejections take the normal path.
 
 use std::sync::Arc;
@@ -33,7 +33,7 @@ const TOKEN_VOLUME_PREFIX: &[u8] = b"kube-api-access-";
 
 pub(crate) enum Attempt {
     Created(WriteResult),
-    /// The normal path must create it, and should offer its result for a template.
+    /// The normal path must create the pod, and should offer its result for a template.
     Repeated(Box<Replica>),
     Unique,
 }

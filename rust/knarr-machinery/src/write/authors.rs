@@ -16,8 +16,8 @@ use crate::request::{Caller, Request, Verb};
 
 const RBAC: &[u8] = b"rbac.authorization.k8s.io/";
 const SERVER: &str = "system:apiserver";
-/// The programs of knarr and Kubernetes that react to changes. They count only with an administrator's or kube-system's
-/// credentials, because anybody can send any User-Agent.
+/// The programs of knarr and Kubernetes that react to changes. A program counts only if it has an administrator's or
+/// kube-system's credentials, because anybody can send any User-Agent.
 const CONTROLLER_PROGRAMS: [&str; 10] = [
     "knarr-agent",
     "knarr-controllers",
@@ -116,12 +116,12 @@ fn has_controller(object: &[u8]) -> bool {
 }
 
 impl Machinery {
-    /// Sets whether writes carry their [`Author`]. At first they do not.
+    /// Sets whether writes carry their [`Author`]. By default they do not.
     pub fn write_authors(&self, is_on: bool) {
         self.authors.is_on.store(is_on, Ordering::Relaxed);
     }
 
-    /// Returns the operation that records the author of a write, if it needs one.
+    /// Returns the operation that records the author of a write, if the write needs an author.
     pub(crate) fn author_op(
         &self,
         origin: Option<&Origin>,

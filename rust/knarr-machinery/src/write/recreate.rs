@@ -24,7 +24,7 @@ pub(crate) fn keeps_status(request: &Request) -> bool {
 }
 
 /// Runs the kind's preparation of a new object. With `keepStatus`, the status stays. So does the generation, because
-/// the status says which one its controller has seen.
+/// the status says which generation its controller has seen.
 pub(crate) fn prepare(request: &Request, value: &mut Value) {
     let compiled = &request.kind.compiled;
     if !keeps_status(request) {
@@ -71,8 +71,8 @@ impl Machinery {
         Err(Status::forbidden(request.kind.name(), name, why))
     }
 
-    /// Shows a kept status to the validating webhooks and policies that guard the subresource, as an update of an object
-    /// that had none.
+    /// Shows a kept status to the validating webhooks and policies that guard the subresource, as an update of an
+    /// object that had no status.
     pub(crate) async fn admit_kept_status(
         &self,
         request: &Request,

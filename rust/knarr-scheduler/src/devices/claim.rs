@@ -36,7 +36,7 @@ impl Consumer {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Readiness {
     Ready,
-    /// The time of the allocation is in seconds since the epoch.
+    /// The devices are not ready yet. The time of the allocation is in seconds since the epoch.
     Pending {
         allocated_at: Option<i64>,
     },
@@ -118,7 +118,7 @@ fn read_readiness(claim: &Value) -> Readiness {
 pub struct AssumedAllocation {
     pub value: Value,
     pub parsed: Arc<Allocation>,
-    /// Whether a write for the claim's current version has contained it.
+    /// Whether a write for the claim's current version has contained this allocation.
     pub may_be_stored: bool,
 }
 

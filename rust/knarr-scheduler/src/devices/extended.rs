@@ -10,7 +10,7 @@ use crate::pod::devices::ExtendedRequest;
 
 /// Stands for the claim in messages, until it has a name.
 pub const PLACEHOLDER_NAME: &str = "<extended-resources>";
-/// The lengths of `generateName`.
+/// The lengths that `generateName` uses.
 const SUFFIX_LENGTH: usize = 5;
 const PREFIX_LENGTH_MAX: usize = 58;
 
@@ -36,7 +36,8 @@ impl ExtendedClaim {
         claim
     }
 
-    /// Init containers borrow the devices of containers that start later, and share one request for the rest.
+    /// Adds the requests for one extended resource. Init containers borrow the devices of containers that start later,
+    /// and share one request for the rest.
     fn add_resource(&mut self, resource: &ServedResource) {
         let all = &resource.requests;
         let lenders = |index: usize| all[index..].iter().filter(|each| !each.is_init);
@@ -101,7 +102,8 @@ pub fn owned_claim(pod: &Pod, claim_name: &str, spec: Value) -> Value {
     })
 }
 
-/// The scheduler names the claim itself, so that it can repeat a creation whose outcome is unknown.
+/// Generates the claim's name. The scheduler names the claim itself, so that it can repeat a creation whose outcome is
+/// unknown.
 pub fn generate_name(pod: &str, rng: &mut dyn Rng) -> Str {
     let prefix = pod.chars().chain("-extended-resources-".chars()).take(PREFIX_LENGTH_MAX);
     let letter = |_| char::from(SUFFIX_ALPHABET[rng.below(SUFFIX_ALPHABET.len() as u64) as usize]);

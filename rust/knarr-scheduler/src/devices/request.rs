@@ -73,7 +73,7 @@ impl Devices {
         generated.any(|claim| !self.has_claim(&(pod.namespace.clone(), claim.name.clone())))
     }
 
-    /// Returns None if the pod needs no devices. Fails with the reason if it cannot run on any node yet.
+    /// Returns None if the pod needs no devices. Fails with the reason if the pod cannot run on any node yet.
     pub(crate) fn build_request(
         &mut self,
         pod: &Pod,

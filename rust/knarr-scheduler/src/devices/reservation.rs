@@ -139,7 +139,7 @@ impl Devices {
         }
     }
 
-    /// Deallocates a claim, unless a pod may be using it. Returns whether it does so.
+    /// Deallocates a claim, unless a pod may be using it. Returns whether the claim is deallocated.
     pub(crate) fn release(&mut self, key: &ClaimName, is_queued: impl Fn(&Consumer) -> bool) -> bool {
         let Some(claim) = self.claims.get_mut(key).filter(|claim| claim.is_unused(is_queued)) else { return false };
         claim.intent.releases = claim.stored.allocation.is_some() || claim.stored.generated_for().is_some();

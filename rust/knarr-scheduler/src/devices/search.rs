@@ -36,7 +36,7 @@ enum Verdict {
     SearchLimit,
 }
 
-/// How close a node came to fitting. The closest node is the one that is explained.
+/// How close a node came to fitting. The closest node is explained to the user.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Closeness {
     has_selected_devices: bool,

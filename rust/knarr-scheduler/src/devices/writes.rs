@@ -6,11 +6,11 @@
 //! ```
 //!
 //! Each write is valid for one version of the claim, and only the next version tells what happened: a request that
-//! failed may still take effect. So an allocation that was sent holds its devices until the version changes. To get
-//! them back, the scheduler changes the version itself, by removing the finalizer.
+//! failed may still take effect. So an allocation that was sent holds its devices until the version changes. To get the
+//! devices back, the scheduler changes the version itself, by removing the finalizer.
 //!
 //! The same write fences a former leader. Its allocations in flight can only be for claims that have the finalizer
-//! and no allocation. A new leader allocates nothing until it has seen a new version of each of these.
+//! and no allocation. A new leader allocates nothing until it has seen a new version of each such claim.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -48,7 +48,7 @@ pub enum ClaimAction {
     MergePatch(Value),
     /// A strategic merge patch.
     PatchStatus(Value),
-    /// Holds the claim's uid.
+    /// Deletes the claim with this uid.
     Delete(Str),
 }
 
@@ -194,7 +194,8 @@ impl ClaimState {
         }
     }
 
-    /// A pod names its generated claim before that is allocated, and no longer when it is deleted.
+    /// The patch of a pod's status that must precede a write. The pod names its generated claim before the claim is
+    /// allocated, and stops naming it before the claim is deleted.
     fn pod_status_before(&self, action: &ClaimAction) -> Option<(Consumer, Value)> {
         let pod = self.stored.generated_for()?;
         let status = match action {

@@ -19,7 +19,7 @@ use crate::profile::Plugin;
 use crate::queue::{Key, Queue};
 use crate::state::SchedulingRequest;
 
-/// The time in which a namespace earns one pod's search budget. Spending it takes about a fifth of that.
+/// The time in which a namespace earns one pod's search budget. Spending that budget takes about a fifth of this time.
 const BUDGET_PERIOD: Duration = Duration::from_millis(500);
 /// How far a namespace may spend in advance before its pods are postponed.
 const CREDIT: Duration = Duration::from_millis(400);
@@ -77,8 +77,8 @@ impl Scheduler {
         self.state.devices.take_writes(now, limit, |namespace, pod| is_queued(&self.queue, namespace, pod))
     }
 
-    /// Notes that a write has returned. With a `refusal`, the claim's pods report it and are scheduled anew. Without
-    /// one, the write is repeated until the claim changes.
+    /// Notes that a write has returned. With a `refusal`, the claim's pods report it and are scheduled anew. Without a
+    /// refusal, the write is repeated until the claim changes.
     pub fn finish_claim_write(&mut self, target: ClaimVersion, refusal: Option<&str>, now: Instant) {
         if refusal.is_some() {
             self.wake_users(&target.key);
@@ -137,7 +137,8 @@ impl Scheduler {
         repaid_at.is_some() || self.awaits_template(pod)
     }
 
-    /// Charges the pod's namespace for the search. One that was cut short goes on later, from the cached verdicts.
+    /// Charges the pod's namespace for the search. A search that was cut short continues later, from the cached
+    /// verdicts.
     pub(super) fn charge_search(&mut self, key: &Key, pod: &Pod, request: &SchedulingRequest, now: Instant) {
         let Some(devices) = request.devices.as_ref().filter(|_| !self.queue.is_fifo) else { return };
         let steps = devices.spent_steps();

@@ -18,7 +18,7 @@ pub(super) enum Upgrade {
     Finishing,
 }
 
-/// Like [`super::run_group`], for a group that the previous release founds.
+/// Like [`super::run_group`], for a group that begins with the previous release.
 pub fn run_upgrade(seed: u64, members: u64) -> Result<GroupReport, String> {
     let world = GroupSimulation::new(seed, members, GroupBug::None);
     simulate(GroupSimulation { upgrade: Some(Upgrade::Founding), ..world }, seed, members)

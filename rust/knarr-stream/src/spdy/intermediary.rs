@@ -1,4 +1,4 @@
-//! Passes a client's frames on to a CRI runtime, and holds back those that would harm it.
+//! Passes a client's frames on to a CRI runtime, and holds back the frames that would harm the runtime.
 //!
 //! The runtimes' SPDY library has two faults that a client can trigger by its timing alone:
 //!

@@ -1,4 +1,7 @@
-"""The node's DRA drivers. One that stays away loses its ResourceSlices, so that no more pods come for its devices."""
+"""The node's DRA drivers.
+
+A driver that stays away loses its ResourceSlices, so that no more pods come for its devices.
+"""
 
 from __future__ import annotations
 

@@ -46,7 +46,8 @@ class _Held:
     claim: Claim
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     saved: bytes = b""
-    # The drivers that have prepared it for this agent. Earlier work may have been undone, for example by a reboot.
+    # The drivers that have prepared the claim for this agent. Earlier work may have been undone, for example by a
+    # reboot.
     confirmed: set[str] = field(default_factory=set)
     leaving_pods: set[str] = field(default_factory=set)
     is_unpreparing: bool = False

@@ -7,7 +7,10 @@ from collections.abc import Awaitable, Callable
 from typing import NamedTuple, cast
 
 RESPONSE_BYTES_MAX = 128 << 10
-"""The size limit of a response, including headers. The timeout is no bound, because the pod chooses it."""
+"""The size limit of a response, including headers.
+
+The timeout does not limit it, because the pod chooses the timeout.
+"""
 
 
 class ResponseError(Exception):

@@ -14,7 +14,7 @@ from .connection import Connection, Response, ResponseError
 
 CHUNK_LINE_BYTES_MAX = 4096
 _STATUS_LINE = re.compile(rb"HTTP/(\d\.\d) +(\d{3})(?: .*)?", re.DOTALL)
-_FIELD_NAME = re.compile(rb"[\w!#$%&'*+.^`|~ -]+")  # A space is tolerated, and makes it another name.
+_FIELD_NAME = re.compile(rb"[\w!#$%&'*+.^`|~ -]+")  # A space is tolerated, and counts as part of the name.
 _CONTROL_CHARACTER = re.compile(rb"[\x00-\x08\x0a-\x1f\x7f]")
 _CHUNK_LINE = re.compile(rb"([0-9a-fA-F]{1,16})(?:;[^\r]*|[ \t]*)\r\n")
 

@@ -200,7 +200,10 @@ def _target_of(url: SplitResult) -> str:
 
 
 def _host_of(url: SplitResult) -> str:
-    """Unlike `url.hostname`, this keeps the case: for a kubelet, another spelling is another host."""
+    """A URL's host.
+
+    Unlike `url.hostname`, this keeps the case, because a kubelet treats another spelling as another host.
+    """
     address = url.netloc.rpartition("@")[2]
     return address[1:].partition("]")[0] if address.startswith("[") else address.partition(":")[0]
 

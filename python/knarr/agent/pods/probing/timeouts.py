@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 STEPS = 20
 LATE_STEPS_MAX = 40
-"""How many late steps are repeated. It is limited, so that a probe also ends on a host that is always busy."""
+"""How many late steps are repeated. The number is limited, so that a probe also ends on a host that is always busy."""
 
 
 @asynccontextmanager

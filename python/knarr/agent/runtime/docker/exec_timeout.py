@@ -1,4 +1,4 @@
-"""The timeout of a command. Docker has none, and responds to a start before the command runs."""
+"""The timeout of a command. Docker has no such timeout, and responds to a start before the command runs."""
 
 from __future__ import annotations
 

@@ -16,7 +16,7 @@ HINTS = {
     "HTTP response to HTTPS client": "add the registry to insecure-registries in /etc/docker/daemon.json",
 }
 DOWNLOADING = ("Pulling fs layer", "Waiting", "Downloading", "Retrying")
-"""How the status of a layer begins until it is downloaded."""
+"""The prefixes of a layer's status until it is downloaded."""
 
 
 class Pulls:

@@ -12,7 +12,7 @@ from knarr.client.resources import CONFIG_MAPS, SECRETS
 from knarr.controllers.runtime.declare import ObjectRow, Question, Views
 from knarr.controllers.workloads._restart.sources import Source, Use, content_digest
 
-_READS_MAX: Final = 16  # for each reconcile, because each response may have a megabyte
+_READS_MAX: Final = 16  # the most reads per reconcile, because each response may have a megabyte
 
 
 class ConfigMap(ObjectRow): ...
@@ -31,7 +31,7 @@ class Reading(NamedTuple):
 
 @dataclass(slots=True)
 class Tracked:
-    """What the controller remembers of one template. Without it, the sources are read again."""
+    """What the controller remembers of one template. If this is lost, the sources are read again."""
 
     template: str  # the digest of the pod template
     uses: dict[Source, Use]
@@ -55,7 +55,7 @@ def read_sources(views: Views, namespace: str, tracked: Tracked) -> bool:
     """Update the readings. Returns False if some are left for the next reconcile. Raises ApiError."""
     outdated = outdated_sources(views, namespace, tracked)
     batch = outdated[:_READS_MAX]
-    # A volume may name its source with any text, but no such object can exist, and the path would lead elsewhere.
+    # Skip invalid names: no such object can exist, and the request's path would lead elsewhere.
     asked = [source for source in batch if source.name.strip(".") and quote(source.name, safe="") == source.name]
     questions = [Question(_KINDS[source.kind][0].path(namespace, source.name)) for source in asked]
     responses = dict(zip(asked, views.ask(*questions), strict=True))

@@ -1,6 +1,7 @@
 """The record of the configuration with which a workload's pods were started.
 
-It is a Secret in kube-system. So tenants can neither read nor forge it, and it survives whatever rewrites the workload.
+The record is a Secret in kube-system. So tenants can neither read nor forge it, and it survives whatever rewrites the
+workload.
 Each record has a random key of its own, so equal values give different digests everywhere. A snapshot restores a
 record together with the objects that it describes, and no other key of the cluster is involved.
 """
@@ -25,7 +26,7 @@ _DIGEST_LENGTH: Final = 16  # hex digits
 
 
 class StoredRecord(ObjectRow):
-    """Declares only one key, so that the view stores no other data of any Secret."""
+    """The record's Secret. It declares only one key, so that the view stores no other data of any Secret."""
 
     encoded: Annotated[str | None, "data['restart-record']"]
 

@@ -33,9 +33,9 @@ class Use:
 
 
 def find_uses(pod_spec: Object) -> dict[Source, Use]:
-    """Sorted by kind and name. A volume that no container mounts is not a use."""
+    """The sources that a pod spec uses, sorted by kind and name. A volume that no container mounts does not count."""
     uses: dict[Source, Use] = {}
-    sub_paths: dict[str, set[str]] = {}  # by volume; "" stands for all of it
+    sub_paths: dict[str, set[str]] = {}  # by volume; "" stands for the whole volume
 
     def use_of(kind: str, reference: Object, required_keys: list[str]) -> Use:
         use = uses.setdefault(Source(kind, reference.get("secretName") or reference.get("name") or ""), Use())
@@ -80,9 +80,9 @@ def _first_part(path: str) -> str:
 
 
 def content_digest(use: Use, source: Object | None) -> str:
-    """A digest of the used keys and values. It is "" if a pod could not start, for want of the object or of a key.
+    """A digest of the used keys and values. It is "" if a pod could not start, because the object or a key is missing.
 
-    It has no key, so it must never leave this process.
+    The digest is not keyed, so it must never leave this process.
     """
     if source is None and use.is_required:
         return ""

@@ -13,7 +13,7 @@ pub const CERTIFICATE_KEY: &str = "tls.crt";
 pub const PRIVATE_KEY: &str = "tls.key";
 const PEM_MARK: &str = "-----BEGIN";
 
-/// Checks a Secret that a route uses. An empty one passes: it is filled later, and checked then.
+/// Checks a Secret that a route uses. An empty Secret passes: it is filled later, and checked then.
 pub fn check_secret(secret: &Value, hosts: &GrantedHosts) -> Result<(), String> {
     let name = secret.str_at(&["metadata", "name"]);
     let field = format!("the certificate in the Secret {name}");
@@ -21,7 +21,7 @@ pub fn check_secret(secret: &Value, hosts: &GrantedHosts) -> Result<(), String> 
         let bytes = STANDARD.decode(secret.str_at(&["data", key])).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
     });
-    // Traefik would take other text for a path, and read that file, even /dev/zero.
+    // Traefik would treat any other text as a path, and read that file, even /dev/zero.
     if [&chain, &key].iter().any(|text| !text.is_empty() && !text.contains(PEM_MARK)) {
         return Err(format!("{CERTIFICATE_KEY} and {PRIVATE_KEY} in the Secret {name} must be in PEM format"));
     }
@@ -30,8 +30,8 @@ pub fn check_secret(secret: &Value, hosts: &GrantedHosts) -> Result<(), String> 
     if blocks.len() != chain.matches(PEM_MARK).count() {
         return Err(unreadable());
     }
-    // Traefik uses the first block that it can read, which may not be the first one here. So all are checked, but the
-    // later ones may have a CA's name, such as R11.
+    // Traefik uses the first block that it can read, which may not be the first block here. So all blocks are checked,
+    // but later blocks may have a CA's name, such as R11.
     for (index, block) in blocks.iter().filter(|block| block.label == CERTIFICATE).enumerate() {
         for names in names_in(block).ok_or_else(unreadable)? {
             // Traefik joins all names with commas, and splits them again.

@@ -4,7 +4,8 @@ use knarr_value::Value;
 
 use crate::annotation;
 
-/// Has comma-separated names. `*.example.com` grants every name below `example.com`, at any depth.
+/// The annotation with the granted names, separated by commas. `*.example.com` grants every name below `example.com`,
+/// at any depth.
 const ANNOTATION: &str = "knarr.dev/hosts";
 
 pub struct GrantedHosts(Vec<String>);
@@ -16,7 +17,7 @@ impl GrantedHosts {
         Some(Self(names.map(str::to_ascii_lowercase).collect()))
     }
 
-    /// Whether every name that `host` matches is granted. It may be a wildcard.
+    /// Whether every name that `host` matches is granted. `host` may be a wildcard.
     pub fn covers(&self, host: &str) -> bool {
         let host = host.trim_end_matches('.').to_ascii_lowercase();
         self.0.iter().any(|granted| match granted.strip_prefix('*') {
@@ -25,7 +26,7 @@ impl GrantedHosts {
         })
     }
 
-    /// `field` says where the name stands. An empty name means every host.
+    /// Checks that a name is granted. `field` says where the name is. An empty name means every host.
     pub fn check(&self, field: &str, host: &str) -> Result<(), String> {
         match host {
             "" => Err(format!("{field} is required, because {}", self.describe())),

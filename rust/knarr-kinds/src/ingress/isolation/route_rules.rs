@@ -34,7 +34,7 @@ pub fn traefik_annotations(object: &Value) -> impl Iterator<Item = (&str, &str)>
     annotations.filter_map(|(key, value)| Some((key.strip_prefix(TRAEFIK_PREFIX)?, value.as_str()?)))
 }
 
-/// The Secrets of its own namespace from which an object has certificates served.
+/// The Secrets in an object's own namespace whose certificates are served for it.
 pub fn served_secrets<'v>(resource: &str, namespace: &str, object: &'v Value) -> BTreeSet<&'v str> {
     let mut names: BTreeSet<&str> = match resource {
         INGRESSES => object.list_at(&["spec", "tls"]).iter().map(|tls| text(tls, "secretName")).collect(),
@@ -53,7 +53,7 @@ fn is_local(reference: &Value, namespace: &str) -> bool {
     ["", namespace].contains(&text(reference, "namespace"))
 }
 
-/// Allows the annotations that affect only their own route, and refer to nothing of the administrator's.
+/// Allows the annotations that affect only their own route, and refer to nothing that belongs to the administrator.
 fn check_annotation(key: &str, value: &str) -> Verdict {
     if value.len() > ANNOTATION_BYTES_MAX {
         return Err(format!("the annotation {TRAEFIK_PREFIX}{key} is longer than {ANNOTATION_BYTES_MAX} bytes"));
@@ -120,7 +120,7 @@ fn check_gateway(gateway: &Value, hosts: &GrantedHosts) -> Verdict {
 fn check_route(namespace: &str, route: &Value, hosts: &GrantedHosts) -> Verdict {
     const FIELD: &str = "spec.hostnames";
     let names = route.list_at(&["spec", "hostnames"]);
-    // A route without names gets those of its listeners. Only this namespace's listeners have been checked.
+    // A route without names gets its listeners' names. Only this namespace's listeners have been checked.
     let parents = route.list_at(&["spec", "parentRefs"]);
     let has_only_own_parents = !parents.is_empty() && parents.iter().all(|parent| is_local(parent, namespace));
     if names.is_empty() && (!has_only_own_parents || route.path(&["spec", "useDefaultGateways"]).is_some()) {

@@ -46,7 +46,7 @@ pub fn all_filters(rule: &Value) -> impl Iterator<Item = &Value> {
     std::iter::once(rule).chain(list(rule, "backendRefs")).flat_map(|owner| list(owner, "filters"))
 }
 
-/// Traefik compiles such an origin to a regular expression.
+/// Whether a filter has an origin with a wildcard, which Traefik compiles to a regular expression.
 fn has_origin_pattern(filter: &Value) -> bool {
     let mut origins = filter.list_at(&["cors", "allowOrigins"]).iter().filter_map(Value::as_str);
     origins.any(|origin| origin != "*" && origin.contains('*'))
@@ -58,7 +58,7 @@ fn has_regular_expression(conditions: &Value) -> bool {
     all.any(|condition| text(condition, "type") == "RegularExpression")
 }
 
-/// Mirrors count as backends.
+/// Counts the backends, including mirrors.
 fn count_backends(rule: &Value) -> usize {
     let mirrors = all_filters(rule).filter(|filter| filter.get("requestMirror").is_some()).count();
     list(rule, "backendRefs").len().max(1) + mirrors

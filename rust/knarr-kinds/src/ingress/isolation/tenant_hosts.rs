@@ -1,4 +1,5 @@
-//! The plugin TenantHosts. A Secret may hold any certificate until a route uses it, so that is checked from both sides.
+//! The plugin TenantHosts. A Secret may hold any certificate until a route uses it, so writes of both Secrets and
+//! routes are checked.
 
 use knarr_schema::admission::{AdmissionRequest, Denial, ObjectQuery, Pass, Plugin, Reads, find_object, find_objects};
 use knarr_value::Value;
@@ -10,10 +11,10 @@ use super::{INGRESSES, NETWORKING, validates_object, writes_object};
 
 const SECRETS: &str = "secrets";
 const GATEWAY_API: &str = "gateway.networking.k8s.io";
-/// The resources that have certificates served.
+/// The resources that name Secrets with certificates to serve.
 const SECRET_USERS: [(&str, &str); 4] =
     [(NETWORKING, INGRESSES), (GATEWAY_API, GATEWAYS), (GATEWAY_API, LISTENER_SETS), (GATEWAY_API, REFERENCE_GRANTS)];
-/// The most Secrets that one object may use. Each is read for its write.
+/// The most Secrets that one object may use. A write of the object reads each of them.
 const SECRETS_MAX: usize = 100;
 
 pub struct TenantHosts;

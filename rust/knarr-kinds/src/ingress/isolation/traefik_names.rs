@@ -127,7 +127,8 @@ impl Plugin for IngressNames {
         if added.is_empty() {
             return;
         }
-        // Guarding these two would make parallel writes fail. `knarr status` reports a conflict that slips through.
+        // Guarding these two reads would make parallel writes fail. `knarr status` reports a conflict that slips
+        // through.
         reads.push(ObjectQuery::new("", NAMESPACES, "", "").unguarded());
         reads.push(ObjectQuery::new(NETWORKING, INGRESSES, request.namespace, "").unguarded());
         let mut names: Vec<String> = added.iter().map(|entry| normalize(&entry.key.1)).collect();
