@@ -54,7 +54,7 @@ def arrange(context: click.Context, arguments: Sequence[str]) -> list[str]:
         elif isinstance(level.command, click.Group):
             name = _subcommand_name(context, level.command, rest[0])
             if (command := level.command.get_command(context, name)) is None:
-                return [*_joined(levels), *rest]  # click reports the unknown command
+                return [*_words_of(levels), *rest]  # click reports the unknown command
             del rest[0]
             levels.append(_level(context, name, command))
         elif level.command.context_settings.get("allow_interspersed_args", True):
@@ -63,9 +63,9 @@ def arrange(context: click.Context, arguments: Sequence[str]) -> list[str]:
             break
     for flag, depth in reversed(strays):  # in front, so that the last of a repeated flag still wins
         _refuse_other_meaning(context, _flag_name(flag[0]), levels, depth)
-        _place(context, flag, levels)
+        _place_flag(context, flag, levels)
     context.meta[COMMAND_WORDS] = [level.name for level in levels[1:]]
-    return [*_joined(levels), *rest]
+    return [*_words_of(levels), *rest]
 
 
 def _level(context: click.Context, name: str, command: click.Command) -> _Level:
@@ -73,7 +73,7 @@ def _level(context: click.Context, name: str, command: click.Command) -> _Level:
     return _Level(name, command, {word: each for each in options for word in (*each.opts, *each.secondary_opts)})
 
 
-def _joined(levels: Iterable[_Level]) -> list[str]:
+def _words_of(levels: Iterable[_Level]) -> list[str]:
     return [word for level in levels for word in (level.name, *level.words)][1:]
 
 
@@ -139,7 +139,7 @@ def _refuse_other_meaning(context: click.Context, name: str, levels: Sequence[_L
     )
 
 
-def _place(context: click.Context, flag: list[str], levels: Sequence[_Level]) -> None:
+def _place_flag(context: click.Context, flag: list[str], levels: Sequence[_Level]) -> None:
     name = _flag_name(flag[0])
     last = levels[-1]
     if owner := next((level for level in levels if name in level.options), None):

@@ -48,10 +48,10 @@ def entry_lines(entry: Entry, view: View, causes: Causes) -> list[str]:
         lines.append(f"  {_title(change, view.namespace)} {_action(change, causes.get(change.revision))}")
         details = list(_details(_decoded(change) if view.shows_secrets else change, view.is_detailed))
         if not view.is_detailed and len(details) > _LINES_MAX + 1:
-            details[_LINES_MAX:] = [_rest(len(details) - _LINES_MAX, "lines", entry)]
+            details[_LINES_MAX:] = [_omission_line(len(details) - _LINES_MAX, "lines", entry)]
         lines += (f"    {line}" for line in details)
     if left_out := len(changes) - len(shown):
-        lines.append(f"  {_rest(left_out, 'change' if left_out == 1 else 'changes', entry)}")
+        lines.append(f"  {_omission_line(left_out, 'change' if left_out == 1 else 'changes', entry)}")
     return [escape_unprintable(line) for line in lines]
 
 
@@ -144,7 +144,7 @@ def _headline(entry: Entry, now: datetime) -> str:
     return f"{entry.id or '(no id)':10}  {local_time(entry.time)} ({age} ago)  {author}"
 
 
-def _rest(count: int, unit: str, entry: Entry) -> str:
+def _omission_line(count: int, unit: str, entry: Entry) -> str:
     return f"... and {count} more {unit}" + (f": knarr history {entry.id}" if entry.id else "")
 
 
@@ -183,10 +183,10 @@ def _decoded(change: Change) -> Change:
     """A Secret's change with text in place of base64, where the values are text."""
     if (change.group, change.resource) != ("", "secrets"):
         return change
-    return replace(change, before=_with_text(change.before), after=_with_text(change.after))
+    return replace(change, before=_with_decoded_values(change.before), after=_with_decoded_values(change.after))
 
 
-def _with_text(secret: Object | None) -> Object | None:
+def _with_decoded_values(secret: Object | None) -> Object | None:
     if not secret or not secret.get("data"):
         return secret
     return secret | {"data": {key: _text_of(value or "") for key, value in secret["data"].items()}}

@@ -303,7 +303,7 @@ def _describe_dns(fields: Fields) -> Sentences:
     return Sentences("cannot resolve names outside the cluster for its pods", hint, evidence)
 
 
-def _disk(state: str, hint: str) -> Callable[[Fields], Sentences]:
+def _disk_describer(state: str, hint: str) -> Callable[[Fields], Sentences]:
     def describe(fields: Fields) -> Sentences:
         evidence = "; ".join(filter(None, (f"it holds {fields['holds']}", fields["error"])))
         return Sentences(f"has a disk that {state}, at {fields['path']}", hint, evidence)
@@ -324,17 +324,23 @@ _DESCRIPTIONS: Final[dict[FaultType, Callable[[Fields], Sentences]]] = {
     DEFAULT_ROUTE_TO_PODS: _describe_default_route,
     DEFAULT_ROUTE_LOST: _describe_lost_route,
     DNS_UPSTREAM_DOWN: _describe_dns,
-    DISK_FULL: _disk("is full", f"enlarge it or free some space there, but {_KEEP}"),
-    DISK_OUT_OF_INODES: _disk("has no inodes left", f"delete files that are not needed there, but {_KEEP}"),
-    DISK_READ_ONLY: _disk("is read-only", f"{_SEE_KERNEL}; repair any errors of the disk, then mount it writable"),
-    DISK_FAILING: _disk(
+    DISK_FULL: _disk_describer("is full", f"enlarge it or free some space there, but {_KEEP}"),
+    DISK_OUT_OF_INODES: _disk_describer("has no inodes left", f"delete files that are not needed there, but {_KEEP}"),
+    DISK_READ_ONLY: _disk_describer(
+        "is read-only", f"{_SEE_KERNEL}; repair any errors of the disk, then mount it writable"
+    ),
+    DISK_FAILING: _disk_describer(
         "cannot be written",
         f"{_SEE_KERNEL}; after I/O errors, copy its data elsewhere. Otherwise check its permissions and quota",
     ),
-    DISK_HANGING: _disk(
+    DISK_HANGING: _disk_describer(
         "does not respond", f"check the disk, its file server, or a backup that has left it frozen, and {_SEE_KERNEL}"
     ),
-    DISK_NOT_CHECKED: _disk("it cannot check for a freeze", "let its agent start rmdir: check its PATH and limits"),
-    DISK_NEARLY_FULL: _disk("is nearly out of space or inodes", f"enlarge it or free some space there, but {_KEEP}"),
+    DISK_NOT_CHECKED: _disk_describer(
+        "it cannot check for a freeze", "let its agent start rmdir: check its PATH and limits"
+    ),
+    DISK_NEARLY_FULL: _disk_describer(
+        "is nearly out of space or inodes", f"enlarge it or free some space there, but {_KEEP}"
+    ),
 }
 _REPORTED: Final = {fault.code: (fault, describe) for fault, describe in _DESCRIPTIONS.items()}

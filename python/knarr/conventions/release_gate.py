@@ -120,13 +120,13 @@ def status_of(check: Check, status: int, location: str) -> int:
     """The status of the response to a check, or LOOP_STATUS. location: the response's Location header."""
     asked = f"{'https' if check.is_tls or check.is_behind_tls else 'http'}://{check.host or 'localhost'}{check.path}"
     try:
-        is_loop = status in REDIRECTS and location and _place(urljoin(asked, location)) == _place(asked)
+        is_loop = status in REDIRECTS and location and _url_identity(urljoin(asked, location)) == _url_identity(asked)
     except ValueError:
         return status
     return LOOP_STATUS if is_loop else status
 
 
-def _place(url: str) -> tuple[object, ...]:
+def _url_identity(url: str) -> tuple[object, ...]:
     parts = urlsplit(url)
     port = parts.port or (443 if parts.scheme == "https" else 80)
     return parts.scheme, parts.hostname, port, parts.path or "/", parts.query
@@ -155,7 +155,7 @@ def gate_annotation(stored_template: Mapping[str, Any], checks: Iterable[Check])
 def parse_gate(text: str | None) -> Gate | None:
     match _parse_json(text):
         case {"template": str(template), "checks": list(entries)} if len(entries) <= CHECKS_MAX:
-            checks = tuple(check for each in entries if (check := _record(Check, each)) and check.is_valid)
+            checks = tuple(check for each in entries if (check := _parse_record(Check, each)) and check.is_valid)
             return Gate(template, checks) if len(checks) == len(entries) else None
     return None
 
@@ -172,7 +172,7 @@ def hold_of(pod: Object) -> Hold | None:
     answering = condition(pod, ANSWERING)
     if answering.get("status") != "False" or answering.get("reason") not in tuple(HoldReason):
         return None
-    return _record(Hold, _parse_json(answering.get("message")), reason=HoldReason(answering["reason"]))
+    return _parse_record(Hold, _parse_json(answering.get("message")), reason=HoldReason(answering["reason"]))
 
 
 def has_answered(pod: Object) -> bool:
@@ -187,7 +187,7 @@ def _given_fields(record: Check | Hold) -> dict[str, Any]:
     return {name: value for name, value in record._asdict().items() if value != record._field_defaults.get(name)}
 
 
-def _record(kind: type[_Record], entry: object, **known: Any) -> _Record | None:
+def _parse_record(kind: type[_Record], entry: object, **known: Any) -> _Record | None:
     """Parse one record. Unknown keys are ignored, because a later release may add some."""
     if not isinstance(entry, dict):
         return None

@@ -96,7 +96,7 @@ def judge_claim(claim: ObjectRef, volume: Object | None, facts: VolumeFacts, now
     if volume is not None and facts.knows_nodes:
         found.append(("stranded", _node_missing(claim, volume, facts) or _node_not_ready(claim, volume, facts, now)))
         if is_local_path(volume):
-            found.append(("missing", _missing(claim, volume, facts, now)))
+            found.append(("missing", _missing_directory(claim, volume, facts, now)))
             is_available = not any(finding for _, finding in found)
             found.append(("diverged", _diverged(claim, volume, facts, is_available)))
     found.append(("restore-failed", _restore_failed(claim, volume, facts, now)))
@@ -106,14 +106,14 @@ def judge_claim(claim: ObjectRef, volume: Object | None, facts: VolumeFacts, now
 
 def is_tied_to_nodes(volume: Object) -> bool:
     """Whether the verdict on this volume depends on Nodes."""
-    return any(next(_requirements(volume, term), None) for term in _terms(volume))
+    return any(next(_node_name_requirements(volume, term), None) for term in _affinity_terms(volume))
 
 
-def _terms(volume: Object) -> list[Object]:
+def _affinity_terms(volume: Object) -> list[Object]:
     return at(volume, "spec", "nodeAffinity", "required", "nodeSelectorTerms") or []
 
 
-def _requirements(volume: Object, term: Object) -> Iterator[Object]:
+def _node_name_requirements(volume: Object, term: Object) -> Iterator[Object]:
     """The expressions that name nodes. A network volume's zone may have no node until an autoscaler adds one."""
     is_local = bool(volume["spec"].keys() & {"local", "hostPath"})
     for each in term.get("matchExpressions") or ():
@@ -139,12 +139,12 @@ def _volume_ref(volume: Object) -> ObjectRef:
 
 def _node_missing(claim: ObjectRef, volume: Object, facts: VolumeFacts) -> Finding | None:
     def missing_nodes(term: Object) -> str:
-        for each in _requirements(volume, term):
+        for each in _node_name_requirements(volume, term):
             if not any((each["key"], value) in facts.labels for value in each["values"]):
                 return format_names(each["values"])
         return ""
 
-    missing = list(map(missing_nodes, _terms(volume)))
+    missing = list(map(missing_nodes, _affinity_terms(volume)))
     if not missing or not all(missing):
         return None
     nodes = format_names(missing)
@@ -175,7 +175,7 @@ def _node_not_ready(claim: ObjectRef, volume: Object, facts: VolumeFacts, now: f
     return NODE_NOT_READY.finding(_volume_ref(volume), text, hint, age_seconds=now - since, fields=fields)
 
 
-def _missing(claim: ObjectRef, volume: Object, facts: VolumeFacts, now: float) -> Finding | None:
+def _missing_directory(claim: ObjectRef, volume: Object, facts: VolumeFacts, now: float) -> Finding | None:
     host = host_of(volume)
     name = name_of(volume)
     if (node := facts.nodes.get(host)) is None:

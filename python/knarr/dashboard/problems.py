@@ -36,7 +36,7 @@ async def _read_verdict(http: HttpClient) -> Object | None:
     return verdict | {"findings": [with_title(each) for each in verdict["findings"]], "total": len(verdict["findings"])}
 
 
-def _without_masters(report: Diagnosis, error: ApiError) -> Diagnosis:
+def _with_masters_unchecked(report: Diagnosis, error: ApiError) -> Diagnosis:
     """Add to a diagnosis that the whole verdict could not be read."""
     reasons = {
         HTTPStatus.FORBIDDEN.value: "only an administrator may ask them",
@@ -80,5 +80,5 @@ class Problems:
         source = self.diagnosis(namespace)
         report = source.value
         if report and verdict_error:
-            report = _without_masters(report, verdict_error)
+            report = _with_masters_unchecked(report, verdict_error)
         return source.to_json() | {"value": report and report_json(report, count)}

@@ -136,12 +136,12 @@ def ended_pods(before: Moment, after: Moment, touched: set[Ref], restarted: set[
         staying = after.uids(ref)
         pods = {key: pod for key, pod in before.pods.get(ref, {}).items() if pod.phase == "Running"}
         pods = {key: pod for key, pod in pods.items() if pod.uid not in staying or pod.uid in restarted}
-        paths = _paths_of_the_pod(before.outlines.workload(ref)) if pods else {}
+        paths = _ephemeral_paths(before.outlines.workload(ref)) if pods else {}
         for (_, name), pod in pods.items():
             yield EndedPod(*ref, name, pod.uid, pod.node, paths, is_replaced=pod.uid not in staying)
 
 
-def _paths_of_the_pod(workload: Object) -> dict[str, bool]:
+def _ephemeral_paths(workload: Object) -> dict[str, bool]:
     """The paths of the volumes that go with a pod, and whether each may hold data.
 
     A volume in memory holds no data, and neither does a mount that is read-only or named like scratch space.

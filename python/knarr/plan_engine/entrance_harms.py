@@ -76,7 +76,7 @@ class _Replay:
             if scope.sources or scope.has_host_ports:
                 self._compare(state, scope, is_last=False)
         self._compare(self._after, whole, is_last=True)
-        return [*self._lines(), *self._unnoticed_losses()]
+        return [*self._failure_findings(), *self._unnoticed_losses()]
 
     def _compare(self, state: State, scope: Scope, *, is_last: bool) -> None:
         table = self._tables.of(state, scope)
@@ -97,7 +97,7 @@ class _Replay:
         for key in rows.keys() - self._old_rows.keys() if is_last else ():
             if failure := comparison.capture(rows[key]):
                 self._note(key, [failure], is_last=True)
-        for service in _served(old_rows) - _served(rows.values()):
+        for service in _served_services(old_rows) - _served_services(rows.values()):
             spec = at(state.routing.get(service), "spec") or {}
             if spec.get("selector") and spec.get("type") != "ExternalName":
                 self._emptied[service] = is_last
@@ -115,7 +115,7 @@ class _Replay:
         elif failures:
             self._failures[key] = harms + failures, False
 
-    def _lines(self) -> Iterator[Harm | Unknown]:
+    def _failure_findings(self) -> Iterator[Harm | Unknown]:
         groups: defaultdict[tuple[Failure, bool], list[Key]] = defaultdict(list)
         for key, (failures, is_lasting) in self._failures.items():
             for failure in failures:
@@ -144,7 +144,7 @@ class _Replay:
                 message += ", so pods cannot look up names" if ref[1:] == DNS_SERVICE else _consequence(keys)
                 yield _harm("no-endpoints", ref, message, self._impact(keys, is_lasting=is_lasting))
         for (failure, is_lasting), keys in groups.items():
-            yield _line(failure, keys, self._impact(keys, is_lasting=is_lasting), is_lasting=is_lasting)
+            yield _failure_finding(failure, keys, self._impact(keys, is_lasting=is_lasting), is_lasting=is_lasting)
 
     def _impact(self, keys: Iterable[Key], *, is_lasting: bool) -> Impact:
         """Whether an outage is lasting or brief. The pods of a lost node are replaced only after minutes."""
@@ -167,7 +167,7 @@ class _Replay:
                 yield _harm(CLOSED, Ref("Node", "", node), message, "brief")
 
 
-def _served(rows: Iterable[Entrance]) -> set[Ref]:
+def _served_services(rows: Iterable[Entrance]) -> set[Ref]:
     """The Services that have a ready endpoint, whoever may reach it."""
     return {
         source_of(row)
@@ -188,7 +188,7 @@ def _harm(kind: str, subject: Ref, message: str, impact: Impact) -> Harm:
     return Harm(type=kind, message=message, impact=impact, **subject._asdict())
 
 
-def _line(failure: Failure, keys: list[Key], impact: Impact, *, is_lasting: bool) -> Harm | Unknown:
+def _failure_finding(failure: Failure, keys: list[Key], impact: Impact, *, is_lasting: bool) -> Harm | Unknown:
     subject, when = failure.subject, "" if is_lasting else " for a moment"
     if failure.type == DOUBTED:
         return Unknown(

@@ -229,12 +229,14 @@ class Comparison:
         if former and former != host:
             return Failure(DOUBTED, source, f"it leads to {host or 'its own endpoints'} instead of {former}")
         if doubt and doubt.code != "PortMismatch" and (old.key.kind != "service" or doubt.code not in _OF_CLIENTS):
-            has_changed = doubt != old.way.doubt or _links(items[0]) != _links(items[1])
+            has_changed = doubt != old.way.doubt or _controller_and_tls_fields(items[0]) != _controller_and_tls_fields(
+                items[1]
+            )
             if has_changed and (old.key.kind == "route" or doubt.code != "HostConflict"):
                 return Failure(DOUBTED, source, describe(doubt))
         if old.key.kind == "service":
             return None
-        earlier, current = map(_conditions, items)
+        earlier, current = map(_restricting_settings, items)
         if changed := sorted(name for name in {*earlier, *current} if earlier.get(name) != current.get(name)):
             return Failure(DOUBTED, source, f"a plan does not judge {format_names(changed)}")
         for target in new.way.targets[:1] if old.key.kind == "published" and old.way.targets else ():
@@ -255,7 +257,9 @@ class Comparison:
             is_same = self._sockets.runs_as_before(pod.namespace, self._records[pod.uid])
             if not is_same and target.port in pod.probed_ports:
                 continue
-            has_moved = not is_same and all(_has_left(target.port, each, _named_ports(target)) for each in named)
+            has_moved = not is_same and all(
+                _is_port_replaced(target.port, each, _named_ports(target)) for each in named
+            )
             if has_moved or (target.protocol, target.port) not in used:
                 return port_text(target.port, target.protocol)
         return ""
@@ -271,7 +275,7 @@ def _named_ports(target: Target) -> tuple[Set[int], Set[int]]:
     return {number for _, number, _ in pod.ports}, pod.probed_ports
 
 
-def _has_left(port: int, old: tuple[Set[int], Set[int]], new: tuple[Set[int], Set[int]]) -> bool:
+def _is_port_replaced(port: int, old: tuple[Set[int], Set[int]], new: tuple[Set[int], Set[int]]) -> bool:
     """Whether another port has replaced `port`, among either the declared ports or the probed ones."""
     return any(port not in now and now - then and then - now for then, now in zip(old, new, strict=True))
 
@@ -296,13 +300,13 @@ def _is_wider(blocks: set[str], earlier: Entrances, target: Target) -> bool:
     return bool(admitted) and admitted <= blocks
 
 
-def _links(route: Object | None) -> list[object]:
+def _controller_and_tls_fields(route: Object | None) -> list[object]:
     """What a route says about its controller and its certificates."""
     fields = [at(route, "spec", name) for name in ("ingressClassName", "tls", "parentRefs")]
     return [*fields, annotations_of(route).get(CLASS_ANNOTATION)]
 
 
-def _conditions(item: Object | None) -> Object:
+def _restricting_settings(item: Object | None) -> Object:
     """The settings with which a controller may turn requests away, or send them elsewhere."""
     found: Object = {}
     if ranges := at(item, "spec", "loadBalancerSourceRanges"):

@@ -43,7 +43,8 @@ class Kubelets:
         self._left_alone = {
             pod.uid
             for key, pod in inventory.state.pods.items()
-            if pod.node and (pod.phase != "Pending" or not self._missing(inventory.get(resources.PODS, key) or {}))
+            if pod.node
+            and (pod.phase != "Pending" or not self._missing_configuration(inventory.get(resources.PODS, key) or {}))
         }
 
     def end_pods(self) -> bool:
@@ -87,7 +88,9 @@ class Kubelets:
 
     def _start(self, key: Key, pod: Pod, item: Object, users: dict[Key, set[str]]) -> bool:
         obstacle = (
-            self._missing(item) or self._unusable_claim(key[0], pod, users) or self._missing_image(item, pod.node)
+            self._missing_configuration(item)
+            or self._unusable_claim(key[0], pod, users)
+            or self._missing_image(item, pod.node)
         )
         if obstacle:
             self.obstacles[pod.uid] = obstacle
@@ -104,7 +107,7 @@ class Kubelets:
         body = {"metadata": {"uid": pod.uid}, "status": status}
         self._inventory.request("patch", resources.PODS, key, body, "status")
 
-    def _missing(self, pod: Object) -> str:
+    def _missing_configuration(self, pod: Object) -> str:
         """Which ConfigMap, Secret or key the pod lacks, in the words of `why`."""
         if not pod:
             return ""

@@ -97,7 +97,7 @@ class NextStarts:
                 next((text for need, text in unmet.items() if not need.is_for_pulls), "")
                 or _removed_image(workload, removed)
                 or (self._new_refusal(ref, workload) if is_edited or ref in self._refusals else "")
-                or (self._lost_place(ref, workload, after) if is_edited or have_nodes_changed else "")
+                or (self._new_placement_problem(ref, workload, after) if is_edited or have_nodes_changed else "")
             )
             if obstacle:
                 what = "its next run cannot start" if ref.kind == "CronJob" else "it could not start again"
@@ -129,7 +129,7 @@ class NextStarts:
                 return without_pod_name(error.message)
         return ""
 
-    def _lost_place(self, ref: Ref, workload: Object, after: Outlines) -> str:
+    def _new_placement_problem(self, ref: Ref, workload: Object, after: Outlines) -> str:
         if ref.kind == "Pod" or not self._coverage.has(resources.NODES):
             return ""
         problem = self._placement_problem(workload, after)

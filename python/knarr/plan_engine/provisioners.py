@@ -41,7 +41,7 @@ def _provision(inventory: Inventory, coverage: Coverage, key: Key, claim: Claim)
         load_objects(inventory.server, resources.STORAGE_CLASSES, [substitutes.storage_class(claim.storage_class)])
         return True
     item = inventory.get(resources.PERSISTENT_VOLUME_CLAIMS, key)
-    if storage_class is None or item is None or not claim.provisioner or not _is_possible(claim, item["spec"]):
+    if storage_class is None or item is None or not claim.provisioner or not _can_provision(claim, item["spec"]):
         return False
     node = inventory.state.nodes.get(("", claim.selected_node))
     labels = dict(node.labels) if node and coverage.has(resources.NODES) else {}
@@ -49,7 +49,7 @@ def _provision(inventory: Inventory, coverage: Coverage, key: Key, claim: Claim)
     return True
 
 
-def _is_possible(claim: Claim, spec: Object) -> bool:
+def _can_provision(claim: Claim, spec: Object) -> bool:
     is_shared = any(each.endswith("Many") for each in spec["accessModes"])
     if claim.provisioner == LOCAL_PATH and (is_shared or spec.get("volumeMode") == "Block"):
         return False

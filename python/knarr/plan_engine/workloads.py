@@ -83,7 +83,7 @@ def assess_workloads(course: Course, after: State, findings: Findings) -> tuple[
             pending=len(own.pending),
             reasons=tuple(sorted({findings.reasons[key] for key in own.pending if key in findings.reasons})),
         )
-        found = list(_obstacles(ref, change, own, findings))
+        found = list(_stuck_pod_harms(ref, change, own, findings))
         if ref in refusals and _is_new_refusal(course.before, after, refusals[ref][0], change, findings):
             message = without_pod_name(refusals[ref][1])
             found.append(
@@ -135,7 +135,7 @@ def _is_new_refusal(before: State, after: State, owner: Ref, change: WorkloadCha
     return old is not None and new is not None and new.wanted > old.wanted
 
 
-def _obstacles(ref: Ref, change: WorkloadChange, pods: _Pods, findings: Findings) -> Iterator[Harm]:
+def _stuck_pod_harms(ref: Ref, change: WorkloadChange, pods: _Pods, findings: Findings) -> Iterator[Harm]:
     if change.pending:
         count = f"{format_count(change.pending, 'pod')} {'stays' if change.pending == 1 else 'stay'} Pending"
         yield harm("pending", ref, ": ".join([count, *change.reasons[:1]]))

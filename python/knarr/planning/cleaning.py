@@ -63,7 +63,7 @@ class Cleaner:
         if resource == resources.SECRETS:
             self._mask_secret(item)
         elif resource == resources.NODES and "status" in item:
-            _hide_node(item)
+            _clean_node(item)
         elif resource == resources.PODS and (item.get("status") or {}).get("podIP"):
             has_ipv6 = any(":" in each["ip"] for each in item["status"].get("podIPs") or ())
             addresses = unreachable_addresses(self._addresses, has_ipv6)
@@ -78,11 +78,11 @@ class Cleaner:
         elif resource == resources.JOBS and item.get("spec"):  # The copy's clock jumps, which must not end a Job.
             item["spec"] = _without(item["spec"], "activeDeadlineSeconds")
         elif resource == resources.RESOURCE_SLICES and (item.get("spec") or {}).get("devices"):
-            item["spec"] = item["spec"] | {"devices": _ready_to_bind(item["spec"]["devices"])}
+            item["spec"] = item["spec"] | {"devices": _without_binding_conditions(item["spec"]["devices"])}
         elif resource == resources.RESOURCE_CLAIMS and (item.get("status") or {}).get("allocation"):
             item["status"] = copy.deepcopy(item["status"])
             devices = item["status"]["allocation"].get("devices") or {}
-            devices["results"] = _ready_to_bind(devices.get("results") or ())
+            devices["results"] = _without_binding_conditions(devices.get("results") or ())
         elif resource == resources.CUSTOM_RESOURCE_DEFINITIONS:
             item["spec"] = item["spec"] | {"conversion": {"strategy": "None"}}
         return item
@@ -172,12 +172,12 @@ def _without(fields: Object, *names: str) -> Object:
     return {name: value for name, value in fields.items() if name not in names}
 
 
-def _ready_to_bind(devices: Iterable[Object]) -> list[Object]:
+def _without_binding_conditions(devices: Iterable[Object]) -> list[Object]:
     """The devices without their binding conditions. A copy has no driver that would report on the conditions."""
     return [_without(each, "bindingConditions", "bindingFailureConditions") for each in devices]
 
 
-def _hide_node(node: Object) -> None:
+def _clean_node(node: Object) -> None:
     addresses = " ".join(each["address"] for each in node["status"].get("addresses") or ())
     hidden = {ADDRESSES: addresses, IMAGES: summarize_images(node)}
     node["metadata"]["annotations"] = (node["metadata"].get("annotations") or {}) | hidden

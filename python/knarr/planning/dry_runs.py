@@ -49,7 +49,7 @@ class DryRuns:
         try:
             return finish(self._real.call(method, path, None, body, content_type))
         except ApiError as error:
-            if self._counts(error, target):
+            if self._is_real_refusal(error, target):
                 raise
             return None
 
@@ -66,7 +66,7 @@ class DryRuns:
             return {} if is_quota_refusal(error.message) else {"refusal": error.message}
         return {} if admitted is None or self._has_written(_DEFAULTING, namespace) else {"pod": admitted}
 
-    def _counts(self, error: ApiError, target: Target) -> bool:
+    def _is_real_refusal(self, error: ApiError, target: Target) -> bool:
         if isinstance(error, Forbidden | BadRequest) and (
             _NO_RIGHT.search(error.message) or _NO_DRY_RUN.search(error.message)
         ):

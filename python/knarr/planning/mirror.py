@@ -137,7 +137,7 @@ class Mirror:
         if target.subresource == "eviction":
             return self._evict(write.path, target, write.body)
         if write.content_type == PATCH_TYPES["json"]:
-            return self._transfer_fields(target, write)
+            return self._patch_field_managers(target, write)
         if write.method == "POST":
             target = target._replace(name=write.body["metadata"].get("name") or "")
             self._check_namespace(target)
@@ -146,12 +146,12 @@ class Mirror:
         if write.method == "DELETE":
             return self._delete(write.path, target, write.body, before, result)
         if (resource := self._copied_resource(target)) is None:
-            response = result or _guess(target, before, write.body)
+            response = result or _guess_response(target, before, write.body)
         else:
             if write.content_type == PATCH_TYPES["apply"] and before and result:
                 with suppress(Conflict, Invalid):  # Only an apply leaves the field managers that the command expects.
                     self._write_to_copy(resource, write, None)
-            response = self._write_to_copy(resource, _for_copy(resource, target, write, before, result), result)
+            response = self._write_to_copy(resource, _request_for_copy(resource, target, write, before, result), result)
         if not write.is_dry_run and (before is None or _content(before) != _content(response)):
             is_guess = resource is None and result is None
             self._record(target, before, response, is_guess=is_guess)
@@ -159,7 +159,7 @@ class Mirror:
                 self._child.call("react")  # Pods need the namespace's ServiceAccount.
         return response
 
-    def _transfer_fields(self, target: Target, write: _Write) -> Object:
+    def _patch_field_managers(self, target: Target, write: _Write) -> Object:
         """Handle the JSON patch with which a first server-side apply rewrites the field managers.
 
         No command sends any other.
@@ -270,7 +270,7 @@ def _key(target: Target) -> Key:
     return target.group, target.plural, target.namespace, target.name
 
 
-def _for_copy(
+def _request_for_copy(
     resource: Resource, target: Target, write: _Write, before: Object | None, result: Object | None
 ) -> _Write:
     """The write for the copy: the dry run's result, which has the webhooks' changes, or else the command's own
@@ -299,7 +299,7 @@ def _without_version_of(current: Object | None, body: Any) -> Any:
     return body | {"metadata": {key: value for key, value in metadata.items() if key != "resourceVersion"}}
 
 
-def _guess(target: Target, before: Object | None, body: Object) -> Object:
+def _guess_response(target: Target, before: Object | None, body: Object) -> Object:
     """A response to a write that no server has seen. Commands read only its type and metadata."""
     identity = {"name": target.name} | ({"namespace": target.namespace} if target.namespace else {})
     metadata = identity | (before or {}).get("metadata", {}) | (body.get("metadata") or {})

@@ -46,14 +46,14 @@ class Answer(NamedTuple):
 
 def try_address(address: str, check: Check) -> Answer:
     """Connect from this machine. Without a path, nothing is sent."""
-    if _is_special(address):
+    if _is_forbidden_address(address):
         return Answer("untried", detail=f"{address} is no address of a server")
     try:
         connection = socket.create_connection((address, check.port), CONNECT_SECONDS)
     except OSError as error:
         return Answer("closed", detail=_describe(error))
     with connection:
-        return _ask(connection, check) if check.path else Answer("open")
+        return _send_request(connection, check) if check.path else Answer("open")
 
 
 def try_pod(http: HttpClient, namespace: str, name: str, check: Check) -> Answer:
@@ -64,7 +64,7 @@ def try_pod(http: HttpClient, namespace: str, name: str, check: Check) -> Answer
     errors: list[str] = []
     try:
         with _forwarded(http, PODS.path(namespace, name, "portforward"), check.port, errors) as connection:
-            answer = _ask(connection, check)
+            answer = _send_request(connection, check)
     except OSError as error:
         return Answer("untried", detail=_describe(error))
     if answer.status or not errors:
@@ -82,7 +82,7 @@ def _forwarded(http: HttpClient, path: str, port: int, errors: list[str]) -> Ite
         yield connection
 
 
-def _ask(connection: socket.socket, check: Check) -> Answer:
+def _send_request(connection: socket.socket, check: Check) -> Answer:
     """Send a check's request. Any certificate is accepted: a new site has none yet, and the request has no secret."""
     connection.settimeout(RESPONSE_SECONDS)
     try:
@@ -137,7 +137,7 @@ def _discard_rest(connection: socket.socket) -> None:
         return
 
 
-def _is_special(address: str) -> bool:
+def _is_forbidden_address(address: str) -> bool:
     """Whether an address is a special one that must not be tried.
 
     Anybody may write an address into a Service, and a cloud's metadata service has a link-local address.

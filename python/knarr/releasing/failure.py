@@ -47,7 +47,7 @@ from knarr.undo.plan import undo_command
 _CORRECT: Final = "correct the cause, and run the command again"
 
 
-def again_hint(entry: str) -> str:
+def retry_hint(entry: str) -> str:
     return f"run the command again to complete it, or take it back with `{undo_command(entry)}`"
 
 
@@ -74,7 +74,7 @@ class Failure:
         ref = next((each for each in map(ref_of_write, self._writes) if ref and _is_same(each, ref)), ref)
         message = located(self._change, ref, error.message if isinstance(error, ApiError) else str(error))
         if isinstance(error, ConnectionFailed):
-            return ReleaseFailed(f"the connection was lost: {error.message}", again_hint(entry), "left", entry)
+            return ReleaseFailed(f"the connection was lost: {error.message}", retry_hint(entry), "left", entry)
         found = self._diagnosis(ref)
         details = [str(found)] if found else []
         if probe := next((each for each in (found.findings if found else ()) if each.reason == "ProbeFailed"), None):
@@ -117,7 +117,7 @@ class Failure:
             return "unchanged", "Nothing was changed.", _CORRECT
         record.stage = "failed"
         undo = f"`{undo_command(entry)}`" if changes else "a release of the earlier files"
-        is_first = self._is_first(changes)
+        is_first = self._is_first_release(changes)
         if is_first and self._change.keeps_first_release:
             return "left", "It has no earlier version to go back to, so its objects and volumes stay.", _CORRECT
         replaced = [each.after for each in self._writes if each.after and has_new_template(each)]
@@ -163,7 +163,7 @@ class Failure:
             live = None
         return is_changed(write) and is_changed(write._replace(after=live))
 
-    def _is_first(self, changes: Sequence[Edit] | None) -> bool:
+    def _is_first_release(self, changes: Sequence[Edit] | None) -> bool:
         """Whether the release has only created objects, also in its earlier runs.
 
         Deleting their stuck pods does not count as a change.
@@ -236,7 +236,7 @@ class Failure:
                     yield write.before
 
     def _go_back(self, entry: str, changes: Sequence[Edit] | None) -> list[str]:
-        checks = self._checks()
+        checks = self._rollback_checks()
         if changes is None:
             return going_back.restore(self._http, entry, self._writes, checks)
         # The history keeps a Secret's values only if they are encrypted.
@@ -257,12 +257,14 @@ class Failure:
         leaving += [each for each in self._writes if ref_of_write(each) in refs]
         switched = [each for each in self._switched_workloads() if ref_of(each) in refs]
         left_out = set(map(Key.of_change, changes)) - set(map(going_back.key_of, leaving))
-        missing = going_back.undo_entry(self._http, entry, self._options.timeout_seconds, self._checks(), left_out)
+        missing = going_back.undo_entry(
+            self._http, entry, self._options.timeout_seconds, self._rollback_checks(), left_out
+        )
         missing += self._faults_after_going_back(switched, refs)
         names = format_names(sorted(map(self._change.title, refs)))
         return [f"Only {names} went back, as you have asked.", *(f"  {each}" for each in missing)]
 
-    def _checks(self) -> going_back.Checks:
+    def _rollback_checks(self) -> going_back.Checks:
         probes = self._probes([each.before for each in self._writes if each.before])
         return probes.gate_for if probes else lambda _: []
 

@@ -66,9 +66,9 @@ class _Ports:
     def problems_of(self, item: Object) -> Iterator[Problem]:
         wanted = _node_ports(item) | (_balanced_ports(item) if self._will_be_on_nodes(item) else set())
         for port in sorted(wanted):
-            users = [] if port in self._own else [each for each in self._nodes if _uses(each, port)]
+            users = [] if port in self._own else [each for each in self._nodes if _node_uses_port(each, port)]
             if holder := self._holders.get(port) or (users and _program_on(users[0])):
-                yield Problem(item, f"port {_text(port)} is taken by {holder}", _HINT)
+                yield Problem(item, f"port {_format_port(port)} is taken by {holder}", _HINT)
             else:
                 self._holders[port] = f"the Service {namespaced_name(item)}"
         selector = at(template_of(item), "spec", "nodeSelector") or {}
@@ -76,7 +76,7 @@ class _Ports:
         for address, protocol, number in _host_ports(item):
             port = (protocol, number)
             if nodes and port not in self._own and all(_is_bound(each, address, port) for each in nodes):
-                yield Problem(item, f"port {_text(port)} is taken by {_program_on(nodes[0])}", _HINT)
+                yield Problem(item, f"port {_format_port(port)} is taken by {_program_on(nodes[0])}", _HINT)
 
     def _is_on_nodes(self, service: Object) -> bool:
         return not self._addresses.isdisjoint(_balancer_addresses(service))
@@ -96,7 +96,7 @@ class _Ports:
         return not has_pool and all(self._is_on_nodes(each) for each in others if _balancer_addresses(each))
 
 
-def _uses(node: Object, port: Port) -> bool:
+def _node_uses_port(node: Object, port: Port) -> bool:
     return f"{port[0]}/{port[1]}" in annotations_of(node).get(_LISTENING, "").split(",")
 
 
@@ -106,7 +106,7 @@ def _is_bound(node: Object, address: str, port: Port) -> bool:
     A node does not report its loopback address, so this tries that address if the node is this machine.
     """
     if address not in ("127.0.0.1", "::1") or port[0] != "TCP":
-        return not address and _uses(node, port)
+        return not address and _node_uses_port(node, port)
     own = (each["address"] for each in at(node, "status", "addresses") or () if each["type"] == "InternalIP")
     return any(_bind_error(each, 0) == 0 for each in own) and _bind_error(address, port[1]) == errno.EADDRINUSE
 
@@ -125,7 +125,7 @@ def _program_on(node: Object) -> str:
     return f"a program on the node {name_of(node)}"
 
 
-def _text(port: Port) -> str:
+def _format_port(port: Port) -> str:
     return str(port[1]) if port[0] == "TCP" else f"{port[1]}/{port[0]}"
 
 

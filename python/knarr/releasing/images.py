@@ -199,8 +199,8 @@ class ImageFinder:
         while True:
             answer = finish(self._http.call("POST", PATH, query, request))
             images = {name: self._parse(each) for name, each in answer.items()}
-            pulling = {each.name for each in images.values() if _has(each, "pulling")}
-            is_tagging = any(each.is_loaded and _has(each, "absent") for each in images.values())
+            pulling = {each.name for each in images.values() if _has_state(each, "pulling")}
+            is_tagging = any(each.is_loaded and _has_state(each, "absent") for each in images.values())
             if not (pulling or (is_tagging and time.monotonic() < tagged_by)) or time.monotonic() > waiting.deadline:
                 return images
             if is_tagging:  # A node repeats its answer to the same attempt.
@@ -216,7 +216,7 @@ class ImageFinder:
         return NodeImage(answer["image"], reports, bool(answer.get("isLoaded")), present=self._nodes)
 
 
-def _has(image: NodeImage, state: str) -> bool:
+def _has_state(image: NodeImage, state: str) -> bool:
     return any(each.state == state for each in image.reports)
 
 

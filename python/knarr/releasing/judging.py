@@ -78,7 +78,7 @@ def highest_good_status(earlier: int) -> int:
     return 399 if earlier < 400 else 499
 
 
-def of_new(
+def judge_new_entrances(
     trials: Sequence[Trial], before: Mapping[Key, Trial], is_strict: bool, start_seconds: float
 ) -> list[Complaint]:
     """Judge the entrances of one Service or route that have no earlier answer to compare with.
@@ -119,7 +119,7 @@ def is_bad_gateway(trial: Trial) -> bool:
     return (trial.outside.status or trial.inside.status) in (502, 504)
 
 
-def is_erring(trial: Trial) -> bool:
+def is_unintended_error(trial: Trial) -> bool:
     """Whether the answer is an error that hardly any application gives on purpose."""
     return is_bad_gateway(trial) or (trial.outside.status or trial.inside.status) in (500, LOOP_STATUS)
 

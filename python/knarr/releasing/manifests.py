@@ -144,7 +144,7 @@ class ManifestChange(Change):
     def start(self, switch: Switch) -> None:
         self._unwritten = list(self._manifests)
         self._write_where(switch, self._goes_first)
-        switch.wait(self._write_where(switch, _is_stopping_first), lambda: self._follow_new_pods(switch))
+        switch.wait(self._write_where(switch, _stops_old_pod_first), lambda: self._follow_new_pods(switch))
         self._write_where(switch, lambda write: write.resource == resources.JOBS)
         switch.wait([each.item for each in self._manifests if each.resource == resources.JOBS])
         self._write_where(switch, lambda write: not is_routing(write.after or {}))
@@ -216,5 +216,5 @@ def _claims(item: Object | None) -> set[tuple[str, str]]:
     return {(path.workload.namespace, row.claim) for path, row in rows if row.claim and not row.is_read_only}
 
 
-def _is_stopping_first(write: Write) -> bool:
+def _stops_old_pod_first(write: Write) -> bool:
     return write.after is not None and has_new_template(write) and stops_first(write.after)

@@ -62,12 +62,12 @@ def unpublished_services(writes: Sequence[Write]) -> set[ObjectRef]:
 
 def _narrows_a_port(service: Write) -> bool:
     old, new = _ports(service.before), _ports(service.after)
-    if old & new and _ways_in(service.before) - _ways_in(service.after):
+    if old & new and _external_access(service.before) - _external_access(service.after):
         return True
     return bool({number for number, _ in old - new} & {number for number, _ in new - old})
 
 
-def _ways_in(service: Object | None) -> set[str]:
+def _external_access(service: Object | None) -> set[str]:
     by_type = {"LoadBalancer": ("LoadBalancer", "NodePort"), "NodePort": ("NodePort",)}
     ways = set(by_type.get(at(service, "spec", "type"), ()))
     if at(service, "spec", "externalIPs"):

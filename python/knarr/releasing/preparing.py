@@ -66,7 +66,7 @@ class Preparation:
 
         others: more work to do meanwhile. Raises ReleaseFailed, ApiError.
         """
-        checks = [self._limits, self._plan, self._images, self._ports, *others]
+        checks = [self._check_limits, self._check_plan, self._check_images, self._check_ports, *others]
         results: SimpleQueue[object] = SimpleQueue()
 
         def work(check: Callable[[], object]) -> None:
@@ -106,7 +106,7 @@ class Preparation:
             self._options.warn(text)
         return result.unchecked
 
-    def _plan(self) -> _Result:
+    def _check_plan(self) -> _Result:
         change = self._change
         try:
             report = rehearse(
@@ -132,7 +132,7 @@ class Preparation:
         ref = next((each for each in map(ref_of_write, self._writes) if each[1:] == subject), ObjectRef("", *subject))
         return located(self._change, ref, f"{self._change.title(ref)}: {finding.message}")
 
-    def _images(self) -> _Result:
+    def _check_images(self) -> _Result:
         unchecked: list[str] = []
         is_accepted = {"data-hidden", "data"} & set(self._options.accept)
         moved_data = MovedData(self._http, () if is_accepted else self._writes)
@@ -141,18 +141,18 @@ class Preparation:
             waiting = Waiting(self._switching.deadline, lambda name: self._options.say(f"pulling {name}"), self._ended)
             images = prepare_images(self._http, workloads, self._items, waiting)
             if images.problems:
-                return self._stopped_by(images.problems)
+                return self._result_of(images.problems)
             unchecked += images.unchecked
         if problems := moved_data.problems():
-            return self._stopped_by(problems)
+            return self._result_of(problems)
         fragile = [each for each in self._writes if has_new_template(each) and each.after and stops_first(each.after)]
         problems, untried = try_commands(self._http, fragile, self._ended)
         if untried:
             names = format_names(map(self._change.title, untried))
             unchecked.append(f"whether the image of {names} has its command, before the old pods stopped")
-        return self._stopped_by(problems) if problems else _Result(unchecked=unchecked)
+        return self._result_of(problems) if problems else _Result(unchecked=unchecked)
 
-    def _limits(self) -> _Result:
+    def _check_limits(self) -> _Result:
         problems = [
             (write.after, f"the memory limit {limit} of {write.name} is too low for any container", "check its unit")
             for write in self._writes
@@ -160,13 +160,13 @@ class Preparation:
             for container in pod_spec_of(write.after)["containers"]
             if (limit := at(container, "resources", "limits", "memory")) and 0 < quantity(limit) < _HOPELESS_BYTES
         ]
-        return self._stopped_by(problems)
+        return self._result_of(problems)
 
-    def _ports(self) -> _Result:
+    def _check_ports(self) -> _Result:
         leaving = [each.before for each in self._writes if each.before and each.after is None]
         is_accepted = {"port-taken", "lasting"} & set(self._options.accept)
-        return _Result() if is_accepted else self._stopped_by(taken_ports(self._http, self._items, leaving))
+        return _Result() if is_accepted else self._result_of(taken_ports(self._http, self._items, leaving))
 
-    def _stopped_by(self, problems: Sequence[tuple[Object, str, str]]) -> _Result:
+    def _result_of(self, problems: Sequence[tuple[Object, str, str]]) -> _Result:
         lines = [located(self._change, ref_of(item), text) for item, text, _ in problems]
         return _Result(list(dict.fromkeys(lines)), "; ".join(dict.fromkeys(hint for _, _, hint in problems if hint)))

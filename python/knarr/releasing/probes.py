@@ -172,7 +172,7 @@ class Probes:
             due = self._lasting_complaints(complaints, now)
             if len(due) == len(complaints) or any(each.is_failure for each in due):
                 result = self._result(survey, due, after)
-                result.removed = self._removed(survey, after, {each.trial.key for each in complaints})
+                result.removed = self._removed_entrances(survey, after, {each.trial.key for each in complaints})
                 return result
             slow = (each for each in complaints if now - self._faulty_since[each.trial.key] >= _ANNOUNCE_SECONDS)
             if not is_announced and (first := next(slow, None)):
@@ -185,7 +185,9 @@ class Probes:
         self, survey: Survey, after: dict[Key, Trial], is_strict: bool, start_seconds: float
     ) -> list[Complaint]:
         trials = [
-            each for each in after.values() if not self._is_resting(each) or self._was_served_until_scaled_down(each)
+            each
+            for each in after.values()
+            if not self._is_idle_on_purpose(each) or self._was_served_until_scaled_down(each)
         ]
         compared = (judging.regression(self._before[each.key], each) for each in trials if each.key in self._before)
         complaints = [each for each in compared if each]
@@ -194,7 +196,7 @@ class Probes:
             if not each.is_by_name and (each.source in self._items or each.source.kind == "Pod"):
                 groups[each.source, each.key.kind].append(each)
         for group in groups.values():
-            complaints += judging.of_new(group, self._before, is_strict, start_seconds)
+            complaints += judging.judge_new_entrances(group, self._before, is_strict, start_seconds)
         return [*complaints, *self._closed_ports(survey, after), *self._unpublished_ports(after)]
 
     def _was_served_until_scaled_down(self, trial: Trial) -> bool:
@@ -209,7 +211,7 @@ class Probes:
                 text = f"{key} answered before, but its Service no longer publishes it"
                 yield Complaint(trial, text, judging.STATUS_SECONDS)
 
-    def _removed(self, survey: Survey, after: dict[Key, Trial], faulty: Collection[Key]) -> list[Key]:
+    def _removed_entrances(self, survey: Survey, after: dict[Key, Trial], faulty: Collection[Key]) -> list[Key]:
         """The entrances that the release has removed.
 
         A Service's internal entrance is left out if it had a public one. So are the ports of a Service without declared
@@ -267,13 +269,15 @@ class Probes:
         return result
 
     def _add_errors(self, result: Verification, survey: Survey, after: dict[Key, Trial]) -> None:
-        for new in (each for each in after.values() if each.key.kind != "service" and judging.is_erring(each)):
+        for new in (
+            each for each in after.values() if each.key.kind != "service" and judging.is_unintended_error(each)
+        ):
             text = f"{new.key} gives {describe_status(new.outside.status or new.inside.status)}"
             problem = Problem(self._items.get(new.source) or survey.items[new.source], text)
             old = self._before.get(new.key)
             if old is None or not old.is_open:
                 result.erring.append(problem)
-            elif judging.is_erring(old):
+            elif judging.is_unintended_error(old):
                 result.still_erring.append(problem)
 
     def _rows(self, survey: Survey, without: Collection[ObjectRef]) -> list[Entrance]:
@@ -281,9 +285,9 @@ class Probes:
         sources = (each for ref, each in survey.items.items() if ref.kind in _SOURCES and ref not in without)
         rows = survey.table.rows_among(sources, has_host_ports=True).values()
         outer = (each for each in rows if not _is_inner_node_port(survey, each))
-        return [each for each in outer if each.key in self._before or self._concerns(survey, each)]
+        return [each for each in outer if each.key in self._before or self._is_affected(survey, each)]
 
-    def _concerns(self, survey: Survey, row: Entrance) -> bool:
+    def _is_affected(self, survey: Survey, row: Entrance) -> bool:
         services = [service for each in row.backends if (service := survey.service(*each[:2]))]
         if any(ref in self._items or ref in self._leaving for ref in (row.source, *map(ref_of, services))):
             return True
@@ -302,7 +306,7 @@ class Probes:
         services = self._gates.services_of(trial)
         return [each for each in self._items.values() if any(leads_to(service, each) for service in services)]
 
-    def _is_resting(self, trial: Trial) -> bool:
+    def _is_idle_on_purpose(self, trial: Trial) -> bool:
         """Whether an entrance has no pod on purpose."""
         if not trial.end or trial.end.code not in ("NoEndpoints", "NoReadyPod", "NoLoadBalancer"):
             return False

@@ -36,7 +36,7 @@ def symptoms(rollout: Rollout, restarts_max: int, old_ports: Collection[int]) ->
     restarts_max: after this many restarts, the next exit counts. old_ports: the ports on which old pods listened.
     """
     workload = rollout.workload
-    yield from _of_workload(workload)
+    yield from _workload_symptoms(workload)
     failed = [pod for pod in rollout.new_pods if at(pod, "status", "phase") == "Failed"]
     failures_max = 1 if workload["kind"] == "Pod" else RESTARTS_MAX
     if len(failed) >= failures_max and workload["kind"] != "Job" and not rollout.is_done:
@@ -45,7 +45,7 @@ def symptoms(rollout: Rollout, restarts_max: int, old_ports: Collection[int]) ->
         if is_terminating(pod):
             continue
         for status in container_statuses(pod):
-            yield from _of_container(pod, status, RESTARTS_MAX if workload["kind"] == "Job" else restarts_max)
+            yield from _container_symptoms(pod, status, RESTARTS_MAX if workload["kind"] == "Job" else restarts_max)
         scheduled = condition(pod, "PodScheduled", "False")
         may_get_room = rollout.stopping_pods or at(pod, "status", "nominatedNodeName")
         if scheduled.get("reason") == "Unschedulable" and not may_get_room:
@@ -60,7 +60,7 @@ def symptoms(rollout: Rollout, restarts_max: int, old_ports: Collection[int]) ->
             )
 
 
-def _of_workload(workload: Object) -> Iterator[Symptom]:
+def _workload_symptoms(workload: Object) -> Iterator[Symptom]:
     status = workload.get("status") or {}
     if workload["kind"] == "Job":
         has_ended = condition(workload, "Failed", "True") or condition(workload, "FailureTarget", "True")
@@ -75,7 +75,7 @@ def _of_workload(workload: Object) -> Iterator[Symptom]:
         yield Symptom("refused", f"cannot create its pods: {refusal.get('message')}", _PATIENCE_SECONDS)
 
 
-def _of_container(pod: Object, status: Object, restarts_max: int) -> Iterator[Symptom]:
+def _container_symptoms(pod: Object, status: Object, restarts_max: int) -> Iterator[Symptom]:
     key = f"{uid_of(pod)} {status['name']}"
     state = status.get("state") or {}
     restarts = status.get("restartCount", 0)

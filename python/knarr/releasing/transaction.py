@@ -26,7 +26,7 @@ from knarr.planning.writes import Write
 from knarr.releasing import going_back
 from knarr.releasing.change import Change, Options
 from knarr.releasing.errors import ReleaseFailed, ReleaseUnverified, Superseded
-from knarr.releasing.failure import Failure, again_hint
+from knarr.releasing.failure import Failure, retry_hint
 from knarr.releasing.obstacles import unpublished_services
 from knarr.releasing.preparing import Preparation
 from knarr.releasing.probes import Probes
@@ -116,7 +116,7 @@ class _Transaction:
             raise ReleaseFailed(message, "that one continues it", "left", self._entry) from None
         except KeyboardInterrupt:
             if turn.record.stage != "preparing":
-                self._options.warn(f"the release was interrupted; {again_hint(self._entry)}")
+                self._options.warn(f"the release was interrupted; {retry_hint(self._entry)}")
             raise
         finally:
             if turn.record.stage == "preparing":
@@ -276,12 +276,12 @@ class _Transaction:
         jobs = (each for each in self._writes if each.after and each.resource == resources.JOBS)
         unawaited = {ref_of_write(each) for each in jobs if each.after and not self._change.must_complete(each.after)}
         switching.wait_for(switching.followed - unawaited)
-        restarted = [each for each in readers(self._writes, are_restarted=True) if self._has_worked(each)]
+        restarted = [each for each in readers(self._writes, are_restarted=True) if self._worked_before(each)]
         switching.await_restarts([each.before for each in restarted if each.before])
         started = [each for each in self._writes if str(ref_of_write(each)) in self._turn.record.started]
         replaced = [each.after for each in started if each.before and each.after]
         verifying.stale_addresses.begin(replaced, fresh=map(ref_of_write, started))
-        watched = self._watched(present)
+        watched = self._workloads_to_watch(present)
         has_effects = watched or any(is_routing(each.after or each.before or {}) for each in self._writes)
         seconds = self._options.watch_seconds if has_effects else 0.0
 
@@ -296,10 +296,10 @@ class _Transaction:
         verifying.watch(watched, switching.followed - unawaited, seconds, remove)
         verifying.check_still_in_place(self._writes)
 
-    def _has_worked(self, write: Write) -> bool:
+    def _worked_before(self, write: Write) -> bool:
         return str(ref_of_write(write)) in self._turn.record.working
 
-    def _watched(self, present: dict[ObjectRef, Rollout]) -> list[Object]:
+    def _workloads_to_watch(self, present: dict[ObjectRef, Rollout]) -> list[Object]:
         """The workloads to watch.
 
         Another workload's change or a new ConfigMap can also break a workload that keeps its pods.

@@ -79,18 +79,20 @@ def _containers(workload: Object) -> list[Object]:
 def _new_programs(http: HttpClient, before: Object, after: Object) -> dict[str, str]:
     """The command of each container, unless the same image runs that command already."""
 
-    def start_of(container: Object) -> tuple[str, list[str]]:
+    def image_and_program(container: Object) -> tuple[str, list[str]]:
         return container.get("image", ""), (container.get("command") or container.get("args") or [])[:1]
 
-    proven = list(map(start_of, _containers(before)))
-    changed = [each for each in _containers(after) if start_of(each)[1] and start_of(each) not in proven]
+    proven = list(map(image_and_program, _containers(before)))
+    changed = [
+        each for each in _containers(after) if image_and_program(each)[1] and image_and_program(each) not in proven
+    ]
     needs_entrypoints = any(not each.get("command") for each in changed)
     images = ImageFinder(http, after).find(looks_only=True) if needs_entrypoints else {}
     programs = {}
     for each in changed:
         config = images[each["name"]].config if each["name"] in images else None
         if each.get("command") or (config and not config.entrypoint):
-            programs[each["name"]] = start_of(each)[1][0]
+            programs[each["name"]] = image_and_program(each)[1][0]
     return {name: program for name, program in programs.items() if "$(" not in program}
 
 

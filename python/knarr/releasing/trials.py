@@ -157,8 +157,8 @@ class Trials:
         *,
         only_inside: bool,
     ) -> _Attempts:
-        trial = Trial(row.key, row.source, row.backends, _end_of(row))
-        if not (found := _first_pod(survey, row)):
+        trial = Trial(row.key, row.source, row.backends, _final_obstacle(row))
+        if not (found := _newest_pod(survey, row)):
             return _Attempts(trial)
         target, pod = found
         sockets = survey.listeners(pod)
@@ -241,7 +241,7 @@ def _is_other_protocol(trial: Trial) -> bool:
     return trial.key.kind != "route" and attempts.NOT_HTTP in (trial.inside.detail, trial.outside.detail)
 
 
-def _end_of(row: Entrance) -> Obstacle | None:
+def _final_obstacle(row: Entrance) -> Obstacle | None:
     """The obstacle at which an entrance's way ends.
 
     Nothing could reach the pods of hollow nodes, so they need no load balancer.
@@ -253,7 +253,7 @@ def _end_of(row: Entrance) -> Obstacle | None:
     return None if end and row.key.kind == "service" and end.code in _CLIENT_CODES else end
 
 
-def _first_pod(survey: Survey, row: Entrance) -> tuple[Target, Pod] | None:
+def _newest_pod(survey: Survey, row: Entrance) -> tuple[Target, Pod] | None:
     """The ready pod that started last, which is therefore a new pod."""
     pods = [
         (target, pod)

@@ -75,7 +75,7 @@ class LiveCopy:
                 if (revision := server.store.revision()) != handled:
                     inventory.refresh()
                     with suppress(AlreadyExists, Conflict, NotFound):  # A newer change calls for another round.
-                        self._act(inventory, kubelets)
+                        self._run_stand_ins(inventory, kubelets)
                     handled = revision
 
         thread = threading.Thread(target=run, name="knarr-stand-ins", daemon=True)
@@ -86,7 +86,7 @@ class LiveCopy:
             stop.set()
             thread.join()
 
-    def _act(self, inventory: Inventory, kubelets: Kubelets) -> None:
+    def _run_stand_ins(self, inventory: Inventory, kubelets: Kubelets) -> None:
         serve_volumes(inventory, self._snapshot.coverage)
         if not self._snapshot.coverage.has(resources.NODES):
             bind_anywhere(inventory)

@@ -65,6 +65,6 @@ class FaultReports:
         return {field: {KEY: value} for field, value in wanted.items() if (metadata.get(field) or {}).get(KEY) != value}
 
 
-def by_urgency(failures: Mapping[str, TaskFailure]) -> list[str]:
+def critical_first(failures: Mapping[str, TaskFailure]) -> list[str]:
     """The names of the failed tasks, the critical ones first."""
     return sorted(failures, key=lambda name: (not failures[name].critical, name))

@@ -40,7 +40,7 @@ from . import cloud
 from .addresses import NodeAddresses, addresses_patch
 from .conflicts import Conflicts
 from .duplicate import duplicate_node_error, foreign_address, is_lease_being_renewed
-from .fault_reports import FaultReports, by_urgency
+from .fault_reports import FaultReports, critical_first
 from .features import DECLARED_FEATURES, runtime_handlers, without_features
 from .image_status import MORE_IMAGES_ANNOTATION, listed_images, more_loaded_images
 from .lease import Heartbeat
@@ -140,7 +140,7 @@ def conditions(
 
 def describe_failures(failures: Mapping[str, TaskFailure]) -> str:
     """Format the failed tasks for a condition's message, critical tasks first."""
-    names = by_urgency(failures)
+    names = critical_first(failures)
     shown = [f"{name}: {failures[name].reason[:REASON_LENGTH_MAX]}" for name in names[:FAILURES_SHOWN_MAX]]
     if len(names) > len(shown):
         shown.append(f"and {len(names) - len(shown)} more")
@@ -354,7 +354,7 @@ class NodeStatus:
         pressures = self._pressures()
         disk_facts = self._beyond_disk_share(), self._largest_claims(), self._unused_images()
         fresh = conditions(pressures, not_ready, *disk_facts)
-        self.faults.describe_conditions(DISK_PRESSURE in pressures, *disk_facts, by_urgency(self.health.failures))
+        self.faults.describe_conditions(DISK_PRESSURE in pressures, *disk_facts, critical_first(self.health.failures))
         critical = [name for name, each in self.health.failures.items() if each.critical]
         if critical == [START_TASK] and not (runtime_problem or self.shutting_down):
             fresh[-1]["reason"] = PODS_CANNOT_START

@@ -19,7 +19,7 @@ from ..node.housekeeping import Housekeeper
 from ..node.log_files import LogFiles
 from ..node.machine import eviction_thresholds
 from ..node.sweeper import Sweeper
-from ..volumes.handover import directory_beside
+from ..volumes.handover import handovers_directory
 from .base import BaseParts
 from .network import NetworkParts
 from .pods import PodParts
@@ -117,7 +117,7 @@ def build_housekeeping(
         for path in sorted(each for each in of_pods if each.parent != config.volumes_dir):
             yield Directory(str(path), "volumes", for_pods=True, is_foreign=True)
 
-    handovers = directory_beside(config.pods_dir.resolve())
+    handovers = handovers_directory(config.pods_dir.resolve())
     return HousekeepingParts(
         directory_watch=DirectoryWatch(directories, base.node.faults.report),
         keeper=keeper,

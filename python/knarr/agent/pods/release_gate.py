@@ -108,12 +108,12 @@ class ReleaseActions(PodActions):
             await pools.probe_rate.wait()
             pools.probe_rate.charge(1)
             async with pools.network_probes.hold():
-                if hold := await self._try(checks[0]):
+                if hold := await self._run_check(checks[0]):
                     return hold
             del checks[0]
         return None
 
-    async def _try(self, check: Check) -> Hold | None:
+    async def _run_check(self, check: Check) -> Hold | None:
         address = self._address()
         if await self._shared.runtime.probe_tcp(address, check.port, CONNECT_SECONDS):
             return None  # A hollow pod has no network.

@@ -113,7 +113,7 @@ def _examine_mount(
             if not rows:  # The process has changed its root or its mounts.
                 return None
             status = os.fstat(directory)
-            if source.host_path and len(rows) == 1 and (state := _compare(status, rows[0], source.host_path)):
+            if source.host_path and len(rows) == 1 and (state := _compare_with_host(status, rows[0], source.host_path)):
                 return state, str(source.host_path)
             usage = os.statvfs(directory)
             if usage.f_flag & os.ST_RDONLY:
@@ -155,7 +155,7 @@ def judge_space(usage: os.statvfs_result) -> State | None:
     return "no-inodes" if usage.f_files and not usage.f_ffree else None
 
 
-def _compare(mounted: os.stat_result, row: _Row, host_path: Path) -> State | None:
+def _compare_with_host(mounted: os.stat_result, row: _Row, host_path: Path) -> State | None:
     """How the container's directory differs from the one at the host's path."""
     with suppress(FileNotFoundError, NotADirectoryError):
         if os.path.samestat(mounted, os.stat(f"{host_path}/")):  # The slash wakes an automounter.

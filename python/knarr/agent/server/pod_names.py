@@ -59,7 +59,7 @@ class SearchDomains:
 
         A pod keeps the search domains with which it has started, so this reads the pod's own resolv.conf.
         """
-        servers, searches, options = parse_resolv_conf(_read_settings(container, "resolv.conf"))
+        servers, searches, options = parse_resolv_conf(_read_etc_file(container, "resolv.conf"))
         searches_first = any(re.fullmatch(r"ndots:([2-9]|\d\d)", each) for each in options)
         if not searches_first or not servers or servers[0] not in node.cluster_dns:
             return None
@@ -99,7 +99,7 @@ def find_unresolved_service(pod: v1.Pod, node: NodeFacts, containers: Sequence[R
         return None
     servers, searches, _ = dns(pod, node)
     for container in containers:
-        known = _read_settings(container, "hosts").split()
+        known = _read_etc_file(container, "hosts").split()
         for host in islice((each for each in hosts_in(_read_arguments(container)) if each not in known), _NAMES_MAX):
             service = service_of(host, pod["metadata"]["namespace"], node.cluster_domain)
             if not service or not _has_address(node.cluster_dns[0], [f"{service}.svc.{node.cluster_domain}"]):
@@ -143,7 +143,7 @@ def _read_arguments(container: RunningContainer) -> list[str]:
     return [each for each in words if not each.startswith("HOSTNAME=")]
 
 
-def _read_settings(container: RunningContainer, name: str) -> str:
+def _read_etc_file(container: RunningContainer, name: str) -> str:
     """A file of /etc; "" if the container has put something else in its place."""
     with suppress(OSError), open_in_root(container.processes[0] / "root", "/etc") as (directory, _):
         handle = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=directory)

@@ -44,7 +44,7 @@ _ATTEMPTS_CACHE_SECONDS: Final = 5.0
 _BLOCKED: Final = (errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH, errno.ETIMEDOUT)
 
 
-class _Situation(NamedTuple):
+class _PodContext(NamedTuple):
     """What the event loop knows about a pod, for the thread that examines it. address: "" with hostNetwork."""
 
     pod: v1.Pod
@@ -72,9 +72,9 @@ class PodNetworkChecks:
         local = self._network.local_pod(pod["metadata"]["uid"])
         is_free = local is not None and self._network.may_connect_anywhere(local)
         address = local.address if local else ""
-        return partial(self._check, _Situation(pod, self._facts(), address, is_free, self._network.forwards_names()))
+        return partial(self._check, _PodContext(pod, self._facts(), address, is_free, self._network.forwards_names()))
 
-    def _check(self, situation: _Situation, containers: Sequence[RunningContainer]) -> Iterator[Trouble]:
+    def _check(self, situation: _PodContext, containers: Sequence[RunningContainer]) -> Iterator[Trouble]:
         try:
             yield from self._find(situation, containers)
         except (FileNotFoundError, ProcessLookupError):  # The container has ended.
@@ -82,7 +82,7 @@ class PodNetworkChecks:
         except OSError as error:
             yield Trouble("network-untried", detail=error.strerror or str(error))
 
-    def _find(self, situation: _Situation, containers: Sequence[RunningContainer]) -> Iterator[Trouble]:
+    def _find(self, situation: _PodContext, containers: Sequence[RunningContainer]) -> Iterator[Trouble]:
         pod, node = situation.pod, situation.node
         if "." in situation.address and not any(map(has_routes, containers)):
             yield Trouble("no-network", detail=situation.address)

@@ -119,7 +119,7 @@ def find_troubles(
                     yield trouble
         if stray := find_stray_data(running, _writable_claims(specs[container.name], subject.sources)):
             yield stray
-    yield from without_readers(subject, unwritable)
+    yield from without_written_claims(subject, unwritable)
     if check_network and examined:
         yield from check_network(examined)
     initial = {each["name"] for each in subject.pod["spec"].get("initContainers") or () if not is_sidecar(each)}
@@ -143,7 +143,7 @@ def _writable_claims(container: v1.Container, sources: Mapping[str, VolumeSource
     return [(path, claim) for path, claim in found if claim][:_MOUNTS_MAX]
 
 
-def without_readers(subject: Subject, unwritable: Sequence[Trouble]) -> Iterator[Trouble]:
+def without_written_claims(subject: Subject, unwritable: Sequence[Trouble]) -> Iterator[Trouble]:
     """Leave out the claims that another mount of the pod may write to."""
     spec = subject.pod["spec"]
     failing = {(each.container, each.path) for each in unwritable}

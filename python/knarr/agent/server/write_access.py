@@ -29,7 +29,7 @@ class User(NamedTuple):
     mapped_uids: tuple[range, ...] = ()
     mapped_gids: tuple[range, ...] = ()
 
-    def may(self, access: int, status: os.stat_result) -> bool:
+    def has_access(self, access: int, status: os.stat_result) -> bool:
         is_mapped = any(status.st_uid in each for each in self.mapped_uids)
         if self.overrides and is_mapped and any(status.st_gid in each for each in self.mapped_gids):
             return True
@@ -61,12 +61,12 @@ def judge_access(directory: int, users: Collection[User], started: float) -> Sta
     started: the Unix time of the container's start.
     """
     top = os.fstat(directory)
-    if any(user.may(_WRITE_AND_ENTER, top) for user in users):
+    if any(user.has_access(_WRITE_AND_ENTER, top) for user in users):
         return None
     entries = _list_unwritable_tree(directory, users)
     if entries is None:
         return None
-    files = [each for each in entries if stat.S_ISREG(each.st_mode) and any(u.may(_WRITE, each) for u in users)]
+    files = [each for each in entries if stat.S_ISREG(each.st_mode) and any(u.has_access(_WRITE, each) for u in users)]
     if not files:
         return "unwritable" if entries else "unwritable-empty"
     # Files that were prepared for the user are fine. It is a fault if there are several, and none was written since a
@@ -100,7 +100,7 @@ def _list_unwritable_tree(top: int, users: Collection[User]) -> list[os.stat_res
                 status = entry.stat(follow_symlinks=False)
                 found.append(status)
                 if stat.S_ISDIR(status.st_mode):
-                    if any(user.may(_WRITE_AND_ENTER, status) for user in users):
+                    if any(user.has_access(_WRITE_AND_ENTER, status) for user in users):
                         return None
                     pending.append((directory, entry.name))
     return found

@@ -62,7 +62,7 @@ async def _fill(
     path = await disk.run(volume.path.resolve)
     async with _LOCKS.setdefault(path, asyncio.Lock()):
         if isinstance(volume, Claim) and (uid := (volume.source.get("claimRef") or {}).get("uid")):
-            entry = handover.directory_beside(context.pod_dir.parent) / context.pod["metadata"]["namespace"] / uid
+            entry = handover.handovers_directory(context.pod_dir.parent) / context.pod["metadata"]["namespace"] / uid
             await disk.run(partial(handover.take_over, path, entry))
         if context.images is None or not await disk.run(partial(filling.needs_filling, path)):
             return

@@ -41,7 +41,7 @@ KEPT_SECONDS: Final = 7 * 24 * 3600.0
 _UID: Final = re.compile(r"[-0-9a-f]{36}")
 
 
-def directory_beside(pods_dir: Path) -> Path:
+def handovers_directory(pods_dir: Path) -> Path:
     return pods_dir.with_name("handovers")
 
 
@@ -67,7 +67,7 @@ async def hand_over(
         raise OSError(f"cannot find the directories of the image's VOLUMEs: {error.message}") from None
     finally:
         await store.close()
-    parent = directory_beside(pods_dir) / pod["metadata"]["namespace"]
+    parent = handovers_directory(pods_dir) / pod["metadata"]["namespace"]
     for path, source in directories.items():
         if uid := claims.get(posixpath.normpath("/" + path.lstrip("/"))):
             await in_disk_thread(partial(set_aside, source, parent / uid))

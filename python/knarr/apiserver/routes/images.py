@@ -124,7 +124,7 @@ def _pull_secrets(local: Local, namespace: str, spec: Object, given: Sequence[Ob
 
 
 def _nodes_for(local: Local, namespace: str, spec: Object, present: Sequence[str]) -> list[Object]:
-    """The nodes that are up, and that the pod and its volumes allow. Nodes in `present` may be cordoned."""
+    """The nodes that are up, and that the pod and its volumes allow. The nodes in `present` may have any taint."""
     own = Placement(spec)
     rules = [own, *_volume_rules(local, namespace, spec)]
 

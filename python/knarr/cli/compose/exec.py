@@ -10,7 +10,7 @@ from knarr.cli.compose.shared import (
     COMMAND_FOLLOWS,
     deployed_project,
     parse_variables,
-    rejected,
+    rejected_flag,
     stream_flags,
     wants_terminal,
 )
@@ -27,8 +27,8 @@ if TYPE_CHECKING:
 @click.argument("words", metavar="COMMAND...", nargs=-1, required=True)
 @stream_flags
 @click.option("--index", type=click.IntRange(1), default=1, metavar="N", help="Which container; 1 is the oldest.")
-@rejected("-u", "--user", way="a command runs as its container's user. `knarr compose run` takes this flag")
-@rejected("-d", "--detach", way="use `knarr compose run -d`", is_flag=True)
+@rejected_flag("-u", "--user", way="a command runs as its container's user. `knarr compose run` takes this flag")
+@rejected_flag("-d", "--detach", way="use `knarr compose run -d`", is_flag=True)
 @click.pass_obj
 def exec_(given: tuple[Selection, str], /, service: str, words: tuple[str, ...], index: int, **flags: Any) -> None:
     """Run a command in a service's container. Its exit code becomes that of this command.
@@ -54,12 +54,12 @@ def exec_(given: tuple[Selection, str], /, service: str, words: tuple[str, ...],
         place = Place(session.kind("pods"), deployed.stored.namespace, name_of(pods[index - 1]))
         tty = wants_terminal(flags)
         if not tty:
-            command = [*_output_holder(session, place, name), *command]
+            command = [*_output_holding_shell(session, place, name), *command]
         code = relay(connect_to_container(session, place, name, command, stdin=True, tty=tty), tty=tty)
     raise click.exceptions.Exit(code)
 
 
-def _output_holder(session: Session, place: Place, container: str) -> list[str]:
+def _output_holding_shell(session: Session, place: Place, container: str) -> list[str]:
     """A shell that keeps the outputs open while the command runs. Empty if the image has no shell.
 
     containerd silently cuts the input off when a command closes one of its outputs, as `sh -c 'cat >file'` does.

@@ -14,7 +14,7 @@ from knarr.cli.compose.shared import (
     always,
     parse_variables,
     project_in_cluster,
-    rejected,
+    rejected_flag,
     say,
     show,
     stream_flags,
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     from knarr.compose.stored import Stored
 
 
-def _split(_context: click.Context, _option: click.Parameter, text: str | None) -> list[str] | None:
+def _split_command(_context: click.Context, _option: click.Parameter, text: str | None) -> list[str] | None:
     try:
         return None if text is None else shlex.split(text)
     except ValueError as error:
@@ -40,15 +40,15 @@ def _split(_context: click.Context, _option: click.Parameter, text: str | None) 
 @click.argument("words", metavar="[COMMAND]...", nargs=-1)
 @stream_flags
 @click.option("-u", "--user", metavar="USER[:GROUP]", help="Instead of the service's user.")
-@click.option("--entrypoint", metavar="COMMAND", callback=_split, help="Instead of the service's entry point.")
+@click.option("--entrypoint", metavar="COMMAND", callback=_split_command, help="Instead of the service's entry point.")
 @click.option("-v", "--volume", "volumes", metavar="SOURCE:TARGET[:ro]", multiple=True, help="Also mount this.")
 @click.option("-d", "--detach", is_flag=True, help="Print the pod's name, and leave it running.")
 @click.option("--no-deps", is_flag=True, help="Do not start the services that it depends on.")
 @click.option("--build", is_flag=True, help="Build the image, even if the service runs with an earlier one.")
 @click.option("--pull", type=click.Choice(["always", "missing", "never"]), help="Instead of `pull_policy`.")
 @always("--rm")
-@rejected("-p", "--publish", way="use `run -d`, and then `knarr port-forward`")
-@rejected("-P", "--service-ports", way="use `run -d`, and then `knarr port-forward`", is_flag=True)
+@rejected_flag("-p", "--publish", way="use `run -d`, and then `knarr port-forward`")
+@rejected_flag("-P", "--service-ports", way="use `run -d`, and then `knarr port-forward`", is_flag=True)
 @click.pass_obj
 def run(given: tuple[Selection, str], /, service: str, words: tuple[str, ...], **flags: Any) -> None:
     """Run a command in a new container of a service. Its exit code becomes that of this command.

@@ -40,7 +40,7 @@ def always(*flags: str) -> Callable[[Decorated], Decorated]:
     return click.option(*flags, is_flag=True, expose_value=False, help="Accepted, and always the case.")
 
 
-def rejected(*flags: str, way: str, is_flag: bool = False) -> Callable[[Decorated], Decorated]:
+def rejected_flag(*flags: str, way: str, is_flag: bool = False) -> Callable[[Decorated], Decorated]:
     """Declare a flag of Docker Compose that knarr rejects.
 
     If it were not declared, it might be taken for a global flag of the same name.

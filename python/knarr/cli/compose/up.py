@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
-from knarr.cli.compose.shared import TIMEOUT, always, project_in_cluster, rejected, say, show, warn
+from knarr.cli.compose.shared import TIMEOUT, always, project_in_cluster, rejected_flag, say, show, warn
 from knarr.cli.global_flags import open_session
 from knarr.cluster.refusal import Refusal
 from knarr.planning.harm_types import check_acceptable
@@ -73,8 +73,8 @@ def _split_accepted(context: click.Context, option: click.Parameter, values: tup
 @click.option("--remove-orphans", is_flag=True, help="Remove services even if a file of the last `up` is left out.")
 @TIMEOUT
 @always("-d", "--detach", "--build", "--wait")
-@rejected("--force-recreate", way="`knarr compose restart` gives new containers", is_flag=True)
-@rejected("--scale", way="set `scale` in the file")
+@rejected_flag("--force-recreate", way="`knarr compose restart` gives new containers", is_flag=True)
+@rejected_flag("--scale", way="set `scale` in the file")
 @click.pass_obj
 def up(given: tuple[Selection, str], /, services: tuple[str, ...], **flags: Any) -> None:
     """Build, start or update the project, and check that it works. If not, take the release back.

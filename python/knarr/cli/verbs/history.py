@@ -99,7 +99,7 @@ def _validate(request: _Request) -> None:
     if len(words) > 2 or not all(words) or (len(words) == 2 and any("/" in word for word in words)):
         raise click.UsageError("name one kind, one object as KIND/NAME, or nothing for the namespace")
     if request.entry is not None and not ENTRY_ID.fullmatch(request.entry):
-        raise click.UsageError(_not_an_id(request.entry))
+        raise click.UsageError(_invalid_id_message(request.entry))
     if request.by == "":
         raise click.UsageError("--by needs the name of a user")
     if request.yes and not request.erase:
@@ -112,7 +112,7 @@ def _validate(request: _Request) -> None:
             raise click.UsageError("--erase erases the whole history of one object, so it takes no filter and no -A")
 
 
-def _not_an_id(word: str) -> str:
+def _invalid_id_message(word: str) -> str:
     return f"{word!r} is not the id of an entry, which has 10 hexadecimal digits"
 
 
@@ -138,7 +138,7 @@ def _filters(session: Session, request: _Request) -> Filters:
         filters |= session.finish(selection)
     except InputError:
         if target and _MISTYPED_ID.fullmatch(target):
-            raise InputError(_not_an_id(target)) from None
+            raise InputError(_invalid_id_message(target)) from None
         if target and (target == "all" or "," in target):
             raise InputError("name one kind, or none for everything in the namespace") from None
         if target and "/" not in target and (near := similar_workload(session, target)):
@@ -207,10 +207,12 @@ def _print_entries(session: Session, history: History, filters: Filters, causes:
         gap = "\n" if index else ""
         session.say(gap + "\n".join([paint(headline, "bold", sys.stdout), *lines]))
     if not history.entries and not filters["entry"]:
-        session.warn(escape_unprintable(f"Found no changes{_describe(filters)}. {_why_none(session, filters)}"))
+        session.warn(
+            escape_unprintable(f"Found no changes{_describe(filters)}. {_explain_no_entries(session, filters)}")
+        )
 
 
-def _why_none(session: Session, filters: Filters) -> str:
+def _explain_no_entries(session: Session, filters: Filters) -> str:
     from knarr.client.errors import ApiError, NotFound
     from knarr.client.resources import NAMESPACES
 

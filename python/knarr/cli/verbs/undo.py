@@ -51,7 +51,7 @@ def command(
     from knarr.undo import UndoFailed
     from knarr.undo.run import Request, undo
 
-    entry, target = _split(arguments)
+    entry, target = _split_arguments(arguments)
     seconds = _seconds(timeout)
     if namespace is not None and (not namespace or (entry and not target)):
         raise click.UsageError("-n needs a name, and with an ID also KIND/NAME: an entry is undone in all namespaces")
@@ -89,7 +89,7 @@ def command(
         raise Refusal(f"the entry {plan.entry.id} {'cannot be' if dry_run else 'is not'} undone completely")
 
 
-def _split(arguments: tuple[str, ...]) -> tuple[str, str]:
+def _split_arguments(arguments: tuple[str, ...]) -> tuple[str, str]:
     """The entry's id and KIND/NAME; each is "" if it is not given."""
     entry, words = split_entry_id(arguments)
     if entry and split_entry_id(words)[0]:

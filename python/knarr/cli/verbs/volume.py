@@ -107,7 +107,7 @@ def _split(names: str) -> list[str]:
     return [name for name in names.split(",") if name]
 
 
-def _agrees(question: str) -> bool:
+def _user_agrees(question: str) -> bool:
     return is_interactive() and click.confirm(question, err=True)
 
 
@@ -228,7 +228,7 @@ def restore(
         raise click.UsageError("--as needs another name than the claim's own")
     chosen: Options = {"of": original, "from": source or "", "node": node or "", "stop_pods": stop_pods}
     chosen |= {"only": only, "again": again, "accept": _split(accepted)}
-    cluster.run(lambda client: commands.run(client, Request("restore", [restored], chosen), _agrees))
+    cluster.run(lambda client: commands.run(client, Request("restore", [restored], chosen), _user_agrees))
 
 
 @command.command()
@@ -245,7 +245,7 @@ def move(claims: tuple[str, ...], namespace: str, node: str, accepted: str, data
         raise click.UsageError("--to needs the name of a node")
     cluster = _Cluster(data_dir, namespace)
     chosen = [cluster.claim(each) for each in claims]
-    cluster.run(lambda client: commands.move(client, chosen, node, _split(accepted), _agrees))
+    cluster.run(lambda client: commands.move(client, chosen, node, _split(accepted), _user_agrees))
 
 
 @command.command()

@@ -84,7 +84,7 @@ class _Freeze(NamedTuple):
     since: float
 
 
-class _BlindSpell(NamedTuple):
+class _UncheckedPeriod(NamedTuple):
     """A period in which the check for a frozen file system cannot be started."""
 
     since: float
@@ -101,7 +101,7 @@ class DirectoryProbe:
     def __init__(self, freeze_seconds_max: float = 0.0) -> None:
         self._freeze_seconds_max = freeze_seconds_max
         self._freezes: dict[int, _Freeze] = {}  # by device
-        self._blind_spells: dict[int, _BlindSpell] = {}  # by device
+        self._unchecked_periods: dict[int, _UncheckedPeriod] = {}  # by device
         self._hanging: dict[str, threading.Thread] = {}
         self._failed_writes: set[str] = set()
         self._were_writable: set[str] = set()
@@ -158,9 +158,9 @@ class DirectoryProbe:
                 return Trouble("hanging", directories, "its file system is frozen")
         elif own and is_write_due and (trouble := self._try_write(_write, own, directories)):
             return trouble
-        spell = self._blind_spells.get(device)  # A one-off probe has just tested with a write instead.
-        if spell and 0 < self._freeze_seconds_max <= time.monotonic() - spell.since:
-            return Trouble("unchecked", directories, spell.error)
+        period = self._unchecked_periods.get(device)  # A one-off probe has just tested with a write instead.
+        if period and 0 < self._freeze_seconds_max <= time.monotonic() - period.since:
+            return Trouble("unchecked", directories, period.error)
         is_short |= usage.f_ffree < usage.f_files * NEARLY_FULL_FRACTION
         if is_short and not any(each.has_eviction for each in directories):
             return Trouble("nearly-full", directories)
@@ -191,9 +191,9 @@ class DirectoryProbe:
         try:
             waiter = _start_waiter(path)
         except OSError as error:  # The host lacks the program, or is out of processes.
-            self._blind_spells.setdefault(device, _BlindSpell(since, f"cannot start rmdir: {error.strerror}"))
+            self._unchecked_periods.setdefault(device, _UncheckedPeriod(since, f"cannot start rmdir: {error.strerror}"))
             return False
-        self._blind_spells.pop(device, None)
+        self._unchecked_periods.pop(device, None)
         with suppress(subprocess.TimeoutExpired):
             waiter.wait(RESPONSE_SECONDS / 2)
         with suppress(subprocess.TimeoutExpired):

@@ -53,12 +53,12 @@ def _confirm(session: Session, claims: list[Object]) -> None:
 
 def _doomed_claims(session: Session, places: Iterable[Place], orphans: bool) -> list[Object]:
     by_namespace: defaultdict[str, list[Place]] = defaultdict(list)
-    for place in filter(_may_take_claims, places):
-        by_namespace[place.name if _is(place, NAMESPACES.group_resource) else place.namespace].append(place)
+    for place in filter(_may_delete_claims, places):
+        by_namespace[place.name if _is_resource(place, NAMESPACES.group_resource) else place.namespace].append(place)
     doomed = []
     for namespace, deleted in by_namespace.items():
         claims = _claims_in(session, namespace)
-        doomed += [claim for claim in claims if any(_takes(each, claim, orphans) for each in deleted)]
+        doomed += [claim for claim in claims if any(_deletes_claim(each, claim, orphans) for each in deleted)]
     return doomed
 
 
@@ -69,23 +69,23 @@ def _claims_in(session: Session, namespace: str) -> list[Object]:
         return []
 
 
-def _is(place: Place, group_resource: str) -> bool:
+def _is_resource(place: Place, group_resource: str) -> bool:
     return place.served.resource.group_resource == group_resource
 
 
-def _may_take_claims(place: Place) -> bool:
+def _may_delete_claims(place: Place) -> bool:
     resource = place.served.resource
     is_custom = "." in resource.group and not resource.group.endswith(".k8s.io")
     return is_custom or resource.plural in _BUILT_IN_WITH_CLAIMS
 
 
-def _takes(place: Place, claim: Object, orphans: bool) -> bool:
-    if _is(place, NAMESPACES.group_resource):
+def _deletes_claim(place: Place, claim: Object, orphans: bool) -> bool:
+    if _is_resource(place, NAMESPACES.group_resource):
         return True
-    if _is(place, PERSISTENT_VOLUME_CLAIMS.group_resource):
+    if _is_resource(place, PERSISTENT_VOLUME_CLAIMS.group_resource):
         return place.name == name_of(claim)
     owners = {(each["apiVersion"].rpartition("/")[0], each["kind"], each["name"]) for each in owners_of(claim)}
-    if _is(place, CUSTOM_RESOURCE_DEFINITIONS.group_resource):
+    if _is_resource(place, CUSTOM_RESOURCE_DEFINITIONS.group_resource):
         return any(group == place.name.partition(".")[2] for group, _, _ in owners)
     resource = place.served.resource
     return not orphans and (resource.group, resource.kind, place.name) in owners

@@ -28,7 +28,7 @@ _DESCRIPTIVE: Final = re.compile(r"[^/]*|(([^/]+\.)?(kubernetes\.io|helm\.sh|kna
 def find(change: Change) -> Iterator[Unknown]:
     for write in change.writes:
         if write.resource.group not in BUILT_IN_GROUPS:
-            yield from _custom_write(change, write)
+            yield from _custom_write_unknowns(change, write)
         elif write.after is None:
             yield from _taken_along(change, write)
         if (owner := custom_owner(write.before)) and changes_content(write):
@@ -58,7 +58,7 @@ def split_budgets(census: Census, harms: Iterable[Harm]) -> tuple[list[Harm], li
     return certain, uncertain
 
 
-def _custom_write(change: Change, write: Write) -> Iterator[Unknown]:
+def _custom_write_unknowns(change: Change, write: Write) -> Iterator[Unknown]:
     if write.before is None:
         return
     if write.after is None:
@@ -74,12 +74,12 @@ def _custom_write(change: Change, write: Write) -> Iterator[Unknown]:
 def _custom_deletion(change: Change, ref: Ref, item: Object, event: str) -> Iterator[Unknown]:
     stake = change.census.owned_by(uid_of(item))
     if finalizers := _finalizers(change, ref, item):
-        yield _finalized(ref, event, finalizers, stake)
+        yield _finalizer_unknown(ref, event, finalizers, stake)
     elif stake:
         yield unknown("operator", ref, f"{event}, and its operator may do more than to delete {stake}")
 
 
-def _finalized(ref: Ref, event: str, finalizers: list[str], stake: str = "") -> Unknown:
+def _finalizer_unknown(ref: Ref, event: str, finalizers: list[str], stake: str = "") -> Unknown:
     message = f"{event}, and the finalizer {format_names(finalizers)} may delete any pods and data that it manages"
     return unknown("finalizer", ref, message + (f", besides {stake}" if stake else ""))
 
@@ -96,7 +96,7 @@ def _taken_along(change: Change, write: Write) -> Iterator[Unknown]:
     """The finalizers of a deleted built-in object, and the objects that go with a namespace or a definition."""
     ref = ref_of(write)
     if finalizers := _finalizers(change, ref, write.before):
-        yield _finalized(ref, "it is deleted", finalizers)
+        yield _finalizer_unknown(ref, "it is deleted", finalizers)
     custom = [
         each.resource
         for each in change.served
@@ -107,7 +107,7 @@ def _taken_along(change: Change, write: Write) -> Iterator[Unknown]:
         yield from _custom_deletions(change, [each for each in custom if each.namespaced], write.name, event)
         for key, names in change.finalizers.items():
             if key[1] == write.name and _unknown_finalizers(names):
-                yield _finalized(Ref(*key), event, _unknown_finalizers(names))
+                yield _finalizer_unknown(Ref(*key), event, _unknown_finalizers(names))
     elif write.resource == resources.CUSTOM_RESOURCE_DEFINITIONS:
         defined = [each for each in custom if each.group_resource == write.name]
         yield from _custom_deletions(change, defined, "", "it goes with its definition")

@@ -37,23 +37,23 @@ def find(change: Change) -> Iterator[Unknown]:
             continue
         if workload.ready_before and workload.restart:
             replaced.add(ref_of(workload))
-            message = _replacement(change, workload)
+            message = _describe_replacement(change, workload)
         else:
             message = _describe_new_workload(change, workload) if workload.start and not workload.ready_before else ""
         if message:
             yield unknown("ungated", ref_of(workload), message)
-    yield from _directories(change)
-    yield from _mounted_files(change, replaced)
+    yield from _sub_path_unknowns(change)
+    yield from _mounted_file_unknowns(change, replaced)
 
 
-def _replacement(change: Change, workload: WorkloadChange) -> str:
+def _describe_replacement(change: Change, workload: WorkloadChange) -> str:
     before, after = _versions(change, ref_of(workload))
     if before is None or after is None:
         return ""
     old, new = (at(each, *POD_SPEC_PATHS[workload.kind]) for each in (before, after))
     differences = _differences(change, workload, before, old, new)
     untried = list(pod_specs.untried_liveness_probes(old, new))
-    unprobed = _unprobed(change, workload, before, after, differences)
+    unprobed = _unprobed_fields(change, workload, before, after, differences)
     if not differences and not untried and not unprobed:
         return ""
     services = _services(change, workload.namespace, _pod_labels(workload.kind, after), new)
@@ -85,7 +85,7 @@ def _replacement(change: Change, workload: WorkloadChange) -> str:
     return f"a change of {format_names(fields)} replaces {stake}, and {gap}"
 
 
-def _unprobed(
+def _unprobed_fields(
     change: Change, workload: WorkloadChange, before: Object, after: Object, differences: dict[str, list[str]]
 ) -> list[tuple[str, str]]:
     old, new = (_template(workload.kind, each) for each in (before, after))
@@ -249,7 +249,7 @@ def _uses_any(use: Use, keys: set[str]) -> bool:
     return not keys.isdisjoint(use.keys) if use.keys else bool(keys)
 
 
-def _directories(change: Change) -> Iterator[Unknown]:
+def _sub_path_unknowns(change: Change) -> Iterator[Unknown]:
     """The unknowns for changed keys that a subPathExpr uses. Such a change takes effect at a container's next start."""
     for write in change.writes:
         if write.resource not in (resources.CONFIG_MAPS, resources.SECRETS) or not (write.before and write.after):
@@ -263,7 +263,7 @@ def _directories(change: Change) -> Iterator[Unknown]:
                 yield unknown("data-at-risk", change.census.workload_of(pods), message)
 
 
-def _mounted_files(change: Change, replaced: set[Ref]) -> Iterator[Unknown]:
+def _mounted_file_unknowns(change: Change, replaced: set[Ref]) -> Iterator[Unknown]:
     """The unknowns for changed files, which reach all running pods at once.
 
     A program that is restarted for the change is assumed not to reload the file.

@@ -121,7 +121,7 @@ def _referenced_objects(change: Change, write: Write) -> set[str]:
     return found
 
 
-def _admission(change: Change, write: Write) -> str:
+def _describe_admission(change: Change, write: Write) -> str:
     if write.after is None and write.resource.kind.startswith("Validating"):
         return ""
     if write.before is None and write.resource.kind.endswith("Policy"):  # A new policy does nothing without a binding.
@@ -129,11 +129,11 @@ def _admission(change: Change, write: Write) -> str:
     return "a plan does not know how it changes or refuses later writes, such as those of new pods"
 
 
-def _api_service(change: Change, write: Write) -> str:
+def _describe_api_service(change: Change, write: Write) -> str:
     return f"a plan does not know whether the API {write.name} works afterwards, or who needs it"
 
 
-def _definition(change: Change, write: Write) -> str:
+def _describe_definition(change: Change, write: Write) -> str:
     kinds = (each.resource for each in change.served if each.preferred and each.resource.group_resource == write.name)
     count = sum(len(change.before(each, "", "which objects the definition has")) for each in kinds)
     if not count:
@@ -142,7 +142,7 @@ def _definition(change: Change, write: Write) -> str:
     return f"a plan does not know what follows when its objects are {verb} ({format_count(count, 'object')})"
 
 
-def _autoscaler(change: Change, write: Write) -> str:
+def _describe_autoscaler(change: Change, write: Write) -> str:
     if write.after is None:
         return ""
     old: Object = at(write.before, "spec") or {}
@@ -160,11 +160,11 @@ def _autoscaler(change: Change, write: Write) -> str:
 
 #: For each of these kinds, a function that says what is at stake, or "" if nothing is.
 _BY_KIND: Final[dict[str, Callable[[Change, Write], str]]] = {
-    "APIService": _api_service,
-    "CustomResourceDefinition": _definition,
-    "HorizontalPodAutoscaler": _autoscaler,
+    "APIService": _describe_api_service,
+    "CustomResourceDefinition": _describe_definition,
+    "HorizontalPodAutoscaler": _describe_autoscaler,
     **{
-        f"{action}{suffix}": _admission
+        f"{action}{suffix}": _describe_admission
         for action in ("Mutating", "Validating")
         for suffix in ("WebhookConfiguration", "AdmissionPolicy", "AdmissionPolicyBinding")
     },

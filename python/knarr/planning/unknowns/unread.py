@@ -25,7 +25,7 @@ _NEEDED: Final = {
 def find(change: Change) -> Iterator[Unknown]:
     """Find the unknowns about unread objects. Call this last, because it reports the reads of the other modules."""
     for write in change.writes:
-        if message := _about_write(change, write):
+        if message := _describe_unread_for_write(change, write):
             yield unknown("not-read", ref_of(write), message)
     has = change.coverage.has
     for each in change.workloads:
@@ -65,7 +65,7 @@ def _message(resource: Resource, question: str) -> str:
     return f"{resource.plural} could not be read, so it is open {question}"
 
 
-def _about_write(change: Change, write: Write) -> str:
+def _describe_unread_for_write(change: Change, write: Write) -> str:
     resource, has = write.resource, change.coverage.has
     if resource not in COPIED or not changes_content(write):
         return ""

@@ -11,7 +11,7 @@ import pytest
 from knarr.agent.host.cgroups import Cgroups
 from knarr.agent.server import container_mounts, pod_troubles, write_access
 from knarr.agent.server.container_mounts import RunningContainer, VolumeMount, examine, judge_space, open_in_root
-from knarr.agent.server.pod_troubles import PodTroubles, Subject, without_readers
+from knarr.agent.server.pod_troubles import PodTroubles, Subject, without_written_claims
 from knarr.agent.server.write_access import User, judge_access, read_user
 from knarr.agent.volumes.source import VolumeSource
 from knarr.conventions.container_troubles import Trouble
@@ -127,8 +127,8 @@ def test_a_sidecar_need_not_write_what_another_container_may():
     containers = [{"name": name, "volumeMounts": [{"name": "v", "mountPath": "/d"}]} for name in "ab"]
     subject = Subject({"spec": {"containers": containers}}, "", [], {"v": VolumeSource("data")})
     both = [Trouble("unwritable", name, "/d", "data") for name in "ab"]
-    assert list(without_readers(subject, both[:1])) == []
-    assert list(without_readers(subject, both)) == both
+    assert list(without_written_claims(subject, both[:1])) == []
+    assert list(without_written_claims(subject, both)) == both
 
 
 @pytest.mark.parametrize("unified", [False, True])

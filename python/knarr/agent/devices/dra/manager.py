@@ -142,12 +142,14 @@ class ClaimManager:
         for held in self._held.values():
             if uid in held.claim.pods and uid not in held.leaving_pods:
                 held.leaving_pods.add(uid)
-                self._tasks.supervise(f"unprepare/{uid}", partial(self._leave_with_retries, held, uid), critical=False)
+                self._tasks.supervise(
+                    f"unprepare/{uid}", partial(self._release_with_retries, held, uid), critical=False
+                )
 
-    async def _leave_with_retries(self, held: _Held, uid: str) -> None:
+    async def _release_with_retries(self, held: _Held, uid: str) -> None:
         backoff = Backoff(RETRY_SECONDS_FIRST, RETRY_SECONDS_LAST)
         logged = ""
-        while problem := await _problem_of(self._leave, held, uid):
+        while problem := await _problem_of(self._release_claim, held, uid):
             if problem != logged:
                 log.warning("could not unprepare a ResourceClaim", extra={"claim": held.claim.name, "error": problem})
                 logged = problem
@@ -156,7 +158,7 @@ class ClaimManager:
         held.leaving_pods.discard(uid)
         self._wake(uid)
 
-    async def _leave(self, held: _Held, uid: str) -> None:
+    async def _release_claim(self, held: _Held, uid: str) -> None:
         claim = held.claim
 
         async def unprepare(driver: str) -> None:

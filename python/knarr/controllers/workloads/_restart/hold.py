@@ -24,7 +24,7 @@ HOLD_SECONDS: Final = 2.0
 
 
 @dataclass(slots=True)
-class _Seen:
+class _SeenVersion:
     version: tuple[str, int | None] | None = None  # uid and generation
     template: tuple[str, ...] = ()
     held_since: datetime | None = None
@@ -36,7 +36,7 @@ def seconds_held(views: Views, key: str, workload: Workload | None, now: datetim
     if workload is None or not restarts_on_change(workload):
         views.memory.pop(slot, None)
         return 0.0
-    seen: _Seen = views.memory.setdefault(slot, _Seen())
+    seen: _SeenVersion = views.memory.setdefault(slot, _SeenVersion())
     if seen.version != (workload.uid, workload.generation):
         template = template_of(workload)
         current = (workload.uid, template_digest(template), restart_mark(template))
