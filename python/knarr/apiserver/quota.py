@@ -42,7 +42,10 @@ class SharedQuota:
         return self._core.usage() | {"master": self._smallest.master, "is_set": self._smallest.is_set}
 
     def reconcile(self, own: MasterQuota | None) -> None:
-        """Use the smallest value, publish this master's, and delete those of removed masters. Call it regularly."""
+        """Use the smallest quota, publish this master's own, and delete the quotas of removed masters.
+
+        Call it regularly.
+        """
         if own is None:
             return
         records = self._core.published()

@@ -50,7 +50,7 @@ def value(content: object, **style: object) -> Object:
 
 
 def link(kind: str, name: str | None) -> Object | None:
-    """A link to an object in the page's namespace, or without one."""
+    """A link to an object in the page's namespace, or to an object without a namespace."""
     return value(name, to={"kind": kind, "name": name}) if name else None
 
 

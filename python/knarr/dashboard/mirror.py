@@ -15,7 +15,7 @@ from knarr.dashboard.sources import as_api_error, error_json
 
 _PAGE: Final = 1000
 _RETRY_SECONDS: Final = 2.0
-_POLL_SECONDS: Final = 5.0  # between lists, if there is no watch
+_POLL_SECONDS: Final = 5.0  # the time between lists, if there is no watch
 _REFRESH_SECONDS: Final = 30.0
 _RELIST_ROWS_PER_SECOND: Final = 100  # on average, repeated lists read no more than this
 _NO_ACCESS: Final = (400, 401, 403, 404, 405)

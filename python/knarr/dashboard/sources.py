@@ -142,7 +142,8 @@ class OnDemandSource(PollingSource[T]):
 
     async def _pause(self, seconds: float) -> None:
         self._fetched_at = time.monotonic()
-        self._stale_seconds = seconds * (1 + 2 / _COST_FACTOR) + _OVERDUE_SECONDS  # the next may take twice as long
+        # The next request may take twice as long.
+        self._stale_seconds = seconds * (1 + 2 / _COST_FACTOR) + _OVERDUE_SECONDS
         await asyncio.sleep(seconds)
         self._demanded.clear()
         await self._demanded.wait()

@@ -37,7 +37,7 @@ PLUGINS: Final = {
 
 
 def directories(settings: Mapping[str, Mapping[str, Any]]) -> dict[str, str]:
-    """The directory of each plugin that has one. settings: those of all plugins, by name."""
+    """The directory of each plugin that has one. settings: the settings of all plugins, by name."""
     return {name: settings[name][DIRECTORY] for name in PLUGINS if settings.get(name, {}).get(DIRECTORY)}
 
 

@@ -50,7 +50,7 @@ class TenantRate:
         self._debts: dict[str, _Debt] = {}
         self._last_tenant: str | None = None
         self._last_request_at = -math.inf
-        self._other_request_at = -math.inf  # the last request of any tenant but the last one
+        self._other_request_at = -math.inf  # the last request of any tenant other than the most recent tenant
 
     def record_request(self, tenant: str) -> None:
         with self._lock:
@@ -66,7 +66,10 @@ class TenantRate:
         return at - rival_at < CONTENTION_SECONDS
 
     def charge(self, cost: float, tenant: str, *, took_seconds: float = 0.0) -> None:
-        """took_seconds: how long ago the work began."""
+        """Charge a tenant for its work.
+
+        took_seconds: how long ago the work began.
+        """
         with self._lock:
             now = self._clock()
             if tenant not in self._debts:

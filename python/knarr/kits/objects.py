@@ -1,7 +1,7 @@
 """API objects, or parts of them, as decoded JSON, and the fields that most of them have.
 
-The accessors accept any shape, because anybody can write a custom object. Those that take None do so for an object
-that does not exist.
+The accessors accept any shape, because anybody can write a custom object. Where an accessor takes None, that stands for
+an object that does not exist.
 """
 
 from collections.abc import Iterable, Mapping
@@ -30,7 +30,7 @@ def namespace_of(item: _Readable) -> str:
 
 
 def namespaced_name(item: _Readable) -> str:
-    """Such as `shop/web`."""
+    """An object's namespace and name, such as `shop/web`."""
     return f"{namespace_of(item)}/{name_of(item)}"
 
 

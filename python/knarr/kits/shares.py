@@ -68,7 +68,7 @@ class FairSlots:
 
     @asynccontextmanager
     async def hold(self, tenant: str | None = None) -> AsyncIterator[None]:
-        """Hold a slot of this tenant, or by default of the current task's."""
+        """Hold a slot of this tenant, or by default of the current task's tenant."""
         tenant = _tenant_or_current(tenant)
         granted = asyncio.get_running_loop().create_future()
         self._queues.put(tenant, granted)
@@ -93,7 +93,8 @@ class FairSlots:
 
 class FairThreads(ThreadPoolExecutor):
     """`size` threads, started on demand, of which the caller's tenant uses at most `share`. A call counts until it
-    returns, even if its caller has left. One that is cancelled while it waits never runs."""
+    returns, even if its caller has left. A call that is cancelled while it waits never runs.
+    """
 
     def __init__(self, size: int, share: int, name: str) -> None:
         super().__init__(size + share, name)

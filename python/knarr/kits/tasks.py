@@ -122,7 +122,7 @@ class TaskHealth:
         self._groups: dict[str, dict[object, TaskFailure]] = {}
 
     def set_member(self, name: str, member: object, failure: TaskFailure | None) -> None:
-        """Set the failure of one member of a group. The group shows that of its first failing member."""
+        """Set the failure of one member of a group. The group shows the failure of its first failing member."""
         group = self._groups.setdefault(name, {})
         if failure is None:
             group.pop(member, None)
@@ -164,7 +164,7 @@ async def supervise(
     """Await `run()` until it returns. Whenever it raises, call it again after a back-off.
 
     The failure stays in `health` until the task calls `report_healthy`, returns, or outlives its failed run.
-    health: by default that of the supervised task which this one runs in. Without any, failures are only logged.
+    health: by default the health of the supervised task that calls this. Without any, failures are only logged.
     """
     parent = _current.get()
     task = _SupervisedTask(name, health or (parent.health if parent else TaskHealth()), critical)

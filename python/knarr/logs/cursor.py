@@ -1,6 +1,6 @@
 """Where a followed search continues after its connection broke. No I/O.
 
-A node sends live lines as it collects them, so only those of one container's stream are in the order of time. The
+A node sends live lines as it collects them, so only the lines of one container's stream are in the order of time. The
 search therefore continues a little before the newest line, and skips what each stream has already delivered.
 """
 

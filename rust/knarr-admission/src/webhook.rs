@@ -19,7 +19,7 @@ use crate::variables::request_fields;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Target {
     pub endpoint: Endpoint,
-    /// CAs in PEM; empty for those of the system.
+    /// CAs in PEM; empty for the system's CAs.
     pub ca: Vec<u8>,
 }
 

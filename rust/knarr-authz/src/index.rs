@@ -79,7 +79,7 @@ fn subject_keys(binding: &Value, namespace: &str) -> Vec<String> {
             "Group" => Some(format!("g:{name}")),
             "ServiceAccount" => {
                 let own = subject.str_at(&["namespace"]);
-                // A ServiceAccount without a namespace defaults to that of the RoleBinding.
+                // A ServiceAccount without a namespace defaults to the RoleBinding's namespace.
                 let namespace = if own.is_empty() { namespace } else { own };
                 (!namespace.is_empty()).then(|| format!("u:system:serviceaccount:{namespace}:{name}"))
             }

@@ -11,7 +11,8 @@ use crate::compiler::types::Type;
 use crate::library::numbers;
 use crate::runtime::val::{self, List, Result, Val, eval_error};
 
-/// The maximum size of a patch, which is that of a request. An expression can repeat a large value at little cost.
+/// The maximum size of a patch, which is the same as for a request. An expression can repeat a large value at little
+/// cost.
 const PATCH_BYTES_MAX: usize = 3 << 20;
 
 /// The `patchType` of a mutation.

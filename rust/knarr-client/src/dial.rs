@@ -45,7 +45,8 @@ const STREAMS_MAX: usize = 100;
 const GENEROUS_STREAMS_MAX: usize = 1_000;
 /// HTTP/2: flow control window for one response. It is large, because lists are.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
-/// A connection's window holds those of all its streams, so that unread watches never block other responses.
+/// A connection's window is as large as all its streams' windows together, so that unread watches never block other
+/// responses.
 const CONNECTION_WINDOW_BYTES: u32 = GENEROUS_STREAMS_MAX as u32 * STREAM_WINDOW_BYTES;
 /// The maximum size of a proxy's response to CONNECT.
 const PROXY_ANSWER_BYTES_MAX: usize = 8 << 10;

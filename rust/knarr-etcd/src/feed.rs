@@ -248,7 +248,7 @@ impl Shared {
         }
     }
 
-    /// Whether the event deletes this cluster's marker. A deletion up to `opened_at` is that of an earlier cluster.
+    /// Whether the event deletes this cluster's marker. A deletion up to `opened_at` belongs to an earlier cluster.
     fn deletes_cluster(&self, event: &Event, opened_at: Revision) -> bool {
         let Some(kv) = &event.kv else { return false };
         event.r#type() == EventType::Delete

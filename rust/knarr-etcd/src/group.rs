@@ -107,7 +107,7 @@ impl Group {
         if self.read_lease.owner.is_some_and(owns) && self.is_alone(name) { self.read_lease.until } else { Instant(0) }
     }
 
-    /// Whether another master, or this one's previous process, may read from memory.
+    /// Whether another master, or this master's previous process, may read from memory.
     pub fn has_foreign_read_lease(&self) -> bool {
         self.read_lease.owner.is_some_and(|(lease, _)| lease != self.lease)
     }

@@ -77,8 +77,8 @@ async fn check_members(client: &FailoverClient) -> Result<(), ConnectError> {
     }
 }
 
-/// Checks etcd and the keys under the prefix, without writing anything. An empty `cluster` is one that does not exist
-/// yet. Returns whether the prefix is already this cluster's.
+/// Checks etcd and the keys under the prefix, without writing anything. An empty `cluster` means that the cluster does
+/// not exist yet. Returns whether the prefix is already this cluster's.
 pub async fn check_prefix(client: &FailoverClient, layout: &Layout, options: &Options) -> Result<bool, ConnectError> {
     check_members(client).await?;
     let prefix = || options.prefix.clone();

@@ -160,7 +160,7 @@ impl Shared {
         self.options.clock.now().0 < self.read_lease_deadline.load(Ordering::SeqCst) && self.is_open()
     }
 
-    /// Whether another master may read from memory, so that this one must not be ahead of it.
+    /// Whether another master may read from memory, so that this master must not be ahead of it.
     pub fn has_foreign_read_lease(&self) -> bool {
         self.group.lock().has_foreign_read_lease()
     }

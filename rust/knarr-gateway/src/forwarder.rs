@@ -406,7 +406,8 @@ impl ForwarderState {
         let (Some(probe), Some(member)) = (self.shared_probe.get(), last.and_then(|last| last.member)) else {
             return false;
         };
-        // The connection leads to another master if this one has not accepted it, or was chosen only afterwards.
+        // The connection leads to another master if the chosen master has not accepted it, or was chosen only
+        // afterwards.
         let readiness = probe().await.filter(|readiness| readiness.member.as_ref() == Some(&member));
         readiness.is_some_and(|readiness| self.assess_health(master, readiness) == Health::Ready)
     }

@@ -150,7 +150,7 @@ async fn a_master_that_dies_or_falls_silent_is_left() {
     let pki = Pki::new();
     let masters = [master(&pki), master(&pki), master(&pki)];
     let (forwarder, at) = forwarder(&pki, None, &masters.each_ref());
-    // It accepts connections before it has chosen a master.
+    // The forwarder accepts connections before it has chosen a master.
     assert_eq!(ask(&pki, at).await.0, 200);
     let of = |address: SocketAddr| masters.iter().find(|master| master.address == address).expect("ours");
     let first = of(chosen_but(&forwarder, &[]).await);

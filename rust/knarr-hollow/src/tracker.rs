@@ -89,7 +89,7 @@ pub enum StartOutcome {
     Started,
     /// It got the phase Failed without having been Ready.
     Failed,
-    /// It was deleted without having been Ready.
+    /// The pod was deleted without having been Ready.
     Deleted,
 }
 

@@ -301,7 +301,7 @@ async fn members_are_upgraded_one_by_one_and_go_back_until_the_upgrade_is_finish
     group.any().unwrap().txn(put(SPACE, "a", "1")).await.unwrap();
     open(&mut group, 1, level).unwrap();
     group.settled().await;
-    // All members are newer, and can still go back. One that is down may be doing so.
+    // All members are newer, and can still go back. A member that is down may be doing so.
     open(&mut group, 1, level + 1).unwrap();
     open(&mut group, 2, level + 1).unwrap();
     let supported = |store: &LocalStore| knarr_replica::supported_level(&store.members().1);

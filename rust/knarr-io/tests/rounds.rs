@@ -56,7 +56,7 @@ impl Three {
         three
     }
 
-    /// Delivers messages until there are none. Returns their number, and that of the acknowledged writes.
+    /// Delivers messages until there are none. Returns their number, and the number of acknowledged writes.
     fn settle(&mut self) -> (usize, usize) {
         let (mut delivered, mut acknowledged) = (0, 0);
         loop {

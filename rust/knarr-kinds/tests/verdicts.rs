@@ -136,7 +136,7 @@ fn key(case: &serde_json::Value) -> String {
     format!("{}/{}", case["given"]["apiVersion"].as_str().unwrap(), case["given"]["kind"].as_str().unwrap())
 }
 
-/// In any order: Go's maps have none.
+/// Compares warnings in any order, because Go's maps have no order.
 fn same_warnings(case: &serde_json::Value, mut got: Vec<String>) -> Result<(), String> {
     let none = Vec::new();
     let expected = case.get("warnings").and_then(serde_json::Value::as_array).unwrap_or(&none);

@@ -75,7 +75,7 @@ pub(crate) struct Segment {
 }
 
 pub(crate) enum LoadResult {
-    /// A readable segment. `preamble.cursor` is the last block's; `cut` is set if a damaged tail was truncated.
+    /// A readable segment. `preamble.cursor` is the last block's cursor; `cut` is set if a damaged tail was truncated.
     Intact {
         segment: Segment,
         preamble: Box<Preamble>,

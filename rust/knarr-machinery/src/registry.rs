@@ -22,7 +22,7 @@ pub struct KindEntry {
     pub compiled: Arc<CompiledKind>,
     /// The hub's id for the kind's stored objects.
     pub resource: ResourceId,
-    /// Such as `v1` or `apps/v1`.
+    /// The API version, such as `v1` or `apps/v1`.
     pub api_version: Str,
     /// The key prefix of the stored objects: `<group or "core">/<plural>/`.
     pub prefix: Bytes,

@@ -83,7 +83,7 @@ fn writers_that_race_share_the_room() {
     first.ok("POST configmaps", &sized("b", 4));
     second.ok("POST configmaps", &sized("c", 2));
     first.ok("POST configmaps", &sized("d", 2));
-    // It still seems to have room for this one.
+    // The second master still seems to have room for this object.
     assert_eq!(second.fails("POST configmaps", &sized("e", 2)), full("e"));
     second.ok("POST configmaps", &sized("e", 1));
     assert_eq!(first.fails("POST configmaps", &sized("f", 1)), full("f"));

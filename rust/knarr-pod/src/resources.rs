@@ -26,8 +26,8 @@ pub trait Amounts: Clone + Default {
     fn raise_to(&mut self, other: &Self);
 }
 
-/// The total requests of a pod's containers. Those that run at the same time, including sidecars, are added. Each init
-/// container sets a minimum, together with the sidecars that started before it. Source:
+/// The total requests of a pod's containers. The requests of containers that run at the same time, including sidecars,
+/// are added. Each init container sets a minimum, together with the sidecars that started before it. Source:
 /// k8s.io/component-helpers/resource.
 pub fn aggregate_containers<T: Amounts>(spec: &Value, of: impl Fn(&Value) -> T) -> T {
     let mut sum = T::default();

@@ -482,7 +482,7 @@ impl<R> Replica<R> {
         }
     }
 
-    /// All members, as far as this one knows.
+    /// All members, as far as this member knows.
     #[must_use]
     pub fn members(&self) -> Vec<MemberStatus> {
         let (me, leader, last) = (self.group.identity().id, self.group.leader(), self.group.last_index());

@@ -83,7 +83,7 @@ pub struct Profile {
 /// The arguments of InterPodAffinity and PodTopologySpread.
 #[derive(Clone, Debug)]
 pub struct InterPodSettings {
-    /// The weight of a required term of another pod that matches this one (`hardPodAffinityWeight`).
+    /// The weight of a required term of another pod that matches this pod (`hardPodAffinityWeight`).
     pub hard_affinity_weight: i64,
     /// Whether pods without preferred terms ignore other pods' terms (`ignorePreferredTermsOfExistingPods`).
     pub ignore_preferences_of_others: bool,

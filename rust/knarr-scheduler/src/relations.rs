@@ -177,7 +177,7 @@ struct NamespaceState {
 }
 
 impl NamespaceState {
-    /// Whether nothing is left of the namespace. One that exists has at least the label with its name.
+    /// Whether nothing is left of the namespace. A namespace that exists has at least the label with its name.
     fn is_unused(&self) -> bool {
         self.labels.is_empty()
             && self.families.is_empty()
@@ -371,7 +371,7 @@ impl Relations {
         }
     }
 
-    /// The tallies for terms of other pods that match this one: (role, tally).
+    /// The tallies for terms of other pods that match this pod: (role, tally).
     pub fn matching_terms(&mut self, pod: &FamilyKey, roles: fn(TermKind) -> bool) -> Vec<(TermKind, TallyId)> {
         let space = self.spaces.get(&pod.namespace);
         let labels = space.map_or(&[][..], |space| &space.labels[..]);

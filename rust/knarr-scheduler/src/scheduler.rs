@@ -84,7 +84,7 @@ impl Unschedulable {
 }
 
 /// A node was chosen for a pod with claims that lack volumes or devices. The reservations must be written, and so must
-/// those of `take_claim_writes`. The pod is assigned once its claims are ready.
+/// the writes from `take_claim_writes`. The pod is assigned once its claims are ready.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingAssignment {
     pub assignment: Assignment,

@@ -114,7 +114,7 @@ impl World {
         self.create(Claim, name, value!({ "spec": spec, "status": { "phase": "Pending" } }))
     }
 
-    /// It prefers a, then b.
+    /// A pod that prefers node a, then b.
     fn pod(&mut self, name: &str, claims: &[&str]) -> &mut Self {
         let volume = |claim: &&str| value!({ "name": "v", "persistentVolumeClaim": { "claimName": (*claim) } });
         let prefers = |node: &str, weight: i64| value!({ "weight": weight, "preference": (on_host(node)) });

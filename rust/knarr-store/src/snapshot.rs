@@ -163,7 +163,7 @@ impl Machine {
         let mut page = vec![CHANGES_PAGE, space.number()];
         let mut last: Option<(Revision, usize)> = None;
         let (revision, skip) = after;
-        // `skip` changes of the revision are already written; those of the compacted revision are not needed.
+        // `skip` changes of the revision are already written; the changes of the compacted revision are not needed.
         let start = if skip == 0 {
             guard.changes.partition_point(|(of, _)| *of <= revision)
         } else {

@@ -18,7 +18,7 @@ pub(crate) const SMALL_MAX: usize = 16;
 #[derive(Clone)]
 pub struct Map {
     repr: Repr,
-    /// The fingerprints of all keys. Those of removed keys stay set.
+    /// The fingerprints of all keys. The bits of removed keys stay set.
     filter: u64,
 }
 

@@ -25,8 +25,8 @@ pub struct Tracker {
 }
 
 impl Tracker {
-    /// Compares `records` with those of the last call. Returns the new or changed ones, and the uids of the missing
-    /// ones. With `slots`, only changes of these count.
+    /// Compares `records` with the last call's records. Returns the new or changed ones, and the uids of the missing
+    /// ones. With `slots`, only changes in those slots count.
     pub fn update<'v>(
         &mut self,
         pool: &TextPool,

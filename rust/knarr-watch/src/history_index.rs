@@ -1,6 +1,6 @@
 //! Indexes the store's history by object name or field value, for watches that resume from before the ring.
 //!
-//! A node's last bookmark can be a minute old. The ring of a busy resource is shorter, and that of a restarted server is
+//! A node's last bookmark can be a minute old. The ring of a busy resource is shorter, and a restarted server's ring is
 //! empty. The nodes that resume share one pass over the history, and each then reads only its own changes. The index
 //! holds no objects, and is built when a watch asks, so writes pay nothing for it.
 

@@ -1,8 +1,8 @@
 //! Indexes ring positions by object name or field value.
 //!
-//! A kubelet's watches end every few minutes and start again, and after a failover those of thousands of nodes do so at
-//! once. Each would otherwise look at every change of the last minute, of which there may be tens of thousands. The
-//! index is built when a watch asks, so writes pay nothing for it.
+//! A kubelet's watches end every few minutes and start again, and after a failover the watches of thousands of nodes do
+//! so at once. Each would otherwise look at every change of the last minute, of which there may be tens of thousands.
+//! The index is built when a watch asks, so writes pay nothing for it.
 
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;

@@ -96,8 +96,11 @@ class Containerd:
         return f"unix://{self.socket}"
 
     async def start(self, *, keep_pods: bool = True) -> None:
-        """Adopt or start containerd, and wait until its CRI responds. One whose program or configuration has changed
-        is restarted. Raises AgentError, with `keep_pods` also if a start would lose the running pods."""
+        """Adopt or start containerd, and wait until its CRI responds.
+
+        A containerd whose program or configuration has changed is restarted. Raises AgentError. With `keep_pods`, it
+        also raises if a start would lose the running pods.
+        """
         async with self._starting:
             self._process = self.running()
             if self._systemd_cgroup is None:  # Choose the cgroup driver once: the agent reads it only at startup.

@@ -40,7 +40,10 @@ def install(config: AgentConfig) -> None:
 
 
 def refresh(config: AgentConfig) -> None:
-    """Copy the plugins that are missing or were upgraded. Those that an installer has written stay. Raises OSError."""
+    """Copy the plugins that are missing or were upgraded.
+
+    Plugins that an installer has written stay. Raises OSError.
+    """
     own = config.cni_dir / "bin"
     sources: list[Path] = []
     own.mkdir(parents=True, exist_ok=True)

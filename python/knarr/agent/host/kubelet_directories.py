@@ -6,8 +6,8 @@
     /var/lib/kubelet/...      plugins, plugins_registry: CSI drivers and staged volumes; device-plugins, pod-resources
     /etc/cni/net.d, /opt/cni/bin    configuration and programs of the pod network (bind mounts)
 
-A machine has only one of each, so only the cluster in the default data directory provides them. Those of a kubelet
-or of another pod network are not touched. `knarr down` removes them.
+A machine has only one of each, so only the cluster in the default data directory provides them. The directories of a
+kubelet or of another pod network are not touched. `knarr down` removes them.
 """
 
 from __future__ import annotations

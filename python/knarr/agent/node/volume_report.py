@@ -36,7 +36,7 @@ _KEYS = (ANNOTATION, BIN_ANNOTATION, REPORT_REQUEST, REPORT_ANSWER)
 
 
 def plan_annotations(present: Mapping[str, str], records: Mapping[str, Record], bin_count: int) -> dict[str, str]:
-    """The annotations that must change. Those with the value "" are to be removed."""
+    """The annotations that must change. Annotations with the value "" are to be removed."""
     listed = listed_volumes(present)
     marked = {key.removeprefix(UNCONFIRMED_PREFIX) for key in present if key.startswith(UNCONFIRMED_PREFIX)}
     with_claim = {name for name, record in records.items() if record.claim}

@@ -196,7 +196,7 @@ class Pleg:
                 report_healthy()
 
     async def relist(self) -> None:
-        """Compare the runtime's state with that of the workers, and check the differences. Raises RuntimeCallError."""
+        """Compare the runtime's state with the workers' state, and check the differences. Raises RuntimeCallError."""
         before = {uid: (dict(w.sandboxes), dict(w.containers)) for uid, w in self._workers().items()}
         sandboxes: dict[str, dict[str, Sandbox]] = {}
         containers: dict[str, dict[str, Container]] = {}

@@ -82,7 +82,7 @@ class TrialPod:
         return {AGENT_LABEL: self.instance, POD_UID: TRIAL_UID, _HANDLER_LABEL: self.handler or "-"}
 
     async def _start(self) -> None:
-        # Never reuse a name: that of an unfinished start, also by an earlier agent, is reserved but in no list.
+        # Never reuse a name: an unfinished start, even by an earlier agent, reserves its name but appears in no list.
         attempt = secrets.randbits(31)
         namespaces, security = Namespaces(host_network=self.host_network), Security(seccomp="RuntimeDefault")
         spec = SandboxSpec(

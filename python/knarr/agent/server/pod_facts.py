@@ -47,7 +47,7 @@ if TYPE_CHECKING:
     from ..pods import v1
 
 DEADLINE_SECONDS: Final = 8.0  # for a request. The API server waits longer.
-_PODS_AT_ONCE: Final = 8  # Each may take one of the agent's shared threads.
+_PODS_AT_ONCE: Final = 8  # Each pod may take one of the agent's shared threads.
 _LATE: Final[dict[str, Any]] = {"late": True, "listeners": None, "redirects": True, "oldImages": [], "sources": {}}
 
 

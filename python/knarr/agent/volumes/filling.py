@@ -62,8 +62,8 @@ def fill(volume: Path, image: Path, mount_path: str) -> None:
 def move_in(volume: Path, directory: Path) -> None:
     """Give an empty volume the files of a directory.
 
-    They are moved if both share a file system, and otherwise copied. Without
-    the directory, finish an earlier attempt. Raises OSError.
+    They are moved if both share a file system, and otherwise copied. Without the directory, finish an earlier attempt.
+    Raises OSError.
     """
     if directory.is_dir() and not os.path.lexists(volume / COPIED):
         with suppress(OSError):  # If the rename fails, the directory is copied instead.

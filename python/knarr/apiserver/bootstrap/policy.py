@@ -1,4 +1,4 @@
-"""Reads the bootstrap roles and bindings from `policy.txt`. It has Kubernetes' own, and then knarr's.
+"""Reads the bootstrap roles and bindings from `policy.txt`. The file has Kubernetes' roles first, and then knarr's.
 
 role NAME [LABEL=VALUE ...] [<- LABEL=VALUE]     a ClusterRole, or NAMESPACE/NAME a Role
                                                  `<-`: aggregates the roles with this label

@@ -1,5 +1,5 @@
-"""Custom kinds, as pure functions of CustomResourceDefinitions: the kinds that one declares, whether its names are
-free, and what its status says.
+"""Custom kinds, as pure functions of CustomResourceDefinitions: the kinds that a definition declares, whether its names
+are free, and what its status says.
 
 Source: apiextensions-apiserver `pkg/apiserver/customresource_handler.go`, `pkg/controller/{status,establish}`.
 """

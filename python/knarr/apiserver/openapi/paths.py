@@ -95,7 +95,7 @@ _VERBS = {
 
 
 def body_type(kind: Kind, sub: Mapping[str, Any]) -> str:
-    """The type of a subresource's body: the parent's, or that of the kind it names."""
+    """The type of a subresource's body: the parent's type, or the type of the kind that the subresource names."""
     if not sub.get("kind") or sub["kind"] == kind["kind"]:
         return str(kind["type"])
     group = (sub.get("group") if sub.get("group") is not None else kind["group"]) or "core"

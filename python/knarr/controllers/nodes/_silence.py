@@ -42,7 +42,10 @@ class Sweeps:
 
     @property
     def longest_interval(self) -> int:
-        """The longest interval that a node has lately stated. A node whose Lease was deleted may have this one."""
+        """The longest interval that a node has lately stated.
+
+        A node whose Lease was deleted is assumed to have this interval.
+        """
         return max(self._longest_intervals, default=USUAL_INTERVAL_SECONDS)
 
     def overdue_revision(self, interval: int) -> int:

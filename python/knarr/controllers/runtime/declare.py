@@ -393,8 +393,11 @@ def referring_keys(wakes: ReferencedBy, lens: Lens[Any], changed: list[str]) -> 
 
 
 def subscribe(controller: Controller, views: Mapping[Resource, View]) -> list[tuple[Resource, int, Wakes]]:
-    """Subscribes to the changes that a controller's watches declare. Readers of a subscription of `Every` must replace
-    any key by `keys_to_wake`, those of `ReferencedBy` by `referring_keys`, and those of `Related` by its `keys`."""
+    """Subscribes to the changes that a controller's watches declare.
+
+    A reader must translate each key: with `keys_to_wake` for `Every`, with `referring_keys` for `ReferencedBy`, and
+    with the watch's `keys` for `Related`.
+    """
     resource_of = {watch.row: watch.resource for watch in controller.watches}
     subscribed: list[tuple[Resource, int, Wakes]] = []
     for watch in controller.watches:

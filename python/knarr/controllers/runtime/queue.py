@@ -1,5 +1,5 @@
 """A controller's work queue. It contains each key once, gives a key to one worker at a time, and retries failures
-with back-off. Namespaces take turns, and the keys of one keep their order.
+with back-off. Namespaces take turns, and the keys of one namespace keep their order.
 
     add(key) --> ready --> worker takes it --> done(key): again if it was added meanwhile
        ^                       |

@@ -141,7 +141,7 @@ class Runner:
             return True
 
     def _key_translation(self, wakes: Wakes) -> Callable[[list[str]], list[str]]:
-        """The function that turns the keys of the core into those of the controller."""
+        """The function that translates the core's keys into the controller's keys."""
         if isinstance(wakes, Related):
             return lambda keys: [related for key in keys for related in self._related_keys(wakes, key)]
         if isinstance(wakes, Every | ReferencedBy):
@@ -195,7 +195,7 @@ class Runner:
         self._views.catalog = catalog
 
     def _namespace_of(self, key: str) -> str:
-        """The namespace that a key is charged to. A deleted owner's uid uses that of its first dependent."""
+        """The namespace that a key is charged to. A deleted owner's uid uses the namespace of its first dependent."""
         if not self.controller.ownership:
             namespace, _, name = key.partition("/")
             return name if not namespace and self._has_namespace_keys else namespace

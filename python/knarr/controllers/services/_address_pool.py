@@ -43,7 +43,7 @@ _ITEM_CHARACTERS_MAX: Final = 64
 _CONTROL_PLANE: Final = "node-role.kubernetes.io/control-plane"
 _POOL_ONLY, _PREDATES_POOL = "PoolAddress", "PoolAndNodeAddresses"
 _RESERVED_SECONDS: Final = 120.0
-"""An address is reserved until its status shows, or for this long if the write has failed."""
+"""An address is reserved until the Service's status shows it, or for this long if the write has failed."""
 
 
 class PoolService(ObjectRow):
@@ -66,13 +66,13 @@ class PoolService(ObjectRow):
 
     @property
     def requests(self) -> list[str]:
-        """The addresses that it asks for, and any other text in their place."""
+        """The addresses that the Service asks for, including invalid ones."""
         if not self.address and not self.requested:
             return []
         return list(dict.fromkeys([*_split_addresses(self.address), *_split_addresses(self.requested)]))
 
     def request(self, family: Family) -> str:
-        """The address of this family that it asks for, or ""."""
+        """The address of this family that the Service asks for, or ""."""
         return next(iter(family.select(self.requests)), "")
 
     @property
@@ -88,7 +88,7 @@ class PoolService(ObjectRow):
 
     @property
     def wishes(self) -> list[str]:
-        """The addresses that it would rather have than any other, the best first."""
+        """The addresses that the Service prefers, the best first."""
         return [*former_addresses(self.conditions), *_split_addresses(self.preferred)]
 
     def virtual(self, family: Family) -> str:
@@ -107,7 +107,7 @@ class PoolService(ObjectRow):
         return bool(self.ingress or recorded_ports(self.conditions))
 
     def uses_pool(self, pool: tuple[str, ...]) -> bool:
-        """Whether the pool has addresses of any of its families."""
+        """Whether the pool has addresses of any of the Service's families."""
         return bool(pool) and not {family_of(pool[0]), family_of(pool[-1])}.isdisjoint(self.families)
 
     def uses_nodes(self, pool: tuple[str, ...]) -> bool:
@@ -158,8 +158,11 @@ def allocate(
     reserved: Reservations,
     now: datetime,
 ) -> Allocation:
-    """A Service's address from the pool of one family. It keeps its present one until it can have the one that it asks
-    for. `reserved` is that family's too."""
+    """A Service's address from the pool of one family.
+
+    The Service keeps its present address until the requested address is available. `reserved` has the same family's
+    reservations.
+    """
     family = family_of(pool[0])
     wanted = service.request(family)
     shown = {each.uid: each.virtual(family) for each in services}
@@ -179,7 +182,7 @@ def allocate(
     taken.update(node_addresses)
     others = [each for each in others if family in each.families]
     homeless = [each for each in others if shown[each.uid] not in pool and not each.request(family)]
-    # Anybody can ask for an address, so a Service that needs its former one again comes first.
+    # Anybody can ask for an address, so a Service that needs its former address again comes first.
     own_former = former_addresses(service.conditions)
     vacant = [each for each in pool if each not in taken]
     taken.update({_first_free(former_addresses(each.conditions), vacant) for each in homeless}.difference(own_former))
@@ -199,7 +202,7 @@ def allocate(
 
 
 def _choose(service: PoolService, free: list[str], homeless: list[PoolService], others: list[PoolService]) -> str:
-    """Choose one of the free addresses, or "". homeless: the other Services that need one too."""
+    """Choose one of the free addresses, or "". homeless: the other Services that need an address too."""
     if own := _first_free(service.wishes, free):
         return own
     promised = {_first_free(each.wishes, free) for each in homeless}
@@ -225,8 +228,10 @@ def is_in_subnet(address: str, subnet: str | None) -> bool:
 
 
 def choose_candidates(nodes: Collection[PoolNode]) -> list[str]:
-    """The oldest nodes, so that Services share them and new nodes change nothing. Masters are left out if two other
-    nodes remain: an address outlives the API only while all its candidates are up."""
+    """Choose the oldest nodes, so that Services share them and new nodes change nothing.
+
+    Masters are left out if two other nodes remain: an address outlives the API only while all its candidates are up.
+    """
     workers = [each for each in nodes if each.control_plane is None]
     return [each.name for each in heapq.nsmallest(CANDIDATES_MAX, workers if len(workers) > 1 else nodes, key=_age)]
 
@@ -249,7 +254,9 @@ def new_condition(
 def former_condition(
     service: PoolService, pool: Collection[str], given: Collection[str], now: datetime
 ) -> Mapping[str, Any]:
-    """The condition that lists its lost addresses once it has the `given` ones; empty if there are none."""
+    """The condition that lists the addresses that a Service loses when it gets the `given` ones; empty if there are
+    none.
+    """
     before = former_addresses(service.conditions)
     lost = [each for each in service.virtuals if each not in pool]
     addresses = [each for each in dict.fromkeys([*lost, *before]) if each not in given][:FORMER_ADDRESSES_MAX]

@@ -40,9 +40,9 @@ class BalancerStatus(ObjectRow):
 
 
 def unless_replaced(balance: Reconcile, views: Views, key: str, now: datetime) -> Plan:
-    """The plan of `balance`, if the Service is knarr's to balance."""
+    """The plan of `balance`, unless another load balancer is in charge of the Service."""
     service, is_off = views[BalancerStatus].get(*split(key)), "load-balancer" in views.settings.get("disable", ())
-    # The times at which knarr gave addresses to a Service without its own, since it last changed its own.
+    # The times at which knarr had to write a Service's addresses again, since it last changed them itself.
     attempts: dict[str, list[datetime]] = views.memory.setdefault("attempts", {})
     conditions = service.conditions or [] if service else []
     conflict = next((each for each in conditions if each["type"] == CONFLICT_CONDITION), None)

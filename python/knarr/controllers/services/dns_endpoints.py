@@ -1,6 +1,6 @@
 """Gives the Service kube-dns an EndpointSlice for each master, for nodes that run kube-proxy.
 
-knarr's own nodes answer at the Service's address themselves, and ignore these endpoints. Each also answers at the
+knarr's own nodes answer at the Service's address themselves, and ignore these endpoints. Each node also answers at the
 network address of its pod range (knarr.network.dns), which other nodes reach like its pods.
 """
 

@@ -34,7 +34,7 @@ class Address(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """Sync IPAddresses. The key is `/` and an address, which may be "None", or that of a Service.
+    """Sync IPAddresses. The key is `/` and an address, which may be "None", or a Service's key.
 
     A view cannot index the items of a list. So second addresses follow their Service's key, which notes their holder.
     """

@@ -13,7 +13,7 @@ With a pool of virtual addresses, a Service gets one of those instead, or before
 
 A Service gets addresses of each of its families. A port on the nodes belongs to one Service in both.
 
-Services with a loadBalancerClass are ignored. One that is being deleted is not: its spec can still change.
+Services with a loadBalancerClass are ignored. A Service that is being deleted counts: its spec can still change.
 Source for events and for which nodes count: k8s.io/cloud-provider `controllers/service/controller.go`.
 """
 
@@ -63,12 +63,12 @@ class Service(pool_rules.PoolService):
 
     @property
     def held(self) -> set[Port]:
-        """The ports that it already has on the nodes, with or without an address."""
+        """The ports that the Service already has on the nodes, with or without an address."""
         return self.served or recorded_ports(self.conditions)
 
     @property
     def served(self) -> set[Port]:
-        """The ports that its status already lists on the nodes."""
+        """The ports that the Service's status already lists on the nodes."""
         return self.listed if len(self.ingress or ()) > len(self.virtuals) else set()
 
     @property
@@ -93,7 +93,7 @@ class NodeGrant(NamedTuple):
 
     ports: set[Port]
     addresses: Mapping[str, tuple[str, ...]]  # the addresses of the nodes that can balance the Service, by node name
-    obstacle: str = ""  # why the others cannot
+    obstacle: str = ""  # why the other nodes cannot
 
 
 class PoolGrant(NamedTuple):
@@ -196,8 +196,8 @@ def _grant_pool(
 def _grant_nodes(views: Views, service: Service, nodes: BalancerNodes, requests: list[str]) -> NodeGrant:
     """Grant a Service the nodes' addresses.
 
-    A Service gets all its new ports or none of them. It keeps those that it has. requests: the addresses of nodes that
-    it asks for.
+    A Service gets all its new ports or none of them. It keeps the ports that it already has. requests: the addresses of
+    nodes that it asks for.
     """
     wanted, held = service.wanted, service.held
     kept = wanted & held
@@ -234,7 +234,10 @@ def _node_request_problem(service: Service, nodes: BalancerNodes, requests: list
 
 
 def _node_addresses(grant: NodeGrant, family: Family, requests: list[str], local: set[str] | None) -> list[str]:
-    """A request for a node's address chooses that node also for the other family, unless that has its own request."""
+    """The nodes' addresses in one family.
+
+    A request for a node's address also chooses that node for the other family, unless that family has its own request.
+    """
     deciding = set(family.select(requests) or requests)
     found = grant.addresses.values() if local is None else (grant.addresses.get(name, ()) for name in local)
     chosen = (each for each in found if not deciding or not deciding.isdisjoint(each))
@@ -262,7 +265,8 @@ def _port_conflicts(views: Views, service: Service) -> Iterator[tuple[Port, str]
 
 def _port_ranks(service: Service) -> dict[Port, tuple[bool | str, ...]]:
     """The rank of a Service's claim to each port; the lowest wins. A served port comes before a recorded one, because
-    the controller of an earlier release may have given that away."""
+    the controller of an earlier release may have given the recorded port to another Service.
+    """
     served, held = service.served, service.held
     is_tenant = service.namespace not in _SYSTEM_NAMESPACES
     seniority = is_tenant, service.created or "", service.namespace, service.name

@@ -110,7 +110,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 
 def _may_have_volumes(views: Views, key: str) -> bool:
-    """Whether a node's key can have work. Without CSI volumes, only what is left of earlier ones gives it some."""
+    """Whether a node's key can have work. Without CSI volumes, only the leftovers of earlier volumes need work."""
     if views.memory or len(views[Attachment]) or views[Volume].field_values(_CSI_DRIVER):
         return True
     node = views[Node].get("", split(key)[1])

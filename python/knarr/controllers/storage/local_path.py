@@ -133,7 +133,10 @@ def _mark_node_volumes_created(views: Views, plan: Plan, node: Node, only: str =
 
 
 def _confirm(plan: Plan, node: Node, volume: Volume | None) -> None:
-    """A volume that a move has brought to this node stays unconfirmed while its PersistentVolume names another."""
+    """Confirm a volume on a node.
+
+    A volume that a move has brought to this node stays unconfirmed while its PersistentVolume names another node.
+    """
     if volume is not None and _volume_host_name(volume) in ("", _host_name(node)):
         plan.writes += _forgotten_volumes.confirm(node, volume)
 
@@ -303,7 +306,8 @@ def _remove_released_volume(views: Views, plan: Plan, volume: Volume) -> None:
 
 def _cancel_removal(views: Views, plan: Plan, volume: Volume) -> None:
     """Stops a removal that waits for a slow node, if the volume was retained meanwhile. This has a key of its own,
-    because the volume's is busy with that removal."""
+    because the volume's key is busy with that removal.
+    """
     is_retained = volume.phase == "Released" and volume.get("persistentVolumeReclaimPolicy") != "Delete"
     if is_retained and volume.annotation(PROVISIONED_BY) == NAME and (node := _node_of(views, volume)) is not None:
         plan.writes.append(replace(_release_annotation_patch(node, volume, None, group=0), missing_ok=True))
@@ -330,7 +334,7 @@ def _names_by_host(nodes: list[tuple[str, str]]) -> dict[str, str]:
 
 
 def _volume_host_name(volume: Volume) -> str:
-    """The host name of its node; "" if the volume does not have the form that `_provision` gives it."""
+    """The host name of a volume's node; "" if the volume does not have the form that `_provision` gives it."""
     if not (volume.get("local") or {}).get("path", "").endswith(f"/{volume.name}"):
         return ""
     match volume.get("nodeAffinity"):

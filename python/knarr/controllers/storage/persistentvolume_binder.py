@@ -101,8 +101,11 @@ class _Binder:
                 self._offer_to_pending_claims(volume)
 
     def _offer_to_pending_claims(self, volume: Volume) -> None:
-        """Binds the claims that would accept a free volume, oldest first, until one takes it. A claim that prefers
-        another volume gets that one now. If it waited for that volume's key, and lost it, nothing would wake it."""
+        """Binds the claims that would accept a free volume, oldest first, until one takes it.
+
+        A claim that prefers another volume is bound to that volume now. If the claim waited for that volume's key
+        instead, and another claim took the volume, nothing would wake it.
+        """
         for claim in sorted(self._views[Claim].with_field("status.phase", "Pending"), key=_age_sort_key):
             if volume.name in self._taken:
                 return
@@ -141,7 +144,7 @@ class _Binder:
             self._bind(claim, volume)
 
     def _mark_lost(self, claim: Claim, volume: Volume | None, reason: str, text: str) -> None:
-        """Mark the claim Lost if the server confirms it. The view of volumes may be behind that of claims."""
+        """Mark the claim Lost if the server confirms it. The view of volumes may be behind the view of claims."""
         if claim.phase == "Lost":
             return
         if name := claim.volume_name:
@@ -279,7 +282,10 @@ class _Binder:
 
 
 def _may_bind(claim: Claim, volume: Volume) -> bool:
-    """Whether a claim may bind a volume. A terminating claim gets only its reserved one; others would be released."""
+    """Whether a claim may bind a volume.
+
+    A terminating claim gets only its reserved volume, because any other would be released.
+    """
     return claim.deleted is None or volume.claim_uid == claim.uid
 
 

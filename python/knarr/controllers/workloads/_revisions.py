@@ -116,7 +116,7 @@ def _fnv1(value: int, text: bytes) -> int:
 
 
 def claim_revisions(views: Views, plan: Plan, resource: Resource, found: RevisionOwner) -> list[Revision]:
-    """The revisions of a set, oldest template first. Those without a controller are adopted."""
+    """The revisions of a set, oldest template first. Revisions without a controller are adopted."""
     lens = views[Revision]
     revisions = controlled_rows(views, Revision, found.namespace, found.uid)
     for orphan in confirm_adoptable(views, resource, found, lens.orphans(found.selector, found.namespace)):

@@ -133,7 +133,8 @@ def _status_writes(state: _ReconcileState) -> list[Write]:
 
 def _prune_active_jobs(state: _ReconcileState) -> None:
     """Removes the Jobs that have finished or disappeared from the list of running ones. The view may not have a new Job
-    yet, so the server confirms that one is missing. Raises ApiError if it cannot tell."""
+    yet, so the server confirms that a Job is missing. Raises ApiError if it cannot tell.
+    """
     namespace, running = state.cronjob.namespace, []
     for entry in state.active:
         job = state.views[ChildJob].get(namespace, entry["name"])
@@ -253,7 +254,8 @@ def _parse_schedule(state: _ReconcileState) -> Schedule | None:
 
 def _start_due_job(state: _ReconcileState, schedule: Schedule, changed: int) -> None:
     """Plan the Job that is due, if one may be started, and requeue for the next time. changed: when the schedule was
-    changed. Its times before that were never due, so they are not missed."""
+    changed. The schedule's times before that were never due, so they are not missed.
+    """
     spec, now = state.spec, int(state.now)
     since = _status_time(state, "lastScheduleTime") or time_or_none(state.cronjob.created)
     begin = int(since.timestamp()) if since else now

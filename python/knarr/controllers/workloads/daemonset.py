@@ -112,7 +112,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 
 def _is_complete(state: _ReconcileState) -> bool:
-    """Call this only if the stored status is up to date."""
+    """Whether the rollout is complete. Call this only if the stored status is up to date."""
     counts = ((state.found.status or {}).get(name) or 0 for name in ("updatedNumberScheduled", "numberAvailable"))
     return all(count == len(state.census.wanted) for count in counts)
 

@@ -155,7 +155,7 @@ def _label_completed_sets(state: _ReconcileState) -> None:
 def _was_resized(state: _ReconcileState) -> bool:
     """Whether the number of replicas has changed since the active sets were sized.
 
-    A number that comes with a release is reached by its rollout. Scaling the old sets first would start pods without a
+    If a release changes the number, its rollout does the scaling. Scaling the old sets first would start pods without a
     gate, or stop them without a drain.
     """
     sets = state.sets if state.deployment.gate is None else filter(None, [state.new])
@@ -303,8 +303,10 @@ def _rolling_update(state: _ReconcileState) -> bool:
 
 
 def _mark_draining_sets(state: _ReconcileState) -> None:
-    """Old pods drain during a release, and while an unfinished one is taken back. A single pod that has to make room
-    does not: it may hold a volume or a port that its successor needs."""
+    """Mark the sets whose pods drain: during a release, and while an unfinished release is taken back.
+
+    A single pod that has to make room does not drain, because it may hold a volume or a port that its successor needs.
+    """
     deployment = state.deployment
     is_release = deployment.gate is not None
     has_other_pods = deployment.replicas > 1 or rollout.rolling_update_limits(deployment)[0] > 0

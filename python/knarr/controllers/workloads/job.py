@@ -36,7 +36,7 @@ from knarr.controllers.workloads._job.restarts import RestartCountCache
 from knarr.kits.text.timestamps import time_or_none
 
 _BURST: Final = 500  # pods created or deleted per reconcile; more for a large Job, see _burst_limit
-# A reconcile looks at all pods but the counted successes, so it may create one new pod per this many of them.
+# A reconcile looks at all pods but the counted successes, so it may create one new pod for this many existing pods.
 _PODS_PER_CREATION: Final = 20
 # A large Job's pods end constantly, so its reconciles are throttled by one second per this many pods. A reconcile
 # takes about a tenth of that delay.

@@ -164,8 +164,9 @@ def _is_complete(state: _ReconcileState, update: str) -> bool:
 
 
 def _sync_held_pods(state: _ReconcileState, update: str) -> bool:
-    """Give held pods the current gate, and replace those of a release that was abandoned: an ordered set would wait for
-    them for ever. Returns False if it deletes one."""
+    """Give held pods the current gate, and replace the held pods of an abandoned release: an ordered set would wait for
+    them for ever. Returns False if it deletes a pod.
+    """
     found = state.found
     current = [member.pod for member in state.kept if member.pod is not None and member.template == update]
     state.plan.writes += update_gates(current, state.gates[update])
@@ -324,7 +325,9 @@ def _scale_down(state: _ReconcileState) -> bool:
 
 def _rolling_update(state: _ReconcileState, update: str) -> None:
     """Delete pods with an old template, highest first, within maxUnavailable. A later reconcile creates them again.
-    Unavailable ones go at once, which costs no availability. An ordered set only gets here if it has none."""
+    Unavailable pods go at once, which costs no availability. An ordered set only gets here if all its pods are
+    available.
+    """
     found = state.found
     if not found.rolling or len(state.kept) < found.replicas:
         return

@@ -184,8 +184,9 @@ def _pid_namespace_depth(pid: int | str) -> int:
 
 
 def find_by_arguments(*arguments: bytes) -> list[Process]:
-    """The processes with these arguments, in this order, in their command lines; oldest first. Those in containers
-    are left out."""
+    """The processes with these arguments, in this order, in their command lines; oldest first. Processes in containers
+    are left out.
+    """
     wanted = b"\0" + b"\0".join(arguments) + b"\0"
     found = []
 

@@ -36,7 +36,10 @@ def run_stand_in(serve: Callable[[Flags, Callable[[], bool]], None]) -> None:
 
 
 def remove_abandoned(directory: str) -> None:
-    """After the suite has died, remove a temporary directory of envtest. One that the suite has chosen stays."""
+    """After the suite has died, remove a temporary directory of envtest.
+
+    A directory that the suite has chosen stays.
+    """
     import shutil
 
     if os.path.basename(directory).startswith("k8s_test_framework_"):

@@ -90,7 +90,7 @@ def _foreground_group() -> int | None:
 
 @contextmanager
 def _watchdog() -> Iterator[int]:
-    """Yields a pipe that takes a process id. If this process is killed, a shell terminates that one."""
+    """Yields a pipe that takes a process id. If this process is killed, a shell terminates the process with that id."""
     script = 'read -r target && ! read -r _ && kill -s TERM -- "$target" 2>/dev/null'
     shell = subprocess.Popen(["/bin/sh", "-c", script], stdin=subprocess.PIPE, start_new_session=True)
     assert shell.stdin is not None

@@ -90,7 +90,7 @@ impl Pool {
 }
 
 /// Returns the name that a user's usage is charged to. ServiceAccounts are grouped by namespace, so that creating more
-/// of them gains nothing. Those in kube-system are charged individually.
+/// of them gains nothing. Accounts in kube-system are charged individually.
 pub fn tenant_key(user: &str) -> &str {
     const PREFIX: &str = "system:serviceaccount:";
     match user.strip_prefix(PREFIX).and_then(|rest| rest.split_once(':')) {

@@ -53,7 +53,7 @@ pub fn to_message(output: ServerChannelMessage) -> Message {
 
 /// Transfers data until the kubelet has closed all of `writing`, or one side has disconnected.
 ///
-/// session: the kubelet's, with its streams opened. greeting: the first message to the client.
+/// session: the kubelet's session, with its streams opened. greeting: the first message to the client.
 pub async fn relay(
     (socket, protocol): (Socket, Protocol),
     (backend, mut session): (Upgraded, Session),

@@ -9,7 +9,8 @@ use knarr_value::Value;
 const KUBELET_PORT: i64 = 10_250;
 /// Types of node addresses in the order in which they are tried: those that work without DNS first.
 const ADDRESS_TYPES: [&str; 3] = ["InternalIP", "ExternalIP", "Hostname"];
-/// The addresses that the node itself uses. They come first, because a cloud controller may list another link's.
+/// The addresses that the node itself uses. They come first, because a cloud controller may list another link's
+/// address.
 const PROVIDED_ADDRESSES: &str = "alpha.kubernetes.io/provided-node-ip";
 
 /// The host and port of a kubelet, pod or other backend.
@@ -45,7 +46,7 @@ pub fn service_endpoint(machinery: &Machinery, namespace: &str, name: &str, port
 }
 
 /// Picks an allowed endpoint of a Service at random. `port` is a name or a number. The Endpoints object comes first,
-/// because finding the EndpointSlices means reading all those of the namespace. Errors: 503 if neither has one.
+/// because finding the EndpointSlices means reading all slices of the namespace. Errors: 503 if neither has one.
 pub fn pick_endpoint(
     machinery: &Machinery,
     namespace: &str,

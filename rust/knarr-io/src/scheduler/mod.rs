@@ -71,7 +71,7 @@ pub trait Cluster: Send + Sync {
     /// Binds pods. Returns for each of them whether it succeeded.
     fn bind(&self, term: Term, assignments: &[Assignment]) -> BoxFuture<Vec<bool>>;
 
-    /// Executes a write. One that fails may still take effect.
+    /// Executes a write. A write that fails may still take effect.
     fn write(&self, term: Term, write: Write) -> BoxFuture<WriteResult>;
 }
 

@@ -17,7 +17,7 @@ use crate::store::driver::{MaintenanceTask, Proposal, Shared, log_and_abort};
 const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
 /// The pause between two early compactions, in which the log applies the first one.
 const COMPACTION_PAUSE: Duration = Duration::from_millis(20);
-/// A compaction is a write to the log. One that would remove fewer revisions than this waits for more.
+/// A compaction is a write to the log. A compaction that would remove fewer revisions than this waits for more.
 const COMPACTION_REVISIONS_MIN: u64 = 1_000;
 /// A compaction waits at most for the length of the history divided by this: one minute by default.
 const COMPACTIONS_PER_HISTORY: u32 = 5;

@@ -56,7 +56,7 @@ impl LocalStore {
         self.shared.group.lock().lost_entry
     }
 
-    /// Asks another member to lead, if this one does. [`Store::standing`] shows the result.
+    /// Asks another member to lead, if this member leads. [`Store::standing`] shows the result.
     pub fn step_down(&self) {
         self.shared.enqueue(|queue| queue.step_down = true);
     }

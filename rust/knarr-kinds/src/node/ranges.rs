@@ -103,7 +103,7 @@ fn full_address(range: Network) -> String {
     }
 }
 
-/// The start that the full addresses of all ranges within this one share.
+/// The prefix that the full addresses of all ranges within this range share.
 fn shared_start(range: Network) -> String {
     let (address, prefix) = (full_address(range), usize::from(range.prefix));
     match range.family {

@@ -72,7 +72,7 @@ fn validate_claim_statuses(now: &Value, was: &Value, spec: &Value, path: &Path<'
     }
 }
 
-/// Whether a container restarts after this exit code: by a rule, by its own policy, or else by that of the pod.
+/// Whether a container restarts after this exit code: by a rule, by its own policy, or else by the pod's policy.
 fn may_restart(spec: &Value, container: &Value, code: i64) -> bool {
     let matches = |rule: &Value| {
         let is_listed = rule.list_at(&["exitCodes", "values"]).contains(&Value::Int(code));

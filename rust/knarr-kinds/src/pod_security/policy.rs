@@ -84,7 +84,7 @@ impl Policy {
     /// Applies a namespace's labels to this policy. Also returns the errors of invalid labels.
     pub fn with_labels(self, labels: &Value) -> (Self, Vec<FieldError>) {
         let (mut policy, errors) = self.override_with(labels);
-        // Without a warn label, raise the warn level to that of the enforce label.
+        // Without a warn label, raise the warn level to the enforce level.
         let enforced = mode_label(labels, "enforce", "").and_then(parse_level);
         if mode_label(labels, "warn", "").is_none() && enforced.is_some_and(|level| level > policy.warn.level) {
             policy.warn.level = policy.enforce.level;

@@ -48,7 +48,7 @@ struct DeleteOptions {
 }
 
 impl DeleteOptions {
-    /// Copies these options into those of the request, where webhooks see them.
+    /// Copies these options into the request's options, where webhooks see them.
     fn copy_into(&self, target: &mut Options) {
         target.dry_run = if self.dry_run { vec!["All".into()] } else { Vec::new() };
         target.grace_period_seconds = self.grace_period_seconds;

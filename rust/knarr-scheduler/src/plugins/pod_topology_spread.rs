@@ -1,6 +1,6 @@
 //! PodTopologySpread: the pods that a constraint selects are spread evenly over zones, nodes or other domains.
 //!
-//! Pods without constraints of their own get those of the profile if a Service or a controller selects them.
+//! Pods without constraints of their own get the profile's constraints if a Service or a controller selects them.
 
 use fixedbitset::FixedBitSet;
 use knarr_value::LabelSelector;

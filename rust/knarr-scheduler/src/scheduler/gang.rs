@@ -113,7 +113,7 @@ impl Scheduler {
         outcomes
     }
 
-    /// The members that have a node, and those that wait for one.
+    /// The members that have a node, and the members that wait for a node.
     fn members_of(&self, name: &GangKey) -> (Vec<Key>, Vec<Key>) {
         let is = |key: &Key, test: fn(&PodEntry) -> bool| self.pods.get(key).is_some_and(test);
         let has_node = |entry: &PodEntry| entry.placed_on.is_some() || !entry.pod.node.is_empty();

@@ -210,8 +210,8 @@ impl Applier<'_> {
         Ok((merged, list))
     }
 
-    /// Removes fields that the last apply set, that this one omits, and that nobody else owns. `owned` has one set per
-    /// API version.
+    /// Removes fields that the last apply set, that this apply omits, and that nobody else owns. `owned` has one set
+    /// per API version.
     fn remove_abandoned_fields(&self, merged: Value, version: &str, last: &Set, owned: &BTreeMap<&str, Set>) -> Value {
         let own = self.who.api_version.as_str();
         let version = self.schema.other_version(own, version).map_or(own, |_| version);

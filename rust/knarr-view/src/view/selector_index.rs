@@ -4,10 +4,10 @@ use super::{Map, View, label_key};
 use crate::pool::{Atom, Labels};
 use crate::selector::Selector;
 
-/// Names with their selectors, by a `key=value` that the selector requires. Those without one are under "".
+/// Names with their selectors, by a `key=value` that the selector requires. Selectors that require none are under "".
 type Selectors = Map<String, Vec<(Box<str>, Selector)>>;
 
-/// The parsed selectors of a view. Those of a namespace are parsed when they are first needed.
+/// The parsed selectors of a view. A namespace's selectors are parsed when they are first needed.
 #[derive(Default)]
 pub(crate) struct SelectorIndex {
     /// The view's change count for which the index is valid.

@@ -101,7 +101,7 @@ enum Step {
     /// An unrelated key: revisions that this resource does not see.
     Other,
     Start(Selects),
-    /// Starts another with the selection of one, so many changes back.
+    /// Starts another watcher with an existing watcher's selection, some changes back.
     Join {
         watcher: usize,
         back: usize,

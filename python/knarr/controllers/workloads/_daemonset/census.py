@@ -135,7 +135,7 @@ def take_census(views: Views, key: str, found: DaemonSet, digest: str, now: date
     """The up-to-date census of a DaemonSet. digest: the hash of its template."""
     censuses: dict[str, Census] = views.memory.setdefault("censuses", {})
     version = found.uid, found.generation, (found.annotations or {}).get(GENERATION), digest
-    census = censuses.pop(key, None)  # The census stays out if the update fails halfway.
+    census = censuses.pop(key, None)  # If the update fails halfway, the census is not put back.
     if census is None or census.version != version:
         census = Census(version)
     census.update(views, found, digest, now)

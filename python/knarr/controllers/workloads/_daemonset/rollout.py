@@ -14,7 +14,7 @@ from typing import NamedTuple, TypeAlias
 from knarr.controllers._pods import resolve_percentage
 from knarr.controllers.workloads._daemonset.nodes import GENERATION, POD_GENERATION, REVISION, DaemonSet, Pod
 
-#: A node's new pod and its old one. None if it has several of either, because the surplus is deleted first.
+#: A node's new pod and its old pod. None if the node has several of either, because the surplus is deleted first.
 PodPair: TypeAlias = tuple[Pod | None, Pod | None] | None
 
 

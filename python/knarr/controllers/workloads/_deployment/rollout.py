@@ -174,8 +174,11 @@ def find_new_replica_set(deployment: Deployment, sets: list[ReplicaSet]) -> Repl
 def annotation_changes(
     deployment: Deployment, current: dict[str, str], revision: int, *, exists: bool
 ) -> dict[str, str | None]:
-    """The changes to the new set's annotations (None: remove). An existing set keeps its own ones, such as kubectl's
-    change-cause. Its revision can only increase, and the previous one is added to its history."""
+    """The changes to the new set's annotations (None: remove).
+
+    An existing set keeps its own annotations, such as kubectl's change-cause. Its revision can only increase, and the
+    previous one is added to its history.
+    """
     change: dict[str, str | None] = {}
     for key, value in (deployment.annotations or {}).items():
         if key not in _NOT_COPIED and current.get(key) != value:
@@ -201,7 +204,7 @@ def size_annotations(deployment: Deployment) -> dict[str, str]:
 
 
 def new_set_size(deployment: Deployment, current: int, total: int) -> int:
-    """The maximum size of the new set. current: its size; total: that of all sets."""
+    """The maximum size of the new set. current: its size; total: the size of all sets."""
     if not deployment.rolling:
         return deployment.replicas
     room = deployment.replicas + rolling_update_limits(deployment)[0] - total

@@ -97,7 +97,7 @@ class PodDetail(ObjectRow):
 
 
 class PodFailure(ObjectRow):
-    """How a failed pod ended, for the policies that need it. Of other pods the view stores only `disrupted`."""
+    """How a failed pod ended, for the policies that need it. For other pods, the view stores only `disrupted`."""
 
     conditions: Annotated[list[dict[str, Any]] | None, "status[phase=Failed].conditions"]
     containers: Annotated[list[dict[str, Any]] | None, "status[phase=Failed].containerStatuses"]

@@ -201,7 +201,7 @@ def _has_former_owner(found: StatefulSet, member: Member, claim: Claim) -> bool:
 
 
 def _managed_claims(views: Views, found: StatefulSet, member: Member) -> list[Claim]:
-    """The claims whose owners may be changed. Those with a former owner are left to the garbage collector."""
+    """The claims whose owners may be changed. Claims with a former owner are left to the garbage collector."""
     return [claim for claim in _existing_claims(views, found, member) if not _has_former_owner(found, member, claim)]
 
 

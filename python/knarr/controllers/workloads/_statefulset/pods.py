@@ -121,7 +121,7 @@ def desired_and_surplus_members(
     by_ordinal = {ordinal: pod for pod in pods if (ordinal := ordinal_of(found, pod.name)) is not None}
     kept = found.partition
     if kept is None:
-        # A parallel set replaces unavailable old pods at once, so creating one would repeat forever.
+        # A parallel set replaces unavailable old pods at once, so creating an old pod would repeat forever.
         kept = int((found.status or {}).get("currentReplicas") or 0) if found.rolling and found.ordered else 0
 
     def member(ordinal: int) -> Member:

@@ -5,7 +5,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use knarr_value::{Value, json};
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 
-/// Maximum length of a token. One with hundreds of groups has about 20 kB.
+/// Maximum length of a token. A token with hundreds of groups has about 20 kB.
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 /// How far the provider's clock may be ahead, as in Kubernetes.
 const NOT_BEFORE_LEEWAY_SECONDS: i64 = 60;
