@@ -31,8 +31,7 @@ from knarr.network.attachments import LocalPod
 from knarr.network.elements import DesiredState, Elements
 from knarr.network.family import IPV4, IPV6, Family, family_of
 from knarr.network.linux import conntrack, kernel
-from knarr.network.nft import HINT, LOCK, Nft, NftError, Table
-from knarr.network.policy.link_local import PAST_THE_BRIDGE
+from knarr.network.nft import HINT, LOCK, PAST_THE_BRIDGE, Nft, NftError, Table
 from knarr.network.reconcile import reconcile
 from knarr.network.watches import RecordEvent, pod_warning
 

@@ -68,6 +68,9 @@ LOOPBACK_GUARD = """
 """
 """Drops pods' packets with loopback addresses, which the kernel accepts once portmap has set `route_localnet`
 (CVE-2020-8558). This comes before NAT, so it also covers a hostPort on 127.0.0.1. IPv6 has no such setting."""
+PAST_THE_BRIDGE = "ether daddr & ff:ff:ff:ff:ff:f0 == 01:80:c2:00:00:00"
+"""Matches the addresses that IEEE 802.1D reserves. A bridge leaves such a frame to the port on which it arrived, so the
+host receives it from the pod's veth, past all rules for the bridge. No ordinary IP packet has such an address."""
 
 _reserved_contexts: dict[int, ctypes.c_void_p] = {}  # by the inode of the network namespace
 

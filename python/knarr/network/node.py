@@ -135,6 +135,7 @@ class NodeNetwork:
             self._proxy.set_node,
             self._is_replaced,
             tables=tables,
+            bridge=config.bridge,
         )
         self.count_nodes = self._routes.count_nodes
         self._reachability = Reachability(

@@ -29,5 +29,5 @@ def remove_network() -> None:
     firewall.remove()
     routing.remove()
     with closing(Nft()) as nft:  # The guard stays for as long as the tunnel does.
-        TunnelGuardTable(nft).remove()
+        nft.remove(f"{TunnelGuardTable.family} {TunnelGuardTable.name}")
     ip("link", "del", LINK, tolerate="Cannot find device")

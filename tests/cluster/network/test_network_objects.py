@@ -178,7 +178,7 @@ def test_an_unusable_value_gets_an_event(
 @generated
 @given(addresses, ranges | st.just("10.244.9.0/24"))
 def test_any_node_leaves_the_routes_to_the_others(address: str, cidr: str) -> None:
-    routes = PodRoutes(Mock(), Mock(), "here", PODS, always_tunnel=False, tables=Nft())
+    routes = PodRoutes(Mock(), Mock(), "here", PODS, always_tunnel=False, tables=Nft(), bridge="knarr0")
     nodes = [("here", "192.0.2.1", "10.244.1.0/24"), ("bad", address, cidr), ("good", "192.0.2.2", "10.244.2.0/24")]
     for name, internal, pods in nodes:
         status = {"addresses": [{"type": "InternalIP", "address": internal}]}

@@ -254,9 +254,11 @@ async def test_the_loop_follows_nodes_and_ranges_and_loses_no_change_to_an_error
     seen = []
     host.set_route("10.244.1.0/24", ("192.0.2.2", 2, 107))
     api.add(node("here", "192.0.2.1", "10.244.0.0/24"), node("near", "192.0.2.2", "10.245.0.0/24"))
-    routes = PodRoutes(
-        api, api.events.append, "here", CLUSTER, False, lambda name, item: seen.append((name, bool(item))), tables=Nft()
-    )
+
+    def on_node(name, item):
+        seen.append((name, bool(item)))
+
+    routes = PodRoutes(api, api.events.append, "here", CLUSTER, False, on_node, tables=Nft(), bridge="knarr0")
     async with settled(asyncio.gather(routes.nodes.informer.run(), routes.run())):
         why = "there is no route to this node's pods: 10.245.0.0/24 is not a part of the cluster's pod range"
         assert api.messages == [("near", f"{why} {CLUSTER}")] and "namespace" not in api.events[0].regarding

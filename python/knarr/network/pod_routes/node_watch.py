@@ -39,11 +39,12 @@ class PodRoutes:
         is_replaced: Callable[[], bool] = bool,  # returns whether another pod network is in use
         *,
         tables: Nft,
+        bridge: str,
     ) -> None:
         self._on_node = on_node
         self._is_replaced = is_replaced
         self._router = Router(node, always_tunnel)
-        self._guard = TunnelGuardTable(tables)
+        self._guard = TunnelGuardTable(tables, bridge)
         self._cluster_cidr = cluster_cidr
         self._pending: dict[str, Peer | None] = {}
         self._names: set[str] = set()

@@ -2,7 +2,12 @@
 
 VXLAN has no authentication, and the kernel takes its packets on every link and address. So a packet must go from a
 node's address to this node's. A source address can be forged, so the packet must also come in on the link that has this
-node's address, or on the link that leads back to its source. Packets that the host only forwards are left alone.
+node's address, or on the link that leads back to its source. Packets that the host forwards for other
+hosts are left alone.
+
+A pod's packet would leave with its node's address, or with one that the pod has forged. So pods may send nothing to
+the tunnel's port on any node. These rules ignore the VXLAN id: with UDP_SEGMENT, many datagrams pass the rules as one
+packet, which shows only the header of the first.
 """
 
 from __future__ import annotations
@@ -11,16 +16,20 @@ from collections.abc import Collection
 from ipaddress import IPv4Address
 
 from knarr.network.elements import Elements
-from knarr.network.nft import Table
-from knarr.network.pod_routes.routes import VXLAN_ID, VXLAN_PORT
+from knarr.network.nft import PAST_THE_BRIDGE, Nft, Table
+from knarr.network.pod_routes.routes import TUNNEL, VXLAN_ID, VXLAN_PORT
 
 
 class TunnelGuardTable(Table):
     name = "knarr-tunnel"
-    _addresses: tuple[IPv4Address, Collection[IPv4Address]] | None = None
+
+    def __init__(self, nft: Nft, bridge: str) -> None:
+        super().__init__(nft)
+        self._bridge = bridge
+        self._addresses: tuple[IPv4Address, Collection[IPv4Address]] | None = None
 
     def base(self) -> list[str]:
-        # Older kernels look up the way back only in this hook.
+        # Older kernels look up the way back only in the hook prerouting.
         return self.replacement(f"""
     set own {{ type ipv4_addr; }}
     set nodes {{ type ipv4_addr; }}
@@ -34,6 +43,15 @@ class TunnelGuardTable(Table):
     chain prerouting {{
         type filter hook prerouting priority filter;
         udp dport {VXLAN_PORT} @th,96,24 {VXLAN_ID} fib daddr type != unicast goto to_tunnel
+    }}
+    chain input {{
+        type filter hook input priority filter;
+        udp dport {VXLAN_PORT} iifname {{ "{self._bridge}", "{TUNNEL}" }} drop
+        udp dport {VXLAN_PORT} {PAST_THE_BRIDGE} drop
+    }}
+    chain forward {{
+        type filter hook forward priority filter;
+        udp dport {VXLAN_PORT} iifname "{self._bridge}" ip daddr @nodes drop
     }}
 """)
 

@@ -10,15 +10,12 @@ from __future__ import annotations
 from knarr.network.elements import Elements
 from knarr.network.family import IPV6
 from knarr.network.linux import kernel
-from knarr.network.nft import FamilyTable, Nft
+from knarr.network.nft import PAST_THE_BRIDGE, FamilyTable, Nft
 
 DISCOVERY = "nd-neighbor-solicit, nd-neighbor-advert"
 GROUP_REPORTS = "mld-listener-report, mld-listener-done, mld2-listener-report"
 """A bridge that has a multicast querier learns from these which ports need a solicitation."""
 ROUTER_MESSAGES = "nd-router-advert, nd-redirect, mld-listener-query"
-PAST_THE_BRIDGE = "ether daddr & ff:ff:ff:ff:ff:f0 == 01:80:c2:00:00:00"
-"""Matches the addresses that IEEE 802.1D reserves. A bridge leaves such a frame to the port on which it arrived, so the
-host receives it from the pod's veth, past all rules for the bridge. No ordinary IP packet has such an address."""
 
 
 class LinkLocalTable(FamilyTable):

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from knarr.network.family import IPV4
-from knarr.network.nft import FamilyTable
+from knarr.network.nft import PAST_THE_BRIDGE, FamilyTable
 from knarr.network.pod_routes.routes import VXLAN_ID, VXLAN_PORT
-from knarr.network.policy.link_local import DISCOVERY, PAST_THE_BRIDGE
+from knarr.network.policy.link_local import DISCOVERY
 from knarr.network.policy.policies import named_port_key
 
 
