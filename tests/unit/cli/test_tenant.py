@@ -155,8 +155,8 @@ def test_only_harmless_pods_are_accepted(alice, spec, expected):
         (resources.SERVICES, {"ports": [{"port": 80}], "type": "LoadBalancer"}, "services.loadbalancers"),
         (resources.PERSISTENT_VOLUME_CLAIMS, claim("nfs"), None),
         (resources.PERSISTENT_VOLUME_CLAIMS, claim("nfs", "11Gi"), "requests.storage"),
-        (resources.PERSISTENT_VOLUME_CLAIMS, claim("local-path"), "local-path.storageclass"),
-        (resources.PERSISTENT_VOLUME_CLAIMS, claim("scratch"), "scratch.storageclass"),
+        (resources.PERSISTENT_VOLUME_CLAIMS, claim("local-path"), "--local-volumes"),
+        (resources.PERSISTENT_VOLUME_CLAIMS, claim("scratch"), "--local-volumes"),
         (resources.INGRESSES, {"rules": [{"host": "safe.test"}]}, None),
         (resources.INGRESSES, {"rules": [{"host": "other.test"}]}, "other.test"),
     ],
@@ -164,6 +164,23 @@ def test_only_harmless_pods_are_accepted(alice, spec, expected):
 def test_ports_claims_and_hosts_must_be_granted(alice, resource, spec, expected):
     refusal = alice.refusal(resource, "safe", spec=spec)
     assert expected in refusal if expected else not refusal
+
+
+def test_a_later_class_of_local_volumes_is_refused_too(admin, alice):
+    claims = resources.PERSISTENT_VOLUME_CLAIMS
+    alice.create(claims, "safe", "earlier", spec=claim("later"))
+    admin.create(resources.STORAGE_CLASSES, "", "later", provisioner="knarr.dev/local-path")
+    eventually(lambda: "--local-volumes" in alice.refusal(claims, "safe", spec=claim("later")))
+    annotated = {"name": "trial", "annotations": {"volume.beta.kubernetes.io/storage-class": "later"}}
+    assert "--local-volumes" in alice.refusal(claims, "safe", metadata=annotated, spec=claim(None))
+    finish(alice.client.patch(claims, "earlier", {"metadata": {"labels": {"a": "b"}}}, "safe"))
+    finish(alice.client.delete(claims, "earlier", "safe"))
+
+
+@pytest.mark.parametrize(("flags", "warns"), [((), False), (("--user=ann",), True), (("--group=all",), True)])
+def test_manifests_that_give_access_come_with_a_warning(flags, warns):
+    done = CliRunner().invoke(root, ["tenant", "lab", "-o", "yaml", *flags], catch_exceptions=False)
+    assert ("`knarr tenant lab`" in done.stderr) == warns and "warning" not in done.stdout
 
 
 def test_a_pod_cannot_gain_a_toleration_later(alice):
@@ -340,7 +357,7 @@ def test_the_commands_of_the_manual_work(knarr_cluster, admin, tmp_path):
     assert "the group students" in tenant(knarr_cluster, "lab")
 
 
-@pytest.mark.parametrize("name", ["safe", "safe.claims"])
+@pytest.mark.parametrize("name", ["safe", "safe.claims", "safe.volumes"])
 def test_the_policy_has_no_type_errors(admin, alice, name):
     policy = functools.partial(admin.get, resources.VALIDATING_ADMISSION_POLICIES, f"{NAME}-{name}")
     eventually(lambda: policy().get("status", {}).get("observedGeneration"))

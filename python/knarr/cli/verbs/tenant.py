@@ -14,6 +14,10 @@ from knarr.cluster.tenants.settings import LEVELS, Tenant, check_namespace, pars
 _Function = Callable[..., Any]
 _DEFAULTS = Tenant("")
 _PROBLEMS_SHOWN_MAX = 20
+_UNCHECKED = (
+    "warning: these manifests give access, but the namespace has not been checked\n"
+    "hint: first apply them without --user and --group, and run `knarr tenant {}`"
+)
 
 
 def _quota_option(name: str, text: str) -> Callable[[_Function], _Function]:
@@ -53,7 +57,10 @@ def command(namespace: str, output: str | None, **flags: Any) -> None:
     check_namespace(namespace)
     changes = parse_changes(flags)
     if output:
-        click.echo("---\n".join(map(yaml_dump, all_objects(Tenant(namespace, **changes)))), nl=False)
+        tenant = Tenant(namespace, **changes)
+        if tenant.users or tenant.groups:
+            click.echo(_UNCHECKED.format(namespace), err=True)
+        click.echo("---\n".join(map(yaml_dump, all_objects(tenant))), nl=False)
     else:
         click.echo(_summary(_install(namespace, changes)))
 

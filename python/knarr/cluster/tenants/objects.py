@@ -12,6 +12,7 @@ from knarr.client.protocol import Resource
 from knarr.client.resources import (
     LIMIT_RANGES,
     NAMESPACES,
+    PERSISTENT_VOLUME_CLAIMS,
     PODS,
     RESOURCE_CLAIMS,
     RESOURCE_QUOTAS,
@@ -23,6 +24,7 @@ from knarr.client.resources import (
 from knarr.cluster.ingress.settings import GATEWAYS
 from knarr.cluster.tenants.settings import NAME, OPTIONS, POD_SECURITY, Tenant
 from knarr.conventions.resource_claims import FINALIZER
+from knarr.conventions.volume_backups import PROVISIONED_BY
 from knarr.kits.objects import Object
 from knarr.kits.text.quantity import quantity
 
@@ -106,7 +108,32 @@ def policies(tenant: Tenant) -> list[Object]:
     of_pods, binding = _policy(name, tenant, PODS, _POD_RULES)
     of_pods["spec"]["paramKind"] = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass"}
     binding["spec"]["paramRef"] = {"selector": {}, "parameterNotFoundAction": "Deny"}
-    return [*_policy(f"{name}.claims", tenant, RESOURCE_CLAIMS, _CLAIM_RULES), of_pods, binding]
+    of_claims = _policy(f"{name}.claims", tenant, RESOURCE_CLAIMS, _CLAIM_RULES)
+    return [*of_claims, *_volume_policy(f"{name}.volumes", tenant), of_pods, binding]
+
+
+def _volume_policy(name: str, tenant: Tenant) -> list[Object]:
+    """A policy against claims of local volumes. Unlike the quota, it also covers the StorageClasses that come later.
+
+    It exists even if such claims are allowed, so that applying a tenant's objects replaces the stricter version.
+    """
+    expression = (
+        f"params.provisioner != '{PROVISIONED_BY[1]}' || {_storage_class('object')} != params.metadata.name"
+        f" || (oldObject != null && {_storage_class('oldObject')} == params.metadata.name)"
+    )
+    message = "a tenant's claim may not use local-path or a class like it, except with --local-volumes"
+    policy, binding = _policy(
+        name, tenant, PERSISTENT_VOLUME_CLAIMS, {message: "true" if tenant.local_volumes else expression}
+    )
+    policy["spec"]["paramKind"] = {"apiVersion": "storage.k8s.io/v1", "kind": "StorageClass"}
+    binding["spec"]["paramRef"] = {"selector": {}, "parameterNotFoundAction": "Allow"}
+    return [policy, binding]
+
+
+def _storage_class(claim: str) -> str:
+    """The expression for a claim's class. The deprecated annotation overrides the field."""
+    annotation = f"{claim}.metadata.?annotations[?'volume.beta.kubernetes.io/storage-class']"
+    return f"{annotation}.orValue({claim}.spec.?storageClassName.orValue(''))"
 
 
 def _policy(name: str, tenant: Tenant, resource: Resource, rules: Mapping[str, str]) -> list[Object]:
