@@ -96,10 +96,11 @@ class AdmissionManifests:
         """Load changed files once two polls agree. A half-written file could be valid, and lift a policy."""
         files = read_directory(self._directories[plugin])
         previous, self._polled_digests[plugin] = self._polled_digests.get(plugin), digest(files)
+        # Unchanged files are checked too: a start loads them in any case, so that an upgrade stops no cluster.
+        for name in ("", *(Path(path).name for path in files)):
+            if exposure := find_exposure(Path(self._directories[plugin]), name):
+                raise ValueError(exposure)
         if previous == self._polled_digests[plugin] != self._loaded_digests[plugin]:
-            for name in ("", *(Path(path).name for path in files)):
-                if exposure := find_exposure(Path(self._directories[plugin]), name):
-                    raise ValueError(exposure)
             for path in self._filled_files[plugin]:
                 if files.get(path) == b"":  # A slow program or a full disk leaves it so.
                     raise ValueError(f"{path} has become empty; to lift its policies, delete it")

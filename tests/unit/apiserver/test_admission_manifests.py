@@ -114,15 +114,18 @@ def test_a_directory_that_others_may_write_to_is_reported_and_not_reloaded(maste
     assert exposed_files.warnings(config) == []
     (master.root / VALIDATING).chmod(0o777)
     try:
-        write(master.root / VALIDATING, policy(), BINDING)
         eventually(lambda: "every user may write" in "".join(errors()))
+        write(master.root / VALIDATING, policy(), BINDING)
+        for _ in range(2):  # Two polls must agree on a change.
+            with pytest.raises(ValueError, match="every user may write"):
+                master.server._context.admission_manifests._poll(VALIDATING)
         assert master.differences() == [f"{VALIDATING} manifests"]
         (warning,) = exposed_files.warnings(config)
         assert warning.startswith(f"{master.root / VALIDATING} is not protected: every user may write")
     finally:
         write(master.root / VALIDATING)
-        eventually(lambda: not errors())
         (master.root / VALIDATING).chmod(0o755)
+        eventually(lambda: not errors())
 
 
 def test_a_policy_follows_its_file_and_survives_a_mistake(master: Master) -> None:
