@@ -69,6 +69,7 @@ def test_the_manuals_example_converts_and_keeps_its_password_in_secrets(tmp_path
     done = knarr_compose(write_files(tmp_path, {"compose.yaml": example, ".env": 'PASSWORD="two words"'}), "convert")
     objects = yaml_load_all(done.out)
     assert {each["kind"] for each in objects if "two words" in str(each)} == {"Secret"}, done.err
+    assert "the output has Secrets with their values" in done.err
     workloads = {each["metadata"]["name"]: each["kind"] for each in objects if "template" in each.get("spec", ())}
     assert workloads == {"db": "Deployment", "migrate": "Job", "web": "Deployment"}
     assert "shop.example.com" in done.out

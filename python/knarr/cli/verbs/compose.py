@@ -135,13 +135,15 @@ def convert_(given: tuple[Selection, str]) -> None:
 
     The Secrets in the output contain the values from .env."""
     from knarr.cli.client_setup import use_utf8_output
+    from knarr.cli.compose.printed_values import warnings_of_values
     from knarr.compose.convert import convert, manifests
     from knarr.compose.reader import read_project
     from knarr.compose.service import Target
 
     selection, namespace = given
-    application = convert(read_project(selection), Target())
-    for warning in application.warnings:
+    project = read_project(selection)
+    application = convert(project, Target())
+    for warning in (*application.warnings, *warnings_of_values(project, application.objects())):
         warn(warning)
     use_utf8_output()
     click.echo(manifests(application, namespace), nl=False)
