@@ -97,10 +97,17 @@ def test_an_external_ipv6_address_takes_no_port_of_another(address, port, proble
     [("", {HERE, LINK_LOCAL}), ("::", {HERE, LINK_LOCAL}), ("FD00:0::01", {HERE}), ("192.0.2.1", set())],
 )
 async def test_a_host_port_takes_no_port_of_the_host_however_its_address_is_written(host, host_ip, protected):
-    scan = await HostScanner(host_ports=lambda: {Socket(host_ip, "tcp", 22): pod("p", "10.244.0.7")[1]}).scan(False)
+    scanner = HostScanner(host_ports=lambda: {Socket(host_ip, "tcp", 22): pod("p", "10.244.0.7")[1]})
+    scan = await scanner.scan(False, FAMILIES)
     state = node_with(host_ports=scan.host_ports)
     assert keys(state, IPV6, "host_owned") == {f"{address} . tcp . 22" for address in protected}
     assert not IPV6.select(keys(state, IPV4, "host_owned"))
+
+
+@pytest.mark.parametrize(("host_ip", "count"), [("::", 0), ("fd00::1", 0), ("0.0.0.0", 1), ("", 1)])
+async def test_without_ipv6_a_host_port_on_an_ipv6_address_takes_no_port(host, host_ip, count):
+    scanner = HostScanner(host_ports=lambda: {Socket(host_ip, "tcp", 30080): pod("p", "10.244.0.7")[1]})
+    assert len((await scanner.scan(True, (IPV4,))).host_ports) == count
 
 
 def test_a_health_check_counts_the_endpoints_of_each_family():

@@ -9,7 +9,7 @@ from contextlib import suppress
 
 from knarr.kits.objects import Object
 from knarr.network.dns import LISTEN_PORTS
-from knarr.network.family import IPV4, IPV6, Family
+from knarr.network.family import IPV4, IPV6, Family, family_of
 from knarr.network.linux.listeners import Socket, listeners, local_addresses
 from knarr.network.pod_routes.routes import VXLAN_PORT
 from knarr.network.service_proxy.health import PROXY_PORT, STATUS_PORT
@@ -71,18 +71,22 @@ class HostScanner:
                     log.warning("could not resolve a server's name: name=%s error=%s", name, error)
             await asyncio.sleep(RESOLVE_SECONDS)
 
-    def _read_host_ports(self) -> None:
+    def _read_host_ports(self, families: Sequence[Family]) -> None:
         self._pods = {}
         self._unusable = {}
         for host_port, pod in self._host_ports().items():
             try:
-                self._pods[_normalize(host_port)] = pod
+                normalized = _normalize(host_port)
             except ValueError:
                 self._unusable[host_port] = pod
+                continue
+            # Without IPv6, a hostIP such as `::` takes no port at all.
+            if not host_port.address or family_of(canonical_address(host_port.address)) in families:
+                self._pods[normalized] = pod
 
     async def scan(self, has_claims: bool, families: Sequence[Family] = (IPV4,)) -> HostScan:
         """Read the host's ports. has_claims: some Service has a node port or external address. Raises OSError."""
-        self._read_host_ports()
+        self._read_host_ports(families)
         servers = frozenset(
             Socket(address, "tcp", port) for host, port in self._servers for address in self._addresses.get(host, ())
         )
