@@ -6,7 +6,8 @@ import logging
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from knarr.conventions.ipv6 import READY, SUPPORT
+from knarr.conventions.ipv6 import READY, SUPPORT, node_addresses
+from knarr.kits.objects import Object
 from knarr.network.family import IPV4, IPV6
 from knarr.network.linux import ipv6
 
@@ -27,13 +28,13 @@ class NodeAddresses:
         self.ipv6_problem = ""
         self.listeners: list[Callable[[], None]] = []
 
-    def refresh(self, pod_cidrs: Sequence[str]) -> None:
+    def refresh(self, pod_cidrs: Sequence[str], node: Object) -> None:
         """Read the host's addresses again. An IPv6 address counts only once its Node has an IPv6 range."""
         config = self._config
         try:
             if config.real:
                 self.ipv6_problem = ipv6.why_unsupported(config.node_ip, bool(config.cri_endpoint))
-            address = self._ipv6_address() if IPV6.select(self.usable(pod_cidrs)) else ""
+            address = self._ipv6_address(node) if IPV6.select(self.usable(pod_cidrs)) else ""
         except OSError as error:
             log.warning("could not read the host's IPv6 settings", extra={"error": error})
             return
@@ -42,11 +43,12 @@ class NodeAddresses:
             for listener in self.listeners:
                 listener()
 
-    def _ipv6_address(self) -> str:
+    def _ipv6_address(self, node: Object) -> str:
         config = self._config
         if config.node_ipv6 or not config.real:
             return config.node_ipv6
-        return ipv6.detect_address(config.node_ip, current=self.ips[-1])
+        known = self.ips[1:] or node_addresses(node)  # After a restart, only the Node has the address.
+        return ipv6.detect_address(config.node_ip, current=str(known[0]) if known else "")
 
     def usable(self, pod_cidrs: Sequence[str]) -> tuple[str, ...]:
         """The ranges that pods can have addresses from. A host that loses IPv6 goes on with IPv4."""

@@ -338,7 +338,7 @@ class NodeStatus:
 
     def _refresh_addresses(self) -> None:
         ranges = self.pod_ranges()
-        self.addresses.refresh(ranges)
+        self.addresses.refresh(ranges, self.node)
         lost = f"new pods get no IPv6 address: {self.addresses.ipv6_problem}"
         self.health.set("ipv6", None if self.addresses.usable(ranges) == ranges else TaskFailure(lost, critical=False))
 

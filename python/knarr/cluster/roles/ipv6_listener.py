@@ -11,6 +11,7 @@ from knarr.cluster.pki.prepare import ensure_certificates, lock_directory
 from knarr.cluster.refusal import Refusal
 from knarr.conventions import ipv6
 from knarr.errors import StatusError
+from knarr.kits.objects import Object
 
 log = logging.getLogger(__name__)
 
@@ -42,16 +43,24 @@ class Ipv6Listener:
             return ""
         from knarr.network.linux.ipv6 import detect_address
 
-        return detect_address(self._config.node_ip, self._address)
+        return detect_address(self._config.node_ip, self._address or self._address_of_node())
+
+    def _address_of_node(self) -> str:
+        """The address in this host's Node, which the agent keeps through a restart."""
+        return next(map(str, ipv6.node_addresses(self._find("nodes", self._config.node_name))), "")
 
     def _has_ipv6(self) -> bool:
+        system = self._find("namespaces", "kube-system")
+        return bool(system and ipv6.pod_ranges(system))
+
+    def _find(self, plural: str, name: str) -> Object:
         try:
-            system = self._server.local.request("get", "", "v1", "namespaces", "", "kube-system", query=ANY_REVISION)
+            found: Object = self._server.local.request("get", "", "v1", plural, "", name, query=ANY_REVISION)
         except StatusError as error:
             if error.code in (404, 503):  # This master has not caught up yet.
-                return False
+                return {}
             raise
-        return bool(ipv6.pod_ranges(system))
+        return found
 
     def _serve(self, address: str) -> None:
         paths = self._config.paths

@@ -348,6 +348,19 @@ async def test_the_last_link_stays_until_it_is_read_and_loaded_images_are_report
 
 
 @on_jumping_clock
+async def test_a_node_keeps_its_ipv6_address_through_a_restart(scene, monkeypatch):
+    host = SimpleNamespace(why_unsupported=lambda *_: "", detect_address=lambda _, current: current or "2001:db8::1")
+    monkeypatch.setattr(addresses, "ipv6", host)
+    await scene.start(pod_cidr="").register()
+    published = [*scene.node["status"]["addresses"], {"type": "InternalIP", "address": "2001:db8::2"}]
+    scene.edit({"spec": {"podCIDRs": [RANGE, "fd00::/64"]}, "status": {"addresses": published}})
+    node = scene.start(pod_cidr="")
+    await node.register()
+    await node.report_first_status()
+    assert node.addresses.ips[1:] == ("2001:db8::2",)
+
+
+@on_jumping_clock
 async def test_a_node_reports_ipv6_once_it_has_such_a_range_and_goes_on_without(scene, monkeypatch):
     host = SimpleNamespace(why_unsupported=lambda *_: "", detect_address=lambda *_, **__: "2001:db8::1")
     monkeypatch.setattr(addresses, "ipv6", host)

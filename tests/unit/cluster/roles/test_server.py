@@ -243,6 +243,13 @@ def test_the_ipv6_address_is_served_once_the_cluster_has_ipv6_and_follows_the_ho
     assert parts.issue.call_count == 4
     assert "fd00::1" in master_certificate_specs(config)[0].names
 
+    monkeypatch.setattr("knarr.network.linux.ipv6.detect_address", lambda _, current: current or "fd00::3")
+    parts.gateway.serve.side_effect = None
+    node = {"status": {"addresses": [{"type": "InternalIP", "address": "fd00::1"}]}}
+    parts.local.request = lambda *given, **_: node if "nodes" in given else system
+    ipv6_listener.Ipv6Listener(config, parts).follow()  # A restart keeps the address.
+    assert parts.gateway.serve.call_count == 4 and parts.gateway.serve.call_args.args[0] == "fd00::1"
+
 
 @pytest.mark.parametrize(("length", "settings"), [(4, {}), (5, ETCD)])
 def test_the_controllers_metrics_count_only_if_they_are_whole(tmp_path, monkeypatch, length, settings):
