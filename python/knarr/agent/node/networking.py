@@ -10,10 +10,11 @@ from knarr.conventions.faults import FaultType
 from knarr.conventions.node_reports import Fields
 from knarr.network.linux.listeners import Socket
 from knarr.network.node import LocalPod, NetworkConfig, NetworkError, NodeNetwork
+from knarr.network.policy.enforcer import UnknownAttachment
 
 from ..config import AgentConfig
 from ..events import NodeRecorder
-from ..pods.container_start import StartFailed
+from ..pods.container_start import SandboxUnusable, StartFailed
 from ..pods.status import CREATING
 from ..pods.worker import PodWorker
 
@@ -104,7 +105,8 @@ class Networking:
             await self._network.secure_pod(uid, new=not self._workers[uid].containers)
         except NetworkError as error:
             self._recorder.pod(self._workers[uid].pod, "Warning", "NetworkNotReady", str(error))
-            raise StartFailed(CREATING, str(error)) from None
+            failure = SandboxUnusable if isinstance(error, UnknownAttachment) else StartFailed
+            raise failure(CREATING, str(error)) from None
 
 
 def _plain(worker: PodWorker) -> dict[str, Any]:

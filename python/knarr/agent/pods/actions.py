@@ -20,7 +20,7 @@ from ..volumes import in_disk_thread
 from ..volumes.handover import hand_over
 from . import interrupted
 from . import step as steps
-from .container_start import ContainerStarter, StartFailed, read_termination_message
+from .container_start import ContainerStarter, SandboxUnusable, StartFailed, read_termination_message
 from .observed import CrashBackoff, Failure, has_run
 from .pleg import EXIT_POLL_DELAYS
 from .podspec import cgroup, dns_warnings, every_container, target_of
@@ -252,6 +252,8 @@ class PodActions(PodState):
                 target=targets[0].id if targets else "",
             )
         except StartFailed as failed:
+            if isinstance(failed, SandboxUnusable):
+                await self._give_up_sandbox(sandbox)
             # On a restart, wait to see whether the sandbox died together with the container.
             if await self._sandbox_died(sandbox, EXIT_POLL_DELAYS if restarts else ()):
                 # This is not the container's fault: it is restarted immediately in the next sandbox.
@@ -285,6 +287,14 @@ class PodActions(PodState):
             except RuntimeCallError as error:
                 raise StartFailed("KillContainerError", str(error)) from None
             await self._refresh_container(container.id)
+
+    async def _give_up_sandbox(self, sandbox: Sandbox) -> None:
+        """Stop a sandbox, so that it is replaced. That would kill running containers, so these keep their sandbox.
+        One that never had a container stays too, because the next would fail in the same way."""
+        states = {each.state for each in self.containers.values() if each.sandbox_id == sandbox.id}
+        if states == {ContainerState.EXITED}:
+            with suppress(RuntimeCallError):  # The next start tries again.
+                await self._shared.runtime.stop_sandbox(sandbox.id)
 
     async def _sandbox_died(self, sandbox: Sandbox, delays: Sequence[float]) -> bool:
         """Whether the sandbox is gone or unready. Checks now, and again after each delay (in seconds)."""

@@ -63,6 +63,10 @@ class StartFailed(Exception):
         self.container_id = container_id  # "" if the container was not created
 
 
+class SandboxUnusable(StartFailed):
+    """No container can start in this sandbox, but it could in a new one."""
+
+
 class _PullNeeded(Exception):
     """The container's configuration has become valid, so its image must be the current one."""
 

@@ -48,6 +48,10 @@ class NetworkError(Exception):
     """A pod's network policies are not enforced yet, so its containers must not start."""
 
 
+class UnknownAttachment(NetworkError):
+    """The runtime has lost the sandbox's CNI result, so its port cannot be guarded. Only a new sandbox helps."""
+
+
 class Enforcer:
     """Enforces the policies for one node's pods."""
 
@@ -169,7 +173,8 @@ class Enforcer:
             del self._waiting[applied]
         unguarded = sandboxes - self._local.results().keys()
         if unguarded and self._own_network() and self.has_policies:
-            raise NetworkError("network policies cannot be enforced: the runtime has no CNI result for the sandbox")
+            reason = "the runtime has no CNI result for the sandbox; recreate the pod"
+            raise UnknownAttachment(f"network policies cannot be enforced: {reason}")
 
     async def _wait_for_policies(self, namespace: str, new: bool) -> None:
         """Wait until the policy watch has the namespace's policies. It may lag behind the pod watch, for example

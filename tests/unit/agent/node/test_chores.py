@@ -153,3 +153,6 @@ async def test_a_pod_starts_only_with_its_policies_and_its_host_ports_checked(tm
     with pytest.raises(networking.StartFailed):
         await connected.secure_pod("plain")
     assert steps == ["run", "ports", "secure", "secure", "event"]
+    steps.failures["secure"] = [networking.UnknownAttachment("no CNI result")]
+    with pytest.raises(networking.SandboxUnusable):
+        await connected.secure_pod("plain")

@@ -9,6 +9,7 @@ from knarr.agent.devices.allocations import Allocation, ContainerEdits
 from knarr.agent.devices.errors import AllocationFailed
 from knarr.agent.images.pull import ImageError
 from knarr.agent.pods import isolation
+from knarr.agent.pods.container_start import SandboxUnusable
 from knarr.agent.pods.env import ConfigError
 from knarr.agent.runtime import ContainerState, ExecResult, RuntimeCallError
 from knarr.agent.volumes import MountLost
@@ -459,3 +460,24 @@ async def test_a_restart_of_all_containers_includes_one_that_is_being_created(no
     await node.exit("c0", 42)
     await sleep(12)
     assert {name: each.attempt for name, each in node.runtime.running().items()} == {"c0": 1, "c1": 1}
+
+
+@simulated
+async def test_an_unusable_sandbox_is_replaced_once(node):
+    await node.run()
+    node.shared.secure_pod.side_effect = SandboxUnusable("ContainerCreating", "no CNI result")
+    await node.exit("c0", 1)
+    await sleep(120)
+    assert len(node.runtime.calls["run_sandbox"]) == 2 and waiting(node)[1] == "no CNI result"
+    node.shared.secure_pod.side_effect = None
+    await sleep(60)
+    assert "running" in node.container()["state"]
+
+
+@simulated
+async def test_an_unusable_sandbox_stays_while_a_container_runs_in_it(node):
+    await node.run({}, {})
+    node.shared.secure_pod.side_effect = SandboxUnusable("ContainerCreating", "no CNI result")
+    await node.exit("c0", 1)
+    await sleep(120)
+    assert len(node.runtime.calls["run_sandbox"]) == 1 and waiting(node)[1] == "no CNI result"
