@@ -1,4 +1,7 @@
-"""The masters' side of `conventions/image_space.py`: removes unused loaded images for nodes whose disks are short."""
+"""The masters' side of `conventions/image_space.py`: removes unused loaded images for nodes whose disks are short.
+
+The nodes may have the only copies. So the last build of each repository always stays, until `knarr image prune`.
+"""
 
 from __future__ import annotations
 
@@ -48,7 +51,7 @@ def _choose(unused: UnusedImages, node: Object) -> list[Entry]:
     if request is None or request.revision != unused.revision:  # Earlier removals may be enough.
         return []
     chosen, freed = [], 0
-    for entry, size in _sizes(node, (*unused.superseded, *unused.last_builds)).items():
+    for entry, size in _sizes(node, unused.superseded).items():
         if freed >= request.size:
             break
         chosen.append(entry)
@@ -68,6 +71,6 @@ def _record_removal(recorder: Recorder, node: Object, images: Sequence[Entry]) -
     name = node["metadata"]["name"]
     for entry in images:
         log.warning("removed an unused loaded image from the cluster", extra={"image": entry.name, "node": name})
-    text = "The disk is nearly full, so loaded images that no workload names were removed from all nodes: "
+    text = "The disk is nearly full, so earlier builds that no workload names were removed from all nodes: "
     regarding = {"kind": "Node", "apiVersion": "v1", "name": name, "uid": node["metadata"]["uid"]}
     recorder.record(Event(regarding, "LoadedImagesRemoved", text + ", ".join(each.name for each in images), "Warning"))

@@ -1,35 +1,38 @@
 """Finds the loaded images that no workload names, and takes them off the cluster's list. The nodes then delete them.
 
 A loaded image may exist nowhere else. So every pod template counts, also that of a workload without pods or of a kept
-revision, and nothing is removed unless all of them could be read.
+revision, and so does every custom resource. Nothing is removed unless all of them could be read.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import AsyncIterator, Collection, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any, Final
 
 from knarr.agent.images.sync import LIST, LOADED_PREFIX, NAMESPACE, Entry, entries, load_times
-from knarr.client import HttpClient, NotFound, resources
+from knarr.client import ApiError, HttpClient, NotFound, resources
 from knarr.client.pages import list_objects
-from knarr.client.protocol import Object
+from knarr.client.protocol import Object, Resource
 from knarr.client.workload_resources import workload_resources
 from knarr.cluster.image_users import repository_of
 from knarr.cluster.ingress.settings import IMAGE as INGRESS_IMAGE
 from knarr.containerd import full_name
 from knarr.conventions.loaded_images import pinned_name
+from knarr.kits.objects import at, name_of, namespace_of
 from knarr.kits.text.timestamps import seconds_or_zero
 
 NEW_SECONDS: Final = 900.0
-"""How long the last build of a repository has to get deployed, before a short disk may cost it."""
+"""How long the last build of a repository has to get deployed, before a list that is too long may cost it."""
 _WORKLOADS: Final = (  # Pods come first: they are many, and the templates should be read just before the removal.
     resources.PODS,
     resources.POD_TEMPLATES,
     resources.CONTROLLER_REVISIONS,
     *reversed(workload_resources()),
 )
+_WORD: Final = re.compile(r"[\w./:@-]+")
 
 
 @dataclass(frozen=True)
@@ -53,27 +56,50 @@ async def find(client: HttpClient, now: float) -> UnusedImages:
         image_list = await client.get(resources.CONFIG_MAPS, LIST, NAMESPACE)
     except NotFound:
         return UnusedImages()
-    named = {reference async for _, references in _workloads(client) for reference in references}
+    named: set[str] = set()
+    for resource in (*await _custom_resources(client), *_WORKLOADS):
+        async for _, references in _users(client, resource):
+            named |= references
     return classify(image_list, named, now)
 
 
 async def users_of(client: HttpClient, images: Collection[Entry]) -> dict[Entry, list[str]]:
     """For each image that is in use, the kind and name of each user; workloads come first. Raises ApiError."""
     users: dict[Entry, list[str]] = {}
-    async for title, references in _workloads(client):
-        names, digests = _names_and_digests(references)
-        for entry in images:
-            if entry.name in names or entry.digest in digests:
-                users.setdefault(entry, []).append(title)
+
+    async def add_users(resource: Resource) -> None:
+        async for title, references in _users(client, resource):
+            names, digests = _names_and_digests(references)
+            for entry in images:
+                if entry.name in names or entry.digest in digests:
+                    users.setdefault(entry, []).append(title)
+
+    for resource in await _custom_resources(client):
+        with suppress(ApiError):  # A broken conversion webhook must not prevent a removal by name.
+            await add_users(resource)
+    for resource in _WORKLOADS:
+        await add_users(resource)
     return {entry: titles[::-1] for entry, titles in users.items()}
 
 
-async def _workloads(client: HttpClient) -> AsyncIterator[tuple[str, set[str]]]:
-    """The kind and name of whatever can start a pod, with the images that it names."""
-    for resource in _WORKLOADS:
-        async for item in list_objects(client, resource):
-            title = f"{resource.kind} {item['metadata']['namespace']}/{item['metadata']['name']}"
-            yield title, set(_image_references([item.get(part) for part in ("spec", "template", "data")]))
+async def _custom_resources(client: HttpClient) -> list[Resource]:
+    """The served custom kinds. The version that is stored comes first, because it needs no conversion."""
+    found = []
+    async for definition in list_objects(client, resources.CUSTOM_RESOURCE_DEFINITIONS):
+        spec = definition["spec"]
+        versions = sorted((each for each in spec["versions"] if each["served"]), key=lambda each: not each["storage"])
+        if versions and at(definition, "status", "acceptedNames", "kind"):
+            names, is_namespaced = spec["names"], spec["scope"] == "Namespaced"
+            found.append(Resource(spec["group"], versions[0]["name"], names["plural"], names["kind"], is_namespaced))
+    return found
+
+
+async def _users(client: HttpClient, resource: Resource) -> AsyncIterator[tuple[str, set[str]]]:
+    """The kind and name of each object, with the images that it may name."""
+    async for item in list_objects(client, resource):
+        name = "/".join(filter(None, (namespace_of(item), name_of(item))))
+        parts = [value for key, value in item.items() if key not in ("metadata", "status")]
+        yield f"{resource.kind} {name}", set(_image_references(parts))
 
 
 def _names_and_digests(references: Collection[str]) -> tuple[set[str], set[str]]:
@@ -117,8 +143,13 @@ async def remove(client: HttpClient, unused: UnusedImages, chosen: Sequence[Entr
 
 
 def _image_references(value: Any) -> Iterator[str]:
-    """The images of all containers and volumes, at any depth: a ControllerRevision can have any shape."""
-    if isinstance(value, list):
+    """The images of all containers and volumes, at any depth, and all words that may be an image with a tag.
+
+    An operator can take its images from any field of a custom resource, or from a variable or an argument.
+    """
+    if isinstance(value, str) and ":" in value:
+        yield from (word for word in _WORD.findall(value) if ":" in word)
+    elif isinstance(value, list):
         for each in value:
             yield from _image_references(each)
     elif isinstance(value, Mapping):

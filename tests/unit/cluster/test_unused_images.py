@@ -1,5 +1,5 @@
-"""Goal: a short disk costs only loaded images that nothing names, the oldest first, and no more than it must. Method: a
-real API server with workloads, and a node whose disk holds nothing but the images of the list."""
+"""Goal: a short disk costs only earlier builds that nothing names, the oldest first, and no more than it must. Method:
+a real API server with workloads, and a node whose disk holds nothing but the images of the list."""
 
 from __future__ import annotations
 
@@ -17,6 +17,8 @@ from knarr.client.events import Recorder
 from knarr.client.informer import ObjectSink
 from knarr.cluster import image_collector, images, unused_images
 from knarr.cluster.ingress.settings import IMAGE
+from knarr.cluster.manifests.apply import apply_files
+from knarr.cluster.manifests.reader import Manifest
 from knarr.cluster.roles import admin_tasks
 from knarr.conventions.image_space import REQUEST_LABEL, SpaceRequest
 from knarr.conventions.loaded_images import pinned_name
@@ -124,6 +126,24 @@ async def test_whatever_can_start_a_pod_keeps_its_images(client):
     assert len((await images.read_image_list(client))["metadata"]["annotations"]) == len(used)
 
 
+async def test_a_custom_resource_a_variable_and_an_argument_keep_their_images(client):
+    version = {"name": "v1", "served": True, "storage": True}
+    version["schema"] = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+    spec = {"group": "example.com", "scope": "Cluster", "names": {"plural": "dbs", "kind": "Db"}, "versions": [version]}
+    definition = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "spec": spec}
+    database = {"apiVersion": "example.com/v1", "kind": "Db", "spec": {"imageName": "r.io/custom:1"}}
+    named = (definition | {"metadata": {"name": "dbs.example.com"}}, database | {"metadata": {"name": "a"}})
+    assert not await apply_files(client, [list(map(Manifest, named))], "test")
+    container = {"name": "c", "image": "operator", "args": ["--helper=r.io/argument:1"]}
+    container["env"] = [{"name": "WORKER", "value": "r.io/variable:1"}]
+    template = {"metadata": {"name": "operator"}, "template": {"spec": {"containers": [container]}}}
+    await client.create(resources.POD_TEMPLATES, template, "default")
+    loaded = [entry(name) for name in ("custom:1", "argument:1", "variable:1", "custom:10")]
+    await images.patch_image_list(client, {each.key: each.text() for each in loaded})
+    assert names((await unused_images.find(client, time.time())).all) == ["custom:10"]
+    assert await unused_images.users_of(client, loaded[:1]) == {loaded[0]: ["Db a"]}
+
+
 async def test_removing_an_image_that_is_in_use_warns(client, server, monkeypatch):
     monkeypatch.setattr(images, "admin_client", lambda _: HttpClient(load_kubeconfig(server.kubeconfig)))
     template = {"spec": {"containers": [{"name": "c", "image": "r.io/nightly:1"}]}}
@@ -200,7 +220,7 @@ async def test_a_node_gets_the_space_that_it_needs_and_reports_the_rest(client):
         assert requests.reclaim(lambda: True)
         await until(requests._attempt.done)
         assert not requests.reclaim(lambda: True)
-        assert await listed(client) == ["new:1"] and requests.describe_unused() == "10 B"
+        assert await listed(client) == ["new:1", "web:8"] and requests.describe_unused() == "20 B"
         events = (await client.list(resources.EVENTS, field_selector="reason=LoadedImagesRemoved"))["items"]
         assert any(event["message"].endswith(": r.io/web:1") for event in events)
     finally:
