@@ -81,7 +81,7 @@ class ProjectPlan:
         except Refusal as refusal:
             self.refusal = refusal
         self._up = Up(copy, prepared, self._request, output)
-        self._up.note_deleted_volumes(rehearsal.real)
+        self._up.note_earlier_data(rehearsal.real)
         self._up.rehearse(rehearsal)
 
     def describe(self, report: PlanReport) -> tuple[PlanReport, str]:

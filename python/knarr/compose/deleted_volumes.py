@@ -18,7 +18,7 @@ NAMESPACE_DELETED: Final = "it would start empty, because its namespace was dele
 def find(client: HttpClient, namespace: str, new_claims: Sequence[str]) -> list[str]:
     """The new claims that have a deleted volume in a node's bin. The client must be a blocking one."""
     try:
-        deleted = finish(Bins(client).deleted_claims(SEARCH_SECONDS)) if new_claims else set()
+        deleted = finish(Bins(client).deleted_claims(SEARCH_SECONDS)).names if new_claims else set()
     except ApiError:  # A tenant may not ask the nodes.
         return []
     return [name for name in new_claims if f"{namespace}/{name}" in deleted]

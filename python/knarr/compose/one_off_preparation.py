@@ -8,11 +8,11 @@ import re
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import PurePosixPath
-from typing import Any
+from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say
-from knarr.compose import checks, deleted_volumes, images
+from knarr.compose import checks, deleted_volumes, docker_volumes, images
 from knarr.compose.component import Component
 from knarr.compose.convert import convert
 from knarr.compose.image_versions import Images
@@ -23,6 +23,8 @@ from knarr.compose.target import examine
 from knarr.compose.waiting import Show
 from knarr.conventions.image_reports import ImageConfig
 from knarr.kits.objects import name_of
+
+_START_EMPTY: Final = "to start without that data, run `knarr compose up --accept data-hidden` first"
 
 
 @dataclass(frozen=True, slots=True)
@@ -108,8 +110,7 @@ def prepare(stored: Stored, project: Project, title: str, request: Request) -> t
     _set_built_image(stored, application.components, component, request)
     if not checks.has_namespace(stored):
         if names := deleted_volumes.find(stored.client, stored.namespace, list(map(name_of, application.claims))):
-            hint = "to start without that data, run `knarr compose up --accept data-hidden` first"
-            raise Refusal(f"the volume {names[0]}: {deleted_volumes.NAMESPACE_DELETED}", hint)
+            raise Refusal(f"the volume {names[0]}: {deleted_volumes.NAMESPACE_DELETED}", _START_EMPTY)
         checks.create_namespace(stored)
     placements = place(stored, application)
     if obstacle := placements.of[title].obstacle:
@@ -123,7 +124,11 @@ def prepare(stored: Stored, project: Project, title: str, request: Request) -> t
         external_claims=[each for each in application.external_claims if each in component.claims],
     )
     new_claims = checks.missing_claims(stored, own)
-    for name in deleted_volumes.find(stored.client, stored.namespace, list(map(name_of, new_claims))):
+    in_bin = deleted_volumes.find(stored.client, stored.namespace, list(map(name_of, new_claims)))
+    if in_docker := docker_volumes.find(project, set(map(name_of, new_claims)) - set(in_bin)):
+        name = min(in_docker)
+        raise Refusal(f"the volume {name}: {in_docker[name]}", _START_EMPTY)
+    for name in in_bin:
         request.warn(deleted_volumes.warning_for(stored.namespace, name))
     placements.record(stored)
     for claim in new_claims:

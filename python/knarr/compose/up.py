@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Final
 from knarr.client.http import HttpClient
 from knarr.client.resources import NAMESPACES
 from knarr.client.wire import finish
-from knarr.compose import deleted_volumes
+from knarr.compose import deleted_volumes, docker_volumes
 from knarr.compose.changed_keys import changed_keys
 from knarr.compose.component import Component
 from knarr.compose.deployed import DEPENDS_ON, is_running
@@ -95,7 +95,7 @@ class Up(Change):
 
     def writes(self) -> list[Write]:
         differences = self.differences
-        self.note_deleted_volumes(self._stored.client)
+        self.note_earlier_data(self._stored.client)
         writes = []
         if not differences.has_namespace:
             namespace = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": self.namespace}}
@@ -112,16 +112,17 @@ class Up(Change):
         self.is_strict = not any(map(is_changed, writes))  # A dead port must not take back an unrelated change.
         return writes
 
-    def note_deleted_volumes(self, real: HttpClient) -> None:
-        """real: reaches the nodes, which a plan's copy does not have."""
+    def note_earlier_data(self, real: HttpClient) -> None:
+        """Look for the data of the new volumes. real: reaches the nodes, which a plan's copy does not have."""
         differences = self.differences
         names = deleted_volumes.find(real, self.namespace, differences.new_claims())
         for name in names:
             self._output.warn(deleted_volumes.warning_for(self.namespace, name))
+        texts = docker_volumes.find(self._request.project, set(differences.new_claims()) - set(names))
         if not differences.has_namespace:
-            claims = (each for each in differences.application.claims if name_of(each) in names)
-            emptied = [(each, deleted_volumes.NAMESPACE_DELETED) for each in claims]
-            self._project.hidden_data = [*differences.hidden_data, *emptied]
+            texts |= dict.fromkeys(names, deleted_volumes.NAMESPACE_DELETED)
+        emptied = [(each, texts[name_of(each)]) for each in differences.application.claims if name_of(each) in texts]
+        self._project.hidden_data = [*differences.hidden_data, *emptied]
 
     def rehearse(self, rehearsal: Rehearsal) -> None:
         """Raises CommandStuck."""

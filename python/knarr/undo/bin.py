@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import time
 from collections.abc import Callable, Iterable
-from typing import Final
+from typing import Final, NamedTuple
 
 from knarr.client.errors import ApiError, Forbidden, NotFound
 from knarr.client.http import HttpClient
@@ -59,6 +59,11 @@ def restored_source(task: Object, volume: str, since: float) -> Object:
     return {**source, "ended": state.get("ended", since)} if source and is_done and is_into_volume else {}
 
 
+class DeletedClaims(NamedTuple):
+    names: set[str]  # the full names of the claims whose data is in a bin
+    unread_nodes: list[str]  # the nodes that have entries in their bins, but have not listed them
+
+
 class Bins:
     """Reads the nodes' bins. `search` caches each node's answer."""
 
@@ -90,18 +95,19 @@ class Bins:
                 newer += [(each["time"], f"{each['name']}@{node_name}") for each in own if each["reason"] in _WHOLE]
         return BinSearch(problem=problem, newer=max(newer)[1] if newer else "")
 
-    async def deleted_claims(self, seconds: float) -> set[str]:
-        """The full names of the claims whose data is in a bin, as far as the nodes answer in time. Raises ApiError."""
+    async def deleted_claims(self, seconds: float) -> DeletedClaims:
+        """Ask the nodes for at most this long. Raises ApiError."""
         nodes = (await self._client.list(NODES))["items"]
         deadline = time.monotonic() + seconds
-        claims: set[str] = set()
+        found = DeletedClaims(set(), [])
         for node in (each for each in nodes if _may_have(each, None)):
-            if (seconds_left := deadline - time.monotonic()) <= 0:
-                break
-            entries = await self._read(node, seconds_left)
-            if not isinstance(entries, str):
-                claims.update(each["claim"] for each in entries if each["reason"] == "deleted")
-        return claims
+            seconds_left = deadline - time.monotonic()
+            entries = await self._read(node, seconds_left) if seconds_left > 0 else "the time is over"
+            if isinstance(entries, str):
+                found.unread_nodes.append(node["metadata"]["name"])
+            else:
+                found.names.update(each["claim"] for each in entries if each["reason"] == "deleted")
+        return found
 
     async def _read(self, node: Object, seconds: float = _NODE_SECONDS_MAX) -> list[Object] | str:
         if not is_ready(node):

@@ -2,13 +2,14 @@
 Method: a control plane in this process, with hollow nodes."""
 
 import itertools
+import json
 
 import pytest
 from knarr import Cluster
 from knarr.client import HttpClient, load_kubeconfig, resources
 from knarr.client.wire import Blocking, finish
 from knarr.cluster.refusal import Refusal
-from knarr.compose import checks, progress, removal, waiting
+from knarr.compose import checks, docker_volumes, progress, removal, waiting
 from knarr.compose.convert import convert
 from knarr.compose.names import PART_OF, reference_to
 from knarr.compose.preparation import Prepared, check_project
@@ -23,10 +24,10 @@ from knarr.planning.rehearsal import rehearse
 from knarr.releasing import preparing
 from knarr.releasing.change import Options
 from knarr.releasing.errors import ReleaseFailed
-from knarr.undo.bin import Bins
+from knarr.undo.bin import Bins, DeletedClaims
 
 from tests.support.polling import eventually
-from tests.unit.compose.projects import ON_A_NODE, after, application, port, project, volume
+from tests.unit.compose.projects import ON_A_NODE, after, application, bind, port, project, volume
 
 NAMESPACES = (f"shop-{number}" for number in itertools.count())
 COMPLETED = "service_completed_successfully"
@@ -188,7 +189,7 @@ def test_data_in_the_bin_stops_the_release_only_after_the_deletion_of_its_namesp
     planning_session, monkeypatch, has_namespace
 ):
     async def deleted_claims(_bins, _seconds):
-        return {f"{session.stored.namespace}/data", "other/logs"}
+        return DeletedClaims({f"{session.stored.namespace}/data", "other/logs"}, [])
 
     session = planning_session
     monkeypatch.setattr(Bins, "deleted_claims", deleted_claims)
@@ -202,6 +203,32 @@ def test_data_in_the_bin_stops_the_release_only_after_the_deletion_of_its_namesp
         assert not checks.has_namespace(session.stored)
     assert session.up(services, accept=[] if has_namespace else ["data-hidden"]) == ["db creating"]
     assert "the volume data starts empty, but its earlier data is in the bin" in session.warnings[-1]
+
+
+@pytest.fixture
+def docker_data(tmp_path, monkeypatch):
+    """The files of Docker's volume shop_data. Its volume shop_logs is empty."""
+    monkeypatch.setattr(docker_volumes, "DAEMON_CONFIG", tmp_path / "daemon.json")
+    (tmp_path / "daemon.json").write_text(json.dumps({"data-root": str(tmp_path)}))
+    for name in ("shop_data/_data/rows", "shop_logs/_data"):
+        (tmp_path / "volumes" / name).mkdir(parents=True)
+    return tmp_path / "volumes/shop_data/_data"
+
+
+def test_data_in_a_volume_of_docker_stops_the_first_release(planning_session, docker_data):
+    session = planning_session
+    services = {"db": {"scale": 0, "volumes": [volume("data", "/data"), volume("logs", "/logs")]}}
+    with pytest.raises(ReleaseFailed, match=r"^the volume data: it would start empty.* shop_data\b") as refusal:
+        session.up(services)
+    assert "logs" not in str(refusal.value) and not checks.has_namespace(session.stored)
+    assert session.up(services, accept=["data-hidden"]) == ["db creating"]
+    assert session.up(services) == ["db unchanged"]
+
+
+def test_a_project_that_copies_a_volume_of_docker_is_not_stopped(docker_data):
+    copying = project({"db": {"volumes": [bind(docker_data, "/old"), volume("data", "/new")]}})
+    assert docker_volumes.find(copying, ["data"]) == {}
+    assert list(docker_volumes.find(project({"db": {"volumes": [volume("data")]}}), ["data"])) == ["data"]
 
 
 def test_a_refusal_for_hidden_data_names_the_service_once(planning_session):

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Final
 
 from knarr.client.errors import ApiError
 from knarr.client.http import HttpClient
-from knarr.cluster.manifests import directory, records
+from knarr.cluster.manifests import deleted_claims, directory, records
 from knarr.cluster.manifests.apply import Resources, apply_files, served_resources
 from knarr.cluster.manifests.reader import Manifest, read_each_manifest
 from knarr.cluster.paths import write_private
@@ -163,13 +163,15 @@ class DirectoryFollower:
 
     async def _apply(self, files: dict[str, _File]) -> None:
         errors = self._contradictions(files)
-        batches = [[each for each in file.pending if each not in errors] for file in files.values()]
+        wanted = [each for file in files.values() for each in file.pending if each not in errors]
         resources: Resources = {}
         try:
+            errors |= await deleted_claims.hold_back(self._client, wanted)
+            batches = [[each for each in file.pending if each not in errors] for file in files.values()]
             errors |= await apply_files(self._client, batches, FIELD_MANAGER)
             resources = await served_resources(self._client)
         except ApiError as error:
-            errors |= {each: each.error(error.message) for batch in batches for each in batch}
+            errors |= {each: each.error(error.message) for each in wanted}
         for file in files.values():
             for each in file.pending:
                 resource = resources.get((each.body["apiVersion"], each.kind))

@@ -28,7 +28,7 @@ MANIFEST_PENDING: Final = FaultType("ManifestPending", "progressing")
 _METADATA: Final = "application/json;as=PartialObjectMetadata;g=meta.k8s.io;v=v1,application/json"
 _SAVE_HINT: Final = "knarr tries again when you save the file; the other files do not wait for it"
 _DELETED_HINT: Final = (
-    "to create it again, `touch` the file; claims then start empty, so first bring back their volumes"
+    "to create it again, `touch` the file; if a claim's data is only in a backup, first restore it"
     " (`knarr volume list`). A restart of this master applies the file too. If it is unwanted, take it out of the file"
 )
 
