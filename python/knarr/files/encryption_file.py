@@ -76,12 +76,22 @@ def render(keys: Sequence[Key]) -> bytes:
     return codec.yaml_dump({"apiVersion": _API_VERSION, "kind": _KIND, "resources": [entry]}).encode()
 
 
+def _device_of(path: Path) -> int | None:
+    """The file system that has this file, or would get it. None if its directory is missing."""
+    try:
+        return path.resolve().parent.stat().st_dev
+    except OSError:
+        return None
+
+
 class KeyFile:
     """The key file of one master. path: None for the default. Methods raise KubeFileError and OSError."""
 
     def __init__(self, pki: Path, path: str | None) -> None:
         self.path = pki / NAME if path is None else Path(path)
         self._expected = pki / EXPECTED
+        self._last_keys: Sequence[Key] = ()
+        self._last_device: int | None = None
 
     def load(self) -> list[Key]:
         """Read the keys, and check that the expected one is first. Empty if this master has never had a key."""
@@ -94,7 +104,18 @@ class KeyFile:
         if expected and keys[0].id not in expected:
             why = "is not the first one in" if any(key.id in expected for key in keys) else "is not in"
             raise KubeFileError(f"Secrets are encrypted with key {expected[0]}, which {why} {self.path}")
+        self._remember(keys)
         return keys
+
+    def write_again_if_lost(self) -> bool:
+        """Bring back a deleted file, with the keys that it last had. Returns whether it was written.
+
+        If its mount is gone, nothing is written: the keys must not end up on the disk that they were kept away from.
+        """
+        if not self._last_keys or self.path.exists() or _device_of(self.path) != self._last_device:
+            return False
+        self._write(self._last_keys)
+        return True
 
     def add(self, keys: Sequence[Key]) -> None:
         """Append keys to the file."""
@@ -112,6 +133,11 @@ class KeyFile:
         if self._expected_ids() != [key.id]:
             self._write_expected_ids(key.id)
 
+    def _remember(self, keys: Sequence[Key]) -> None:
+        if (device := _device_of(self.path)) is not None:
+            self._last_keys = keys
+            self._last_device = device
+
     def _expected_ids(self) -> list[str]:
         return self._expected.read_text(errors="replace").split() if self._expected.exists() else []
 
@@ -123,3 +149,4 @@ class KeyFile:
             write_atomic(self.path.resolve(), render(keys), 0o600)  # a link may lead to another mount
         except OSError as cause:
             raise KubeFileError(f"{self.path} cannot be written: {cause.strerror}") from None
+        self._remember(keys)

@@ -14,6 +14,7 @@ from knarr.cluster.backup import snapshots
 from knarr.cluster.paths import Paths
 from knarr.cluster.pki.prepare import lock_directory
 from knarr.errors import Conflict, OpenError
+from knarr.files import encryption_file
 
 from tests.cluster.encryption.files import holders
 from tests.cluster.encryption.members import Member
@@ -145,8 +146,31 @@ def test_enabling_is_rejected_while_masters_may_have_different_keys(tmp_path: Pa
         member.stop()
 
 
-def test_a_running_master_writes_a_lost_key_again_when_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_running_master_writes_a_lost_key_file_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(manager, "_IDLE_SECONDS", 0.05)
+    member = Member(tmp_path).start()
+    try:
+        fill(member)
+        for change in (member.manager.enable, member.manager.rotate):
+            assert change()
+            member.finished()
+        both_keys = member.file.path.read_bytes()
+        member.file.path.unlink()
+        eventually(member.file.path.exists, step=0.01)
+        assert member.file.path.read_bytes() == both_keys
+        member.manager.stop()
+        member.file.path.unlink()  # too late for the next round
+    finally:
+        member.stop()
+    try:
+        assert member.open().secrets() == SECRETS
+    finally:
+        member.stop()
+
+
+def test_a_key_file_is_written_to_another_disk_only_when_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(manager, "_IDLE_SECONDS", 0.05)
+    monkeypatch.setattr(encryption_file, "_device_of", lambda path: int(path.exists()))  # It goes with its mount.
     member = Member(tmp_path).start()
     try:
         fill(member)

@@ -125,8 +125,9 @@ def test_three_masters(store: str, group: Group, server: Etcd, tmp_path: Path) -
         knarr(third, "recover", "--force-new-cluster")
         knarr(third, "secrets", "rotate")
         check(third, names)
-        (third.data_dir / "pki" / "encryption-config.yaml").unlink()
-        eventually(lambda: "is missing" in run(KNARR, "status", "--data-dir", third.data_dir).err)
+        (key_file := third.data_dir / "pki" / "encryption-config.yaml").unlink()
+        eventually(key_file.exists)
+        check(third, names)
 
 
 def test_an_old_cluster_on_etcd_is_encrypted_and_moves(server: Etcd, group: Group, tmp_path: Path) -> None:

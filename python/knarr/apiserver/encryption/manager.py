@@ -9,7 +9,7 @@ import shutil
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -133,6 +133,7 @@ class EncryptionManager:
         self._core.wake()
         if self._thread.ident is not None:
             self._thread.join()
+        self._save_lost_key_file()
 
     def enable(self) -> bool:
         """Enable the encryption of Secrets. Returns False if it was already enabled. Raises Conflict."""
@@ -255,6 +256,7 @@ class EncryptionManager:
             self._core.add_key(secret)
         if not self._state().key:
             return False, ""
+        self._save_lost_key_file()
         if not self._store.standing()["serves"]:
             return True, ""  # waiting for a leader here would hold up `stop`
         state = self._current_state()
@@ -277,6 +279,12 @@ class EncryptionManager:
         if report != before:
             self._core.write({f"masters/{self._name}": encode(report)}, {})
         return not state.change.finished or bool(report.problem), report.problem
+
+    def _save_lost_key_file(self) -> None:
+        """This process may have the last copy of the keys."""
+        with self._file_lock, suppress(KubeFileError, OSError):  # The next step reports that the file is missing.
+            if self._file.write_again_if_lost():
+                log.warning("the key file was missing, and is written again", extra={"file": str(self._file.path)})
 
     def _purge(self, state: EncryptionState, report: MasterProgress) -> MasterProgress:
         if self._stopped.wait(_GRACE_SECONDS):
