@@ -181,7 +181,7 @@ class Cluster:
 
 
 def confirmed(flags: tuple[str, ...]) -> tuple[str, ...]:
-    """The flags of `knarr down`. Without --yes, a purge would leave the volumes in the bin."""
+    """The flags of `knarr down`. Without --yes, a purge would leave the backups and the volumes."""
     return (*flags, "--yes") if "--purge" in flags else flags
 
 

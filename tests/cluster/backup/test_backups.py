@@ -73,4 +73,4 @@ def test_a_master_backs_up_reports_a_full_disk_and_is_restored(tmp_path: Path, d
         code, event = made.http("GET", f"{CONFIG_MAPS}?watch=1&resourceVersion={later}")
         assert (event["object"]["code"] if code == 200 else code) == 410
     finally:
-        manual.shell("knarr down --purge", tmp_path)
+        manual.shell("knarr down --purge --yes", tmp_path)

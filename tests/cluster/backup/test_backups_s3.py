@@ -314,12 +314,12 @@ def test_a_master_backs_up_to_s3_and_a_new_host_restores_it(server: S3Server, tm
         shell("knarr down")
         assert run("grep", "-rlF", "--devices=skip", SECRET, made.data_dir).out == ""
 
-        shell("knarr down --purge")
+        shell("knarr down --purge --yes")
         (tmp_path / "config.yaml").write_text(f"{config}data-dir: data\n")
         shell(restore, BACKUP=shell("knarr snapshot list").split()[-1])
         assert made.http("GET", f"{CONFIG_MAPS}/kept")[0] == 200
     finally:
-        manual.shell("knarr down --purge", tmp_path)
+        manual.shell("knarr down --purge --yes", tmp_path)
 
 
 def test_a_new_cluster_restores_a_volume_from_the_bucket(server: S3Server, tmp_path: Path) -> None:

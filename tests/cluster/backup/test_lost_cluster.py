@@ -86,4 +86,4 @@ def test_a_new_host_gets_the_manifests_the_policies_and_the_volumes(tmp_path: Pa
         new.do(*restore_volume)
         assert contents(directory_of(new, "shop/copy")) == before
     finally:
-        new.knarr("down", "--purge")
+        new.knarr("down", "--purge", "--yes")

@@ -138,7 +138,7 @@ class Site:
         if host.data_dir.exists():
             (self.folder / f"{host.node}.log").write_text(logs(host, 1000))
             with _HOST_COMMANDS:
-                host.succeeds("down", "--purge")
+                host.succeeds("down", "--purge", "--yes")
 
     def add_disk(self, options: str) -> Path:
         """An empty file system with these options of tmpfs."""

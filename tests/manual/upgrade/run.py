@@ -453,7 +453,7 @@ def run_on_new_hosts(scenario: Scenario, old: Path, images: Path) -> None:
         finally:
             for machine in reversed(machines):
                 machine.program = KNARR
-                if machine.data_dir.exists() and (done := machine.attempt("down", "--purge")).code != 0:
+                if machine.data_dir.exists() and (done := machine.attempt("down", "--purge", "--yes")).code != 0:
                     print(f"{machine.name} could not be removed: {done.err}", file=sys.stderr)
     assert not [machine.name for machine in machines if machine.data_dir.exists()]
     shutil.rmtree(directory)

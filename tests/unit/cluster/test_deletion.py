@@ -13,7 +13,7 @@ from unittest.mock import Mock
 import pytest
 from click.testing import CliRunner
 from knarr.agent.local_volumes import LocalVolumes, Record
-from knarr.cli.verbs import reset
+from knarr.cli.verbs import down, reset
 from knarr.client.errors import Forbidden
 from knarr.cluster.config import Config, load, resolve_config
 from knarr.cluster.hosts import deletion
@@ -141,6 +141,29 @@ def test_reset_keeps_the_backups_also_from_the_next_cluster_and_only_purge_delet
     deletion.purge(config.data_dir, said.append, None)
     assert f"Backups that will be deleted:\n  {backups[0]}" in "\n".join(said)
     assert not data_dir.exists()
+
+
+@pytest.mark.parametrize("volumes", [(), ("pvc-1",)])
+def test_a_purge_that_nobody_confirmed_keeps_the_backups(tmp_path: Path, volumes: tuple[str, ...]) -> None:
+    data_dir = tmp_path / "data"
+    _, backups = host_with_backups(data_dir, *volumes)
+    purge = ["--purge", "--data-dir", str(data_dir)]
+    for _ in range(2):
+        output = CliRunner().invoke(down.command, purge).output
+        assert files_in(data_dir) >= set(backups) and not (data_dir / "store").exists()
+        assert "will be deleted" not in output and f"`knarr down --purge --yes --data-dir {data_dir}`" in output
+    assert CliRunner().invoke(down.command, [*purge, "--yes"]).exit_code == 0
+    assert not data_dir.exists()
+
+
+@pytest.mark.parametrize("volumes", [(), ("live",)])
+def test_a_leave_that_nobody_confirmed_keeps_the_bin(tmp_path: Path, volumes: tuple[str, ...]) -> None:
+    config, said = host(tmp_path, "gone", *volumes, role="node", join="127.0.0.2:6443"), list[str]()
+    LocalVolumes(tmp_path).remove("gone", to_bin=True)
+    deletion.delete_after_leaving(config, [], said.append, spares_volumes=True)
+    assert [entry.claim for entry in LocalVolumes(tmp_path).bin.entries()] == ["ns/gone"]
+    assert "bin" in "\n".join(said) and not config.paths.config.exists()
+    make_data_dir(config.paths)  # as `join` does
 
 
 @pytest.mark.parametrize("doomed", [[], ["pvc-1"]])

@@ -23,8 +23,8 @@ def command(data_dir: str | None, purge: bool, yes: bool) -> None:
     """Stop the servers and the pods, and disable the systemd unit. Keeps the data, unless --purge is given.
 
     If the masters would lose their majority, it warns. With --purge, it lists what is affected. In both cases, it asks
-    on a terminal. Without a terminal or --yes, --purge leaves the volumes in the bin. If a pod runs with a volume whose
-    directory is gone, or the only master with a key file that is gone, it needs --yes.
+    on a terminal. Without a terminal or --yes, --purge keeps the backups, and leaves the volumes in the bin. If a pod
+    runs with a volume whose directory is gone, or the only master with a key file that is gone, it needs --yes.
     """
     log_to_stderr("warning")
     directory = resolve_data_dir(data_dir)

@@ -20,7 +20,7 @@ def command(data_dir: str | None, yes: bool) -> None:
     """Drain this host, remove it from the cluster, and delete its data.
 
     Lists what is affected, and asks on a terminal. Volumes are kept unless their policy is known to be Delete. Without
-    a terminal or --yes, all volumes are kept.
+    a terminal or --yes, all volumes and the bin are kept.
     """
     log_to_stderr("warning")
     config = load(data_dir)

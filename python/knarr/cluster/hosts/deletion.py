@@ -2,7 +2,8 @@
 
 Nothing outside the data directory is deleted, not even a volume: a copy of the data directory may still use it.
 Only `down --purge` deletes the backups in it. If nobody has confirmed the command, as in a script without --yes, it
-spares the volumes: `leave` keeps them, and `down --purge` moves them into the bin, which the next cluster takes over.
+spares the backups, the bin and the volumes: `leave` keeps the volumes, and `down --purge` moves them into the bin,
+which the next cluster takes over.
 """
 
 from __future__ import annotations
@@ -40,6 +41,7 @@ MEASURED_FILES_MAX = 20_000  # The limit for each volume, which keeps the listin
 HOSTS_LISTED_MAX = 20
 SETTINGS_FILES = ("config.copy", "config.json")
 """These files are deleted last, in this order, so that an interrupted deletion can be repeated."""
+_KEPT_BIN = "the volumes in its bin, which a new cluster in this directory can restore for some days"
 
 
 @dataclass(frozen=True, slots=True)
@@ -104,7 +106,7 @@ def report_impact(
     what = "this master's store and keys" if config.master and not config.store else "this host's keys"
     say(f"This deletes {what}, its images and its logs in {config.data_dir}.")
     _report_volumes(volumes, doomed, spares_volumes, say)
-    _report_bin(config.paths.data_dir, config.volumes_dir, spares_volumes and not leaving, say)
+    _report_bin(config.paths.data_dir, config.volumes_dir, spares_volumes, say)
     _report_backups(config.paths.data_dir, config, keeps_backups or leaving, say)
     if (replaced := config.paths.data_dir / "replaced").is_dir():
         _report_list(say, "Earlier stores and keys that will be deleted:", map(str, sorted(replaced.iterdir())))
@@ -203,6 +205,7 @@ def purge(
     """List what is affected, then stop the host and delete its data directory, or what has been kept of it.
     confirm(question): raises to cancel. Raises Refusal."""
     data_dir = Path(directory)
+    keeps_backups = keeps_backups or spares_volumes
     if not has_only_kept_data(data_dir):
         config = load(directory)
         report_impact(config, say, keeps_backups=keeps_backups, spares_volumes=spares_volumes)
@@ -211,7 +214,7 @@ def purge(
             what = "the cluster's data" if config.master else "this node"
             confirm(f"Delete {what} in {directory}?")
         lifecycle.down(config, say)
-        _report_deletion(data_dir, delete_data(config, keeps_backups, spares_volumes), say)
+        _report_deletion(data_dir, delete_data(config, keeps_backups, spares_volumes), say, spares_volumes)
         return
     volumes = volumes_in(data_dir)
     say(f"{directory} holds no cluster, only what an earlier one has left.")
@@ -223,7 +226,7 @@ def purge(
     backups = inner_backups.find(data_dir, None) if keeps_backups else []
     _refuse_mounts(data_dir, backups)
     _delete_entries(data_dir, backups, _move_volumes_to_bin(data_dir) if spares_volumes else ())
-    _report_deletion(data_dir, backups, say)
+    _report_deletion(data_dir, backups, say, spares_volumes)
 
 
 def delete_data(config: Config, keeps_backups: bool = False, spares_volumes: bool = False) -> list[Path]:
@@ -251,11 +254,13 @@ def _move_volumes_to_bin(data_dir: Path) -> list[Path]:
     return [data_dir / DEFAULT_DIRECTORY / BIN_DIRECTORY, data_dir / RECORDS_DIRECTORY]
 
 
-def _report_deletion(data_dir: Path, backups: Collection[Path], say: Say) -> None:
-    if bin_entries_in(data_dir)[0]:
-        say(f"{data_dir} deleted, except for the volumes in its bin, because there is neither a terminal nor --yes.")
+def _report_deletion(data_dir: Path, backups: Collection[Path], say: Say, is_unconfirmed: bool = False) -> None:
+    in_bin = [_KEPT_BIN] if bin_entries_in(data_dir)[0] else []
+    if is_unconfirmed and (in_bin or backups):
+        heading = f"There is neither a terminal nor --yes, so {data_dir} is deleted, except for:"
+        _report_list(say, heading, [*in_bin, *map(str, backups)])
         purge_command = f"knarr down --purge --yes --data-dir {shlex.quote(str(data_dir))}"
-        say(f"A new cluster in this directory can restore them for some days. `{purge_command}` deletes them")
+        say(f"`{purge_command}` deletes these too" + (". Snapshots hold the cluster's private keys" if backups else ""))
     elif backups:
         _report_list(say, f"{data_dir} deleted, except for these backups:", map(str, backups))
         _say_how_to_delete_backups(data_dir, say)
@@ -268,16 +273,18 @@ def _say_how_to_delete_backups(data_dir: Path, say: Say) -> None:
     say(f"Snapshots hold the cluster's private keys. `{purge_command}` deletes all that is left in the directory")
 
 
-def delete_after_leaving(config: Config, doomed: Collection[str], say: Say) -> None:
-    """Delete the data directory, except for its backups and the volumes that are not in `doomed`. Raises Refusal."""
+def delete_after_leaving(config: Config, doomed: Collection[str], say: Say, spares_volumes: bool = False) -> None:
+    """Delete the data directory, except for its backups and the volumes that are not in `doomed`.
+    spares_volumes: the bin stays too. Raises Refusal."""
     data_dir, local = config.paths.data_dir, LocalVolumes(config.paths.data_dir)
     volumes = volumes_in(data_dir, config.volumes_dir)
     kept = [each for each in volumes if not (each.is_inside and each.path.name in doomed)]
     if not kept:
-        _report_deletion(data_dir, delete_data(config, keeps_backups=True), say)
+        backups = delete_data(config, keeps_backups=True, spares_volumes=spares_volumes)
+        _report_deletion(data_dir, backups, say, spares_volumes)
         return
     deleted = [each.path for each in volumes if each not in kept]
-    if not local.default.is_symlink():
+    if not (spares_volumes or local.default.is_symlink()):
         deleted.append(local.default / BIN_DIRECTORY)
     backups = inner_backups.find(data_dir, config)
     _refuse_mounts(data_dir, [local.default, *backups], deleted)
@@ -288,7 +295,8 @@ def delete_after_leaving(config: Config, doomed: Collection[str], say: Say) -> N
     local.records.mkdir(0o700, exist_ok=True)  # the records' folder marks the directory as knarr's
     _delete_kubeconfig(config)
     _delete_entries(data_dir, backups, [local.default, local.records])
-    _report_list(say, f"{data_dir} deleted, except for these volumes:", (str(each.path) for each in kept))
+    paths = [each.path for each in kept] + [each.path for each in bin_entries_in(data_dir)[0]]
+    _report_list(say, f"{data_dir} deleted, except for these volumes:", map(str, paths))
     say(
         f"`knarr join` with this data directory and the node name {config.node_name} uses them again;"
         " `knarr reset` deletes those in the data directory"

@@ -202,7 +202,7 @@ def leave(config: Config, say: Say, confirm: Callable[[], None] = lambda: None, 
     say(f"node {config.node_name} deleted")
     if config.master:
         say(key_rotation_advice(config, config.node_name))
-    deletion.delete_after_leaving(config, doomed, say)
+    deletion.delete_after_leaving(config, doomed, say, spares_volumes)
 
 
 def offer_move(config: Config, say: Say) -> None:
