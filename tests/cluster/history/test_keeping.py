@@ -76,12 +76,13 @@ def test_a_rotation_of_the_key_makes_earlier_values_unreadable(tmp_path):
         assert [each["valuesLost"] for each in earlier] == [True, True] and ENCODED not in str(earlier)
 
 
-def test_switching_it_off_deletes_it_and_on_again_begins_anew(tmp_path):
+def test_switching_it_off_sets_it_aside_and_on_again_begins_anew(tmp_path):
     with history_server(tmp_path) as api:
         put(api, MAPS, "before")
         api.server.apply_settings({"disable": ("history",)})
         put(api, MAPS, "meanwhile")
         assert not (tmp_path / "history").exists() and "knarr_history" not in api.ok("GET", "/metrics").decode()
+        (first,) = api.ok("GET", f"{PATH}/status")["setAside"]
         code, status = api.call("GET", PATH)
         assert code == 400 and "history is off in this cluster" in status["message"]
         assert status["details"]["causes"] == [{"reason": "HistoryOff"}]
@@ -90,6 +91,10 @@ def test_switching_it_off_deletes_it_and_on_again_begins_anew(tmp_path):
         assert [each["name"] for each in api.changes(resource="configmaps", namespace="default")] == ["after"]
     with history_server(tmp_path, settings={"disable": ("history",)}):  # as on a master that was away
         assert not (tmp_path / "history").exists()
+    assert len(list((tmp_path / "replaced").iterdir())) == 2
+    Path(first).rename(tmp_path / "history")
+    with history_server(tmp_path) as api:
+        assert "before" in [each["name"] for each in api.changes(resource="configmaps", namespace="default")]
 
 
 @pytest.fixture

@@ -7,6 +7,7 @@ import logging
 import threading
 from collections.abc import Callable
 from contextlib import suppress
+from datetime import UTC, datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
@@ -16,6 +17,7 @@ from knarr.conventions.history import HISTORY_OFF
 from knarr.errors import BadRequest
 from knarr.kits.objects import Object
 from knarr.kits.prometheus import gauge, render_text
+from knarr.kits.system.paths import make_directory
 
 if TYPE_CHECKING:
     from knarr.apiserver.history.filling import Filler
@@ -23,6 +25,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("knarr.apiserver")
 
 PART: Final = "history"  # The history's name in the setting `disable`.
+_REPLACED: Final = "replaced"  # the directory beside the history's own
 
 
 class HistoryKeeper:
@@ -46,21 +49,21 @@ class HistoryKeeper:
         self._peers = peers
         self._history: _core.History | None = None
         self._filler: Filler | None = None  # Created once there are other masters.
-        self._deletion_problem = ""
+        self._move_problem = ""
         self._is_stopped = False
         self._lock = threading.Lock()
 
     def switch(self, is_on: bool) -> None:
-        """Start to record, or stop and delete all that was recorded."""
+        """Start to record, or stop and set aside all that was recorded."""
         options = self._options
         with self._lock:
             if options is None or self._is_stopped:
                 return
             if not is_on:
                 self._stop_recording()
-                self._delete(Path(options.directory))
+                self._set_aside(Path(options.directory))
             elif self._history is None:
-                self._deletion_problem = ""
+                self._move_problem = ""
                 self._history = _core.History(
                     self._store,
                     self._machinery,
@@ -100,7 +103,7 @@ class HistoryKeeper:
         """The document of `knarr status`."""
         history, filler = self._history, self._filler
         if history is None:
-            return {"enabled": False, "problem": self._deletion_problem}
+            return {"enabled": False, "problem": self._move_problem, "setAside": self._earlier_histories()}
         from knarr.apiserver.history.coverage import describe_coverage
 
         state = history.state()
@@ -133,22 +136,37 @@ class HistoryKeeper:
         if history is not None:
             history.stop()
 
-    def _delete(self, directory: Path) -> None:
-        self._deletion_problem = ""
+    def _set_aside(self, directory: Path) -> None:
+        self._move_problem = ""
         try:
-            delete_history(directory)
+            _move_history(directory)
         except OSError as error:
-            self._deletion_problem = f"{directory} cannot be deleted: {error.strerror}"
-            log.warning("the history could not be deleted", extra={"error": str(error)})
+            self._move_problem = f"{directory} cannot be moved to {_REPLACED}: {error.strerror}"
+            log.warning("the history could not be set aside", extra={"error": str(error)})
+
+    def _earlier_histories(self) -> list[str]:
+        if self._options is None:
+            return []
+        return sorted(map(str, Path(self._options.directory).with_name(_REPLACED).glob(f"{PART}-*")))
 
 
-def delete_history(directory: Path) -> None:
-    """Delete a history's files, and their directory unless it is a mount or a link. Raises OSError."""
-    from knarr.kits import tree  # This module needs Linux, unlike the rest of the server.
+def _move_history(directory: Path) -> None:
+    """Move a history's files to `replaced/history-TIME`. Its directory stays if it is a mount or a link.
 
+    Nothing is copied from another disk, because that could fill the disk of the store. Raises OSError.
+    """
     if not directory.is_dir():
         return
-    for entry in directory.iterdir():
-        tree.remove(entry)
+    if entries := [each for each in directory.iterdir() if each.name != "lost+found"]:
+        target = directory.with_name(_REPLACED) / f"{PART}-{datetime.now(UTC):%Y%m%dT%H%M%S.%fZ}"
+        make_directory(target.parent, 0o700)
+        make_directory(target, 0o700)
+        try:
+            for entry in entries:
+                entry.rename(target / entry.name)
+        finally:
+            with suppress(OSError):  # It is empty only if nothing could be moved.
+                target.rmdir()
+        log.warning("the history is off, and its files are set aside", extra={"directory": str(target)})
     with suppress(OSError):
         directory.rmdir()

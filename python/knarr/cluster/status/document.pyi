@@ -179,10 +179,11 @@ class HistoryGap(TypedDict):
     until: str
 
 class HistoryStatus(TypedDict, total=False):
-    """The state of the history; empty if it is unknown. While the history is off, it has only the first two keys."""
+    """The state of the history; empty if it is unknown. While the history is off, it has only the first three keys."""
 
     enabled: bool
     problem: str
+    setAside: list[str]  # the directories with what was recorded before the history was switched off
     bytes: int
     bytesMax: int
     copying: bool  # whether the history is being copied from other masters

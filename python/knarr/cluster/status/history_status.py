@@ -26,6 +26,8 @@ def lines(history: HistoryStatus) -> Iterator[str]:
     """The history's lines in the status; none while the history is complete."""
     if text := history.get("problem"):
         yield f"history     {text}"
+    elif places := history.get("setAside"):
+        yield f"history     is off; what it had recorded stays in {', '.join(places)} until you delete it"
     elif history.get("copying"):
         yield "history     is being copied from the other masters"
     elif gaps := history.get("gaps"):
@@ -38,7 +40,7 @@ def faults(history: HistoryStatus, data_dir: str, host: ObjectRef) -> Iterator[F
     if not (text := history.get("problem")):
         return
     if not history.get("enabled"):
-        yield HISTORY_LEFT_OVER.finding(host, f"the history is off, but {text}", "delete it")
+        yield HISTORY_LEFT_OVER.finding(host, f"the history is off, but {text}", "move or delete its files")
         return
     hint = f"free some space for {data_dir}/history, or correct its permissions; until then, changes are not recorded"
     yield HISTORY_FAILING.finding(host, f"the history cannot be written: {text}", hint)

@@ -17,6 +17,7 @@ LATER = {key: text.replace("T10", "T11") for key, text in GAP.items()}
         ({"gaps": [GAP], "copying": True}, ["is being copied from the other masters"], ""),
         ({"problem": "the disk is full"}, ["the disk is full"], "the history cannot be written: the disk is full"),
         ({"enabled": False, "problem": "it stays"}, ["it stays"], "the history is off, but it stays"),
+        ({"enabled": False, "setAside": ["/a"]}, ["is off; what it had recorded stays in /a until you delete it"], ""),
     ],
 )
 def test_the_state_of_the_history(host, state, lines, problem):
