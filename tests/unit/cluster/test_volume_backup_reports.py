@@ -4,6 +4,7 @@ Method: a control plane in this process, with volumes that are annotated as a ma
 import json
 import time
 from dataclasses import replace
+from types import SimpleNamespace
 
 import pytest
 from knarr.apiserver import volume_metrics
@@ -11,7 +12,8 @@ from knarr.client.wire import finish
 from knarr.cluster.api import admin_client
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.status import volume_status, volume_survey
+from knarr.cluster.status import backup_risks, volume_status, volume_survey
+from knarr.cluster.volumes.objects import CREATED
 from knarr.conventions.volume_backups import DUE_ANNOTATION, EXCLUDED, PROVISIONED_BY, RESULT_ANNOTATION, BackupResult
 from knarr.kits.text.timestamps import format_time
 
@@ -121,6 +123,33 @@ def test_status_does_not_fail_while_backups_are_off(status):
     lines, problem = status(without=("failing", "overdue"))
     assert problem is None and "set `volume-backup-dir`" in lines[-1]
     assert status(without=VOLUMES.keys() - {"foreign"}) == ([], None)
+
+
+@pytest.mark.parametrize(
+    ("settings", "annotations", "running_seconds", "is_fault"),
+    [
+        ({}, {}, DAY, True),
+        ({}, {}, 60, False),
+        ({}, {DUE_ANNOTATION: EXCLUDED}, DAY, False),
+        ({}, {DUE_ANNOTATION: SOON}, DAY, False),
+        ({"volume_backup_dir": None}, {}, DAY, False),
+        ({"volume_backup_schedule_cron": "none"}, {}, DAY, False),
+    ],
+)
+def test_a_volume_that_the_schedule_has_missed_is_a_fault(
+    monkeypatch, settings, annotations, running_seconds, is_fault
+):
+    monkeypatch.setattr(backup_risks, "role_process", lambda *_: SimpleNamespace(age_seconds=lambda: running_seconds))
+    used = volume("shop", {CREATED: "true"} | annotations) | {"status": {"phase": "Bound"}}
+    never_mounted = volume("idle", {}) | {"status": {"phase": "Bound"}}
+    for each in (used, never_mounted):
+        each["metadata"]["creationTimestamp"] = PAST
+    config = replace(MASTER, **{"volume_backup_dir": "/backups"} | settings)
+    survey = SimpleNamespace(
+        config=config, is_ready_master=True, volumes=SimpleNamespace(volumes=[used, never_mounted])
+    )
+    found = [(each.reason, each.object.namespace) for each in backup_risks.unscheduled(survey)]
+    assert found == ([("VolumeBackupNotScheduled", "shop")] if is_fault else [])
 
 
 def test_an_overdue_backup_names_the_masters_that_should_make_it(client, status):

@@ -16,10 +16,16 @@ from knarr.cluster.checks.result import Result, from_finding, ok, warning
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.backup_s3_settings import is_url
+from knarr.cluster.settings.parsing import NEVER
 from knarr.cluster.status.reads import find
+from knarr.cluster.supervision.processes import role_process
+from knarr.cluster.volumes.objects import CREATED
 from knarr.conventions.faults import FaultType, Finding, host_ref
-from knarr.conventions.volume_backups import BackupResult
-from knarr.kits.objects import Object
+from knarr.conventions.volume_backup_states import state_of
+from knarr.conventions.volume_backups import OVERDUE_SECONDS, BackupResult
+from knarr.conventions.volume_verdicts import claim_ref
+from knarr.kits.objects import Object, annotations_of
+from knarr.kits.text.timestamps import seconds_or_zero
 
 if TYPE_CHECKING:
     from knarr.cluster.status.survey import Survey
@@ -28,6 +34,7 @@ PASSWORD_BESIDE_BACKUPS: Final = FaultType("PasswordBesideBackups", "warning")
 PASSWORD_NOT_SAVED: Final = FaultType("BackupPasswordNotSaved")
 PASSWORD_UNKNOWN: Final = FaultType("BackupPasswordUnknown")
 BACKUPS_GONE: Final = FaultType("BackupsGone")
+NOT_SCHEDULED: Final = FaultType("VolumeBackupNotScheduled")
 SAVE_SECONDS_MAX: Final = 86400
 TARGET_SECONDS_MAX: Final = 5
 _SHOWN: Final = ("BackupsOnSameHost", PASSWORD_BESIDE_BACKUPS.code, "BackupIntervalNotMet")
@@ -42,6 +49,28 @@ def same_host(survey: Survey) -> list[Finding]:
 
     listing = find(survey.config, CONFIG_MAPS.path(tasks.NAMESPACE, masters.CONFIG_MAP)) or {}
     return masters.same_host_warnings(listing.get("data") or {}, survey.volumes.nodes, survey.volumes.volumes)
+
+
+def unscheduled(survey: Survey) -> list[Finding]:
+    """The volumes without any backup that the schedule has missed, so that they never become overdue.
+    Raises ApiError, Refusal."""
+    config = survey.config
+    if not survey.is_ready_master or not config.volume_backup_dir or config.volume_backup_schedule_cron == NEVER:
+        return []
+    controllers = role_process(config, "controllers")
+    if controllers is None or controllers.age_seconds() < OVERDUE_SECONDS:  # Backups may just have been turned on.
+        return []
+    now = time.time()
+    found = []
+    for volume in (each for each in survey.volumes.volumes if CREATED in annotations_of(each)):
+        state = state_of(volume, now)
+        age = now - seconds_or_zero(volume["metadata"].get("creationTimestamp"))
+        if state and state.verdict == "none" and not state.due and age > OVERDUE_SECONDS:
+            claim = f"{state.namespace}/{state.claim}"
+            message = f"the claim {claim} has no backup, and none is scheduled"
+            hint = f"make one with `knarr volume backup {claim}`, and see {config.paths.log('controllers')}"
+            found.append(NOT_SCHEDULED.finding(claim_ref(claim), message, hint))
+    return found
 
 
 def unusable_backups(survey: Survey) -> list[Finding]:

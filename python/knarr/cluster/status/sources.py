@@ -178,6 +178,7 @@ SOURCES: Final = (
     Source(VOLUMES, _CLUSTER, _stopped_backups),
     Source(VOLUMES, _CLUSTER, backup_risks.same_host),
     Source("the backups of volumes", _HOST, backup_risks.unusable_backups),
+    Source("the backups of volumes", _HOST, backup_risks.unscheduled),
     Source(
         "the backups of volumes",
         _HOST | Scope.CHECK,
