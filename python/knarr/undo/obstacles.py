@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import time
 from collections.abc import Sequence
-from contextlib import suppress
 from typing import Final
 
 from knarr.client import resources as kinds
@@ -17,6 +16,7 @@ from knarr.conventions.volume_verdicts import VolumeFacts, claim_ref, judge_clai
 from knarr.conventions.workload_kinds import POD_SPEC_PATHS
 from knarr.diagnosis.data_table import data_table, has_workload_as_owner, runs_pods
 from knarr.kits.objects import at
+from knarr.kits.text.wording import format_names
 from knarr.undo import volumes
 from knarr.undo.effects import Effect
 from knarr.undo.facts import Facts
@@ -41,7 +41,7 @@ _NEEDED: Final = {
 async def start_obstacles(client: HttpClient, facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> list[Note]:
     """The obstacles to starting the pods.
 
-    This leaves out what the user may not read, and what the plan has named. Raises ApiError.
+    This leaves out what the plan has named. The plan gets a warning for what the user may not read. Raises ApiError.
     """
     named = {each.key for each in plan.missing}
     written = {step.key: step.body for step in plan.steps if step.action in ("create", "update")}
@@ -55,7 +55,18 @@ async def start_obstacles(client: HttpClient, facts: Facts, plan: UndoPlan, need
     # A node takes a moment to report a volume that was just restored.
     left_out = named | {step.key for step in plan.steps}
     claims = {claim: user for claim, user in claims.items() if claim not in left_out}
-    return await _removed_needs(client, facts, workloads, named) + await _unusable_volumes(client, facts, claims)
+    notes, unread = await _removed_needs(client, facts, workloads, named)
+    if unread:
+        plan.warnings.append(_not_checked(f"whether new pods find {format_names(unread)}"))
+    try:
+        notes += await _unusable_volumes(client, facts, claims)
+    except Forbidden:
+        plan.warnings.append(_not_checked(f"whether a node has the data of {format_names(map(str, claims))}"))
+    return notes
+
+
+def _not_checked(question: str) -> Note:
+    return Note(f"not checked, because you may not read it: {question}", "`knarr why` shows pods that do not start")
 
 
 def _starts_pods(effect: Effect) -> bool:
@@ -71,8 +82,8 @@ def _with_kind(key: Key, item: Object) -> Object:
 
 async def _removed_needs(
     client: HttpClient, facts: Facts, workloads: dict[Key, Object], named: set[Key | None]
-) -> list[Note]:
-    """What was missing before the entry too is no difference."""
+) -> tuple[list[Note], list[str]]:
+    """The notes, and the objects that the user may not read. What was missing before the entry too is no difference."""
     users: dict[Key, dict[str, Key]] = {}  # the users of each needed object, by the key of its data, or ""
     for workload, item in workloads.items():
         for need in pod_needs(at(item, *POD_SPEC_PATHS[_with_kind(workload, item)["kind"]])):
@@ -80,10 +91,13 @@ async def _removed_needs(
                 key = Key.of(resource, workload.namespace if resource.namespaced else "", need.name)
                 users.setdefault(key, {}).setdefault(need.key, workload)
     notes: list[Note] = []
+    unread = []
     for key in (each for each in users if each not in named):
-        with suppress(Forbidden):
+        try:
             notes += await _removal(client, facts, key, users[key])
-    return notes
+        except Forbidden:
+            unread.append(str(key))
+    return notes, unread
 
 
 async def _removal(client: HttpClient, facts: Facts, key: Key, users: dict[str, Key]) -> list[Note]:
@@ -120,17 +134,16 @@ async def _get(client: HttpClient, resource: Resource, key: Key) -> Object | Non
 
 
 async def _unusable_volumes(client: HttpClient, facts: Facts, claims: dict[Key, Key]) -> list[Note]:
-    """Notes about volumes that cannot be used. claims: each claim with a workload that uses it."""
+    """Notes about volumes that cannot be used. claims: each claim with a workload that uses it. Raises ApiError."""
     names = {claim: volumes.volume_key(facts.live.get(claim) or {}) for claim in claims}
     if not any(each.name for each in names.values()):
         return []
     notes = []
-    with suppress(Forbidden):
-        known = VolumeFacts((await list_by_key(client, kinds.NODES, "")).values(), ())
-        for claim, key in ((claim, key) for claim, key in names.items() if key.name):
-            volume = (facts.volumes or {}).get(key.name) or await _get(client, kinds.PERSISTENT_VOLUMES, key)
-            verdict = judge_claim(claim_ref(claim.full_name), volume, known, time.time())
-            if verdict.state in ("missing", "stranded"):
-                finding = verdict.findings[0]
-                notes.append(Note(f"{claims[claim]} cannot reach its data: {finding.message}", finding.hint, claim))
+    known = VolumeFacts((await list_by_key(client, kinds.NODES, "")).values(), ())
+    for claim, key in ((claim, key) for claim, key in names.items() if key.name):
+        volume = (facts.volumes or {}).get(key.name) or await _get(client, kinds.PERSISTENT_VOLUMES, key)
+        verdict = judge_claim(claim_ref(claim.full_name), volume, known, time.time())
+        if verdict.state in ("missing", "stranded"):
+            finding = verdict.findings[0]
+            notes.append(Note(f"{claims[claim]} cannot reach its data: {finding.message}", finding.hint, claim))
     return notes

@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 from knarr.client.command_headers import one_command
-from knarr.client.errors import ConnectionFailed
+from knarr.client.errors import ConnectionFailed, Forbidden
 from knarr.client.wire import finish
 from knarr.conventions import volume_tasks
 from knarr.sdk.sync import SyncClient
 from knarr.testing.cluster import Cluster
-from knarr.undo import UndoPlan, outcome, run
+from knarr.undo import UndoPlan, obstacles, outcome, run
 from knarr.undo.run import Request, undo
 
 from tests.unit.undo.test_round_trips import client, cluster, config_map, last_entry
@@ -142,6 +142,30 @@ def test_a_workload_that_lacks_what_was_deleted_since_is_not_undone(client: Sync
         assert "cannot start new pods" in note.text and f"`knarr undo {later} configmaps/a " in note.hint
     client.undo(later)
     assert not client.undo(entry).missing
+
+
+def test_what_the_user_may_not_read_is_named_as_not_checked(client: SyncClient, monkeypatch) -> None:
+    async def forbid(*_arguments: object) -> None:
+        raise Forbidden(403, "Forbidden", "no")
+
+    common = {"accessModes": ["ReadWriteOnce"], "storageClassName": client.namespace}
+    container = {"name": "main", "image": "db", "volumeMounts": [{"name": "data", "mountPath": "/data"}]}
+    container["envFrom"] = [{"secretRef": {"name": "login"}}]
+    specs = {
+        "PersistentVolume": {"capacity": {"storage": "1Gi"}, "hostPath": {"path": "/data"}, **common},
+        "PersistentVolumeClaim": {"resources": {"requests": {"storage": "1Gi"}}, **common},
+        "Pod": {"containers": [container], "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": "db"}}]},
+    }
+    for kind, spec in specs.items():
+        client.create({"apiVersion": "v1", "kind": kind, "metadata": {"name": "db"}, "spec": spec})
+    client.wait("pvc/db", "jsonpath={.status.phase}=Bound")
+    client.delete("pod/db")
+    monkeypatch.setattr(obstacles, "_get", forbid)
+    monkeypatch.setattr(obstacles, "list_by_key", forbid)
+    plan = client.undo()
+    needs, data = (each.text for each in plan.warnings if each.text.startswith("not checked"))
+    assert f"Secret {client.namespace}/login" in needs and f"{client.namespace}/db" in data
+    assert not plan.missing
 
 
 def test_a_workload_whose_volume_is_on_a_lost_node_is_not_undone(client: SyncClient) -> None:
