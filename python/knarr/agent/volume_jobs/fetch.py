@@ -61,6 +61,14 @@ async def sparse(node: Node, _job: Job[object]) -> messages.SparseResult:
 
 async def _run_restic(node: Node, job: Job[messages.FetchRequest], target: Path, sparse: bool) -> None:
     request = job.request
+    first_error = ""  # `ended` has only the last lines, which may all be about retries.
+    is_full = False
+
+    def on_error(line: str) -> None:
+        nonlocal first_error, is_full
+        is_full = is_full or "no space left" in line
+        if not first_error and (is_full or "error" in line.lower()) and "retrying" not in line:
+            first_error = line
 
     async def report_progress() -> None:
         while True:
@@ -73,11 +81,11 @@ async def _run_restic(node: Node, job: Job[messages.FetchRequest], target: Path,
             program = restic.Restic(port, request["token"], request["password"], node.restic_cache)
             # Without a lock, a full or read-only target can be restored from. The cache could hide or keep damage.
             arguments = ["restore", "--no-lock", "--no-cache", *(["--sparse"] if sparse else []), f"--target={target}"]
-            ended = await program.run([*arguments, request["snapshot"]])
+            ended = await program.run([*arguments, request["snapshot"]], on_error=on_error)
     finally:
         reporting.cancel()
-    if ended.code or any("error" in line.lower() and "retrying" not in line for line in ended.errors):
-        is_full = any("no space left" in line for line in ended.errors)
+    if ended.code or first_error:
+        ended = ended._replace(errors=[first_error, *ended.errors])
         hint = f"free some space on node {node.name}, or choose another node" if is_full else ""
         raise JobError(f"on node {node.name}, {restic.describe_failure('restore', ended)}", hint)
 

@@ -11,7 +11,7 @@ import pytest
 from knarr.agent.volume_jobs import changes, fetch, transfer
 from knarr.agent.volume_jobs.job import Job, JobError
 from knarr.kits.restic import Restic
-from knarr.kits.system.programs import Ended
+from knarr.kits.system.programs import ERROR_LINES_MAX, Ended
 
 from tests.support.jumping_clock import on_jumping_clock
 from tests.unit.agent.volume_jobs.host import CLAIM
@@ -19,6 +19,7 @@ from tests.unit.agent.volume_jobs.host import CLAIM
 ENTRY = "0000000a"
 SCRATCH = "0000000b"
 SECOND = 10**9
+RETRIES = ["Load(<data/1>) returned error, retrying after 1s"] * ERROR_LINES_MAX
 
 
 class Program:
@@ -30,10 +31,13 @@ class Program:
         self.files = {"pvc-old/file": 4}
         self.arguments = None
 
-    async def restic(self, arguments):
+    async def restic(self, arguments, on_error=len):
         self.arguments = arguments
         self._create_files(arguments[-2].removeprefix("--target="))
-        return await self._work()
+        ended = await self._work()
+        for line in ended.errors:
+            on_error(line)
+        return Ended(ended.code, ended.errors[-ERROR_LINES_MAX:])
 
     def _create_files(self, target):
         for name, size in self.files.items():
@@ -121,6 +125,8 @@ async def test_an_old_restic_needs_room_for_the_holes_which_are_dug_afterwards(h
     [
         ({"ended": Ended(1, ["write: no space left"])}, "no space left", "free some space on node a"),
         ({"ended": Ended(0, ["ignoring Error for x"])}, "ignoring Error", ""),
+        ({"ended": Ended(0, ["ignoring error for x", *RETRIES])}, "ignoring error", ""),
+        ({"ended": Ended(1, ["write: no space left", *RETRIES])}, "no space left", "free some space on node a"),
         ({"files": {"one/x": 1, "two/x": 1}}, "not the backup of a volume", "restore it with restic itself"),
         ({"files": {"plain": 1}}, "not the backup of a volume", "restore it with restic itself"),
     ],
