@@ -33,8 +33,11 @@ def write_exported(config: Config, path: Path) -> None:
     content = exported_kubeconfig.updated(present, render_standalone(config, f"server: {config.external_url}"))
     if content is None:
         print(f"warning: {path} is not updated, because knarr did not write it; move it away", file=sys.stderr)
-    else:
-        write_text(path, content)
+        return
+    if copy := exported_kubeconfig.copy_path(path, present, content):
+        write_text(copy, present)
+        print(f"warning: {path} was for another knarr cluster; its earlier content is in {copy}", file=sys.stderr)
+    write_text(path, content)
 
 
 def write_admin(config: Config) -> None:

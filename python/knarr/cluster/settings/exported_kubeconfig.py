@@ -5,12 +5,14 @@ knarr knows its entries by their names. Their certificates are no proof, because
 
 from __future__ import annotations
 
+import base64
 from pathlib import Path
 from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.codec import YamlError, yaml_dump
 from knarr.files.documents import documents
+from knarr.kits.system.paths import short_id
 
 #: The name of knarr's entry in each list of a kubeconfig.
 _OWN_NAMES: Final = {"clusters": "knarr", "users": "kubernetes-admin"}
@@ -40,6 +42,26 @@ def updated(present: bytes, wanted: bytes) -> bytes | None:
     if merged == fresh:
         return wanted
     return present if merged == document else yaml_dump(merged).encode()
+
+
+def copy_path(path: Path, present: bytes, wanted: bytes) -> Path | None:
+    """Where to save the file before `updated` replaces the entries of another cluster, which has no CA in common."""
+    before = _authorities(present)
+    if not before or not before.isdisjoint(_authorities(wanted)):
+        return None
+    return path.with_name(f"{path.name}.before-{short_id(*sorted(before))[:8]}")
+
+
+def _authorities(content: bytes) -> set[str]:
+    """The CAs of knarr's cluster. While the keys are replaced, there are two."""
+    if (document := _parse_own(content)) is None:
+        return set()
+    own = next(each for each in document["clusters"] if each["name"] == _OWN_NAMES["clusters"])
+    try:
+        bundle = base64.b64decode(own["cluster"]["certificate-authority-data"]).decode()
+    except (LookupError, TypeError, ValueError):
+        return set()
+    return {each.strip() for each in bundle.split("-----END CERTIFICATE-----")} - {""}
 
 
 def _parse_own(content: bytes) -> dict[str, Any] | None:

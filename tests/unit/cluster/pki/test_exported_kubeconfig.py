@@ -65,3 +65,14 @@ def test_a_new_cluster_renews_its_entries_and_keeps_those_of_the_user(tmp_path, 
     assert after["clusters"] == own["clusters"] + before["clusters"][1:] and after["contexts"] == before["contexts"]
     deletion.delete_data(config)
     assert file.exists() == is_edited
+
+
+def test_the_entries_of_another_knarr_cluster_are_saved_before_they_are_replaced(tmp_path, capsys):
+    file = tmp_path / "config"
+    shutil.rmtree(start(file).data_dir)
+    other = file.read_bytes()
+    for _ in range(2):
+        start(file)
+    (copy,) = tmp_path.glob("config.*")
+    assert copy.read_bytes() == other != file.read_bytes() and copy.stat().st_mode & 0o777 == 0o600
+    assert capsys.readouterr().err.count(str(copy)) == 1
