@@ -15,7 +15,7 @@ from knarr.cluster import identity
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.parsing import NEVER
-from knarr.cluster.volumes import objects, retention
+from knarr.cluster.volumes import claim_metadata, objects, retention
 from knarr.cluster.volumes.agents import Agent, Channel, NodeUnreachable
 from knarr.cluster.volumes.context import Context
 from knarr.cluster.volumes.masters import unreachable_backups
@@ -193,7 +193,7 @@ class _GroupBackup:
                 raise self._repositories[names[name]].damage_error(damage.message) from None
 
         volumes: list[BackupVolume] = [
-            {"name": name, "claim": claim, "tags": self._tags(claim)} for name, claim in names.items()
+            {"name": name, "claim": claim, "tags": await self._tags(claim)} for name, claim in names.items()
         ]
         request: BackupRequest = {"volumes": volumes, "token": token, "password": target.password}
         try:
@@ -209,7 +209,7 @@ class _GroupBackup:
                 await asyncio.to_thread(server.remove_locks)
         return outcome, {names[name]: snapshot for name, snapshot in stored.items()}
 
-    def _tags(self, claim: str) -> list[str]:
+    async def _tags(self, claim: str) -> list[str]:
         """What a new cluster needs to create the claim again, and to find its group. A comma would split a tag."""
         spec = self._volumes[claim]["spec"]
         tags: dict[Tag, str] = {
@@ -222,6 +222,8 @@ class _GroupBackup:
             "claims": "+".join(self._repositories),
             "moment": str(int(self._began)),
         }
+        if (stored := await objects.find_claim(self._context.client, claim)) is not None:
+            tags["metadata"] = claim_metadata.encode(stored)
         return [f"{name}={value}" for name, value in tags.items()]
 
     async def _passes_check(self, claim: str) -> bool:

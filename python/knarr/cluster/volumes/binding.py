@@ -12,7 +12,7 @@ from knarr.client.errors import AlreadyExists, Conflict, Forbidden, NotFound
 from knarr.client.protocol import Client, Object, Preconditions
 from knarr.client.resources import NAMESPACES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.volumes import objects
+from knarr.cluster.volumes import claim_metadata, objects
 from knarr.cluster.volumes.sources import Source
 from knarr.controllers.storage.local_path import BIN, FINALIZER, NAME
 from knarr.conventions.volume_backups import PROVISIONED_BY
@@ -42,13 +42,15 @@ async def ensure_claim(client: Client, claim: str, source: Source, volume_name: 
     """Return the claim, which then names its volume. A missing or unbound claim gets `volume_name`, which also keeps
     the provisioner from giving it an empty volume. Raises Refusal, ApiError."""
     namespace, name = objects.split_claim(claim)
+    # A copy under another name is no part of the original's release.
+    metadata = claim_metadata.decode(source.details.get("metadata", "")) if source.claim == claim else {}
     while True:
         existing = await objects.find_claim(client, claim)
         with suppress(AlreadyExists, Conflict):
             if existing is None:
                 if await objects.find(client, NAMESPACES, namespace) is None:
                     await client.create(NAMESPACES, _object("Namespace", {"name": namespace}))
-                body = _object("PersistentVolumeClaim", {"name": name}, _claim_spec(source, volume_name))
+                body = _object("PersistentVolumeClaim", {"name": name, **metadata}, _claim_spec(source, volume_name))
                 return await _create_claim(client, body, namespace)
             await require_restorable(client, existing)
             if existing["spec"].get("volumeName"):

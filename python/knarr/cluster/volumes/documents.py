@@ -29,8 +29,10 @@ Options = TypedDict(
     total=False,
 )
 ClaimDetail = Literal["size", "storage_class", "access_modes", "policy"]
+SourceDetail = Literal[ClaimDetail, "metadata"]
+"""Only a backup has `metadata`, and none of release 0.5; see claim_metadata.py."""
 Tag = Literal[
-    ClaimDetail, "cluster", "origin", "series", "consistency", "used", "files", "length", "group", "claims", "moment"
+    SourceDetail, "cluster", "origin", "series", "consistency", "used", "files", "length", "group", "claims", "moment"
 ]
 """The names of a snapshot's tags. backup.py and agent/volume_jobs/backup.py write them."""
 
@@ -65,7 +67,7 @@ class SavedSource(TypedDict):
     cluster: str
     series: str
     length: int
-    details: dict[ClaimDetail, str]
+    details: dict[SourceDetail, str]
 
 
 class SavedLineage(TypedDict):

@@ -18,7 +18,7 @@ from knarr.kits.text.byte_sizes import format_bytes
 from knarr.kits.text.timestamps import format_time
 
 if TYPE_CHECKING:
-    from knarr.cluster.volumes.documents import BinItem, ClaimDetail, Item, SavedSource
+    from knarr.cluster.volumes.documents import BinItem, ClaimDetail, Item, SavedSource, SourceDetail
 
 CLAIM_DETAILS: Final[tuple[ClaimDetail, ...]] = ("size", "storage_class", "access_modes", "policy")
 ID_CHARACTERS_MIN: Final = 8
@@ -39,7 +39,7 @@ class Source:
     cluster: str = ""
     series: str = ""
     length: int = 0  # the length of a backup, with the holes of sparse files
-    details: dict[ClaimDetail, str] = field(default_factory=dict)  # the `CLAIM_DETAILS`, which may be ""
+    details: dict[SourceDetail, str] = field(default_factory=dict)  # at least the `CLAIM_DETAILS`, which may be ""
     # Only the planning needs the rest, which is not saved.
     files: int = 0
     group: str = ""  # equal for backups made together, and for directories last used together; not in release 0.5
@@ -70,6 +70,9 @@ class Source:
     @classmethod
     def of_snapshot(cls, claim: str, snapshot: Snapshot) -> Source:
         tags = snapshot.tags
+        details: dict[SourceDetail, str] = {key: tags.get(key, "").replace("+", ",") for key in CLAIM_DETAILS}
+        if metadata := tags.get("metadata"):
+            details["metadata"] = metadata
         return cls(
             kind="backup",
             id=snapshot.id,
@@ -82,7 +85,7 @@ class Source:
             series=tags.get("series", ""),
             note=tags.get("consistency", ""),
             cluster=tags.get("cluster", ""),
-            details={key: tags.get(key, "").replace("+", ",") for key in CLAIM_DETAILS},
+            details=details,
             files=snapshot.number("files"),
             group=tags.get("group", ""),
             group_claims=tuple(filter(None, tags.get("claims", "").split("+"))),

@@ -440,5 +440,5 @@ async def test_a_claim_that_exceeds_a_quota_gets_a_hint_that_can_help(world):
     details = dict.fromkeys(("access_modes", "size", "storage_class"), "")
     world.api.errors["create persistentvolumeclaims"] = [Forbidden(403, "Forbidden", "exceeded quota")]
     with pytest.raises(Refusal, match="exceeded quota") as raised:
-        await binding.ensure_claim(world.api, OTHER, SimpleNamespace(details=details, used=0), "pvc-1")
+        await binding.ensure_claim(world.api, OTHER, SimpleNamespace(claim=OTHER, details=details, used=0), "pvc-1")
     assert "quota" in raised.value.hint and "--as NAMESPACE/NAME" in raised.value.hint

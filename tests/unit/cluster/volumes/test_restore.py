@@ -68,6 +68,21 @@ async def test_a_backup_replaces_the_data_which_can_be_taken_back(world):
 
 
 @on_jumping_clock
+async def test_a_claim_from_a_backup_belongs_to_its_release_again_but_a_copy_does_not(world):
+    labels = {"app.kubernetes.io/managed-by": "Helm"}
+    annotations = {"meta.helm.sh/release-name": "db", "knarr.dev/backup-every": "15m"}
+    metadata = {"labels": labels, "annotations": annotations | {"pv.kubernetes.io/bind-completed": "yes"}}
+    world.api.change(PERSISTENT_VOLUME_CLAIMS, "data", {"metadata": metadata}, "shop")
+    await world.back_up()
+    world.delete_claim()
+    await world.restore(source="backup")
+    await world.restore(COPY, source="backup")
+    copy, restored = (each["metadata"] for each in world.api.all(PERSISTENT_VOLUME_CLAIMS))
+    assert (restored["labels"], restored["annotations"]) == (labels, annotations)
+    assert "labels" not in copy and "annotations" not in copy
+
+
+@on_jumping_clock
 async def test_data_from_the_bin_keeps_its_own_newest_backup(world):
     await world.back_up()
     await world.back_up()
