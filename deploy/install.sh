@@ -28,7 +28,7 @@ deb_is_installed() { [ -e $DEB_VENV/pyvenv.cfg ]; }
 wheel_is_installed() { [ "$(readlink $COMMAND)" = $VENV/bin/knarr ]; }
 reject_switch() { fail "knarr is already installed from a $1" "first run sh $0 --uninstall, which keeps the data"; }
 
-# prepare_upgrade PREFIX: call it once the package is known to fit this host
+# prepare_upgrade PREFIX VERSION: call it once the package is known to fit this host
 prepare_upgrade() {
     [ -n "$(masters_of "$1" $DATA_DIR)" ] || return 0
     if [ ! -e "$1/bin/knarr" ]; then
@@ -36,6 +36,7 @@ prepare_upgrade() {
         return
     fi
     is_master=1
+    warn_of_going_back "$1" $DATA_DIR "$2"
     [ -n "$no_snapshot" ] || save_snapshots "$1" $DATA_DIR
 }
 
@@ -46,7 +47,7 @@ install_deb() {
     architecture=$(dpkg --print-architecture)
     [ "$(dpkg-deb --field "$1" Architecture)" = "$architecture" ] ||
         fail "$package is for another architecture" "use the package for $architecture"
-    prepare_upgrade $DEB_VENV
+    prepare_upgrade $DEB_VENV "$(dpkg-deb --field "$1" Version)"
     # The network is used only if a dependency is missing.
     if ! plan=$(apt_install --simulate "$1" 2>&1) || echo "$plan" | grep '^Inst ' | grep -qv '^Inst knarr '; then
         apt_update
@@ -62,7 +63,7 @@ install_wheel() {
     knarr-*_"$(uname -m)".whl) ;;
     *) fail "$package is not a knarr wheel for $(uname -m)" "pip needs the wheel's original file name" ;;
     esac
-    prepare_upgrade $VENV
+    prepare_upgrade $VENV "$(echo "${1##*/}" | cut -d- -f2)"
     # shellcheck disable=SC2119
     runtime_packages
     # An upgrade of the distribution may have removed the environment's Python.
