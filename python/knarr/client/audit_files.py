@@ -171,7 +171,10 @@ def _check_url(file: KubeFile, cluster: dict[str, Any], at: FieldSteps, schemes:
 
 
 def _inline_pem(file: KubeFile, section: dict[str, Any], at: FieldSteps, label: bytes) -> bool:
-    """Replace the field that names a file by the one with its content. Returns whether there is any."""
+    """Replace the field that names a file by the field with the file's content.
+
+    Returns whether there is any content.
+    """
     field = str(at[-1])
     name, data = section.pop(field, ""), section.pop(f"{field}-data", "")
     if name and data:

@@ -30,7 +30,7 @@ class BinProblem(NamedTuple):
 
 
 async def bin_problems(client: HttpClient, volume_names: Iterable[str]) -> dict[str, BinProblem]:
-    """The problems of the volumes that are meant to go to a bin, by name. It omits those that cannot be read."""
+    """The problems of the volumes that are meant to go to a bin, by name. Volumes that cannot be read are omitted."""
     inventories: dict[str, Object] = {}
     problems = {}
     for name in volume_names:
@@ -54,7 +54,7 @@ def _is_meant_for_bin(volume: Object) -> bool:
 
 
 def _judge(name: str, host: str, inventory: Object) -> BinProblem | None:
-    if "has_bin" not in inventory:  # An agent of 0.5 does not say either.
+    if "has_bin" not in inventory:  # The node did not answer, or has release 0.5.
         return BinProblem("unknown", host)
     if not inventory["has_bin"]:
         return BinProblem("no-bin", host)

@@ -17,9 +17,11 @@ _HEADERS: Final[ContextVar[tuple[tuple[str, str], ...]]] = ContextVar("command_h
 
 @contextmanager
 def one_command(name: str, *, is_separate: bool = False, session: str = "") -> Iterator[None]:
-    """The writes of the block belong to a command such as `knarr apply`, unless it is part of another command.
-    With `is_separate`, they belong to this one even then. With the `session` of an earlier block, they continue its
-    entry."""
+    """Mark the block's writes as one command, such as `knarr apply`.
+
+    Inside another command they belong to the outer one, unless `is_separate` is set. With the `session` of an earlier
+    block, they continue its entry.
+    """
     headers = (("Kubectl-Command", ascii(name)[1:-1]), ("Kubectl-Session", session or new_session()))
     token = _HEADERS.set(headers if is_separate else _HEADERS.get() or headers)
     try:

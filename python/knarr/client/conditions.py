@@ -49,7 +49,7 @@ def parse_condition(text: str, *, lenient: bool = False) -> Predicate | None:
 
 
 def _has_condition(item: Mapping[str, Any], kind: str, expected: str) -> bool:
-    """Whether a condition has the expected status. One that is older than the object's spec does not count."""
+    """Whether a condition has the expected status. A condition that is older than the object's spec does not count."""
     status = item.get("status") or {}
     for condition in status.get("conditions") or []:
         if condition.get("type", "").casefold() == kind and "status" in condition:

@@ -14,9 +14,10 @@ from knarr.kits.objects import uid_of
 
 _DEPTH_MAX: Final = 5  # owners of owners; references can form a cycle
 _OWNERS_MAX: Final = 3
-#: How long before an object its owner may have gone. A reference names no resource, so the server scans this period.
+#: The longest time between the deletion of an owner and of its dependent. A reference names no resource, so the server
+#: scans this period.
 _COLLECTION_DELAY_MAX: Final = timedelta(hours=1)
-_CANDIDATES_MAX: Final = 100  # changes of the objects with one name
+_CANDIDATES_MAX: Final = 100  # the most changes to read for one name
 #: Selects the changes of CustomResourceDefinitions.
 DEFINITIONS: Final[Filters] = {
     "group": CUSTOM_RESOURCE_DEFINITIONS.group,
@@ -31,7 +32,7 @@ def is_deletion(change: Change) -> bool:
 
 
 async def deletion_cause(client: Client, change: Change, depth: int = _DEPTH_MAX) -> Change | None:
-    """The edit that deleted the object, its namespace, its kind or an owner. None if there is none to be read."""
+    """The edit that deleted the object, its namespace, its kind or an owner. None if no such edit can be read."""
     if not depth or not is_deletion(change) or change.before is None:
         return None
     metadata = change.before.get("metadata") or {}
@@ -65,10 +66,10 @@ def _containers_of(change: Change) -> list[tuple[Filters, str]]:
 
 
 async def _deletion_before(client: Client, revision: int, filters: Filters, uid: str) -> Change | None:
-    """The first request to delete an object. Without a uid, that is the object that had the name at the revision."""
+    """The first request to delete an object. Without a uid, this means the object that had the name at the revision."""
     changes: list[Change] = []
     with suppress(Forbidden):
-        for include in ("lasting", "all"):  # The first is not crowded by status, the second has owned ReplicaSets.
+        for include in ("lasting", "all"):  # `lasting` skips status writes; `all` adds owned ReplicaSets.
             query: Filters = {**filters, "before": revision, "include": include}
             changes += await read_changes(client, limit=_CANDIDATES_MAX, **query)
     changes.sort(key=lambda change: change.revision)

@@ -13,7 +13,7 @@ from knarr.kits.objects import Object
 
 _NOISY_METADATA: Final = frozenset({"managedFields", "resourceVersion", "generation", "uid", "creationTimestamp"})
 _LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
-#: The merge keys of Kubernetes' lists. The first that tells all items of a list apart is used.
+#: The merge keys of Kubernetes' lists. The first key that tells all items of a list apart is used.
 _MERGE_KEYS: Final = ("mountPath", "devicePath", "containerPort", "name", "port", "type", "ip", "topologyKey", "key")
 _PLAIN_KEY: Final = re.compile(r"[\w-]+", re.ASCII)
 

@@ -24,16 +24,17 @@ from knarr.conventions.helm import LOCKING_STATUSES, Record, Release
 from knarr.kits.objects import labels_of
 
 DURATION_MAX: Final = timedelta(hours=6)  # the longest that a Helm command is assumed to run
-#: Between two writes of a command that does not wait for anything.
+#: The longest gap between two writes of a command that does not wait for anything.
 _STEP: Final = timedelta(seconds=3)
-#: How long a command may write before its first record, as for definitions, and after its last, to clean up.
+#: How long a command may write before its first record, as when it installs CRDs, and after its last record, to clean
+#: up.
 _MARGIN: Final = timedelta(minutes=1)
 #: An install that rolls back looks like one that was killed and then uninstalled. Helm's default timeout is 5 minutes.
 _TIMEOUT_MAX: Final = timedelta(minutes=15)
 #: An id has the low bits of the revision of the command's first record, by which it is found again. The high bits are
 #: from that record's stored entry, so that an id of another cluster finds nothing.
 _REVISION_COUNT: Final = 2**28
-_ID_FACTOR: Final = 0x9E3779B97F  # Any odd number can be divided out again. It keeps ids from looking alike.
+_ID_FACTOR: Final = 0x9E3779B97F  # Multiplying by an odd number is reversible, and keeps ids from looking alike.
 _ID_COUNT: Final = 16**10
 
 
@@ -41,7 +42,7 @@ _ID_COUNT: Final = 16**10
 class Command:
     release: Release
     verb: str  # install, upgrade, rollback, uninstall or test
-    first: Change  # the write of a record by which the command is known
+    first: Change  # the record's write that identifies the command
     writes: list[Change] = field(default_factory=list)  # the writes of release records, oldest first
     has_ended: bool = False  # Otherwise the command was killed, or is still running.
     has_rolled_back: bool = False
@@ -193,7 +194,7 @@ def candidates(commands: Sequence[Command], change: Change) -> list[Command]:
     own = [each for each in begun if each.release == release]
     if own or (release and change.resource != "secrets" and not is_helm_itself(change.program)):
         return own[-1:]
-    # What is left: hooks, definitions, the namespace, and Secrets whose annotations are hidden.
+    # The remaining changes are hooks, CRDs, the namespace, and Secrets whose annotations are hidden.
     possible = [each for each in near if _may_write(each, commands, change)]
     best = max((_likeness(each, change) for each in possible), default=None)
     alike = (each for each in possible if _likeness(each, change) == best)
@@ -203,7 +204,7 @@ def candidates(commands: Sequence[Command], change: Change) -> list[Command]:
 def _steps_from_record(command: Command, change: Change) -> float:
     """The distance in revisions between a change and the command's record.
 
-    Helm writes its record just before it creates a hook, and just after deleting a former one.
+    Helm writes its record just before it creates a hook, and just after deleting an earlier hook.
     """
     steps = (change.revision - each.revision for each in command.writes)
     if change.operation == "create" and helm.is_hook(change.after):
@@ -229,7 +230,10 @@ def _may_write(command: Command, commands: Sequence[Command], change: Change) ->
 
 
 def _likeness(command: Command, change: Change) -> tuple[bool, ...]:
-    """Charts usually put the name of the release into a label, and into the names of their objects."""
+    """How much a changed object looks like a part of the command's release.
+
+    Charts usually put the name of the release into a label, and into the names of their objects.
+    """
     release = command.release
     labels = labels_of(change.after or change.before)
     is_labeled = release.name in (labels.get("app.kubernetes.io/instance"), labels.get("release"))

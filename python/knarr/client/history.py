@@ -117,8 +117,10 @@ class Filters(TypedDict, total=False):
 
 
 async def read_changes(client: Client, *, limit: int | None = None, **filters: Unpack[Filters]) -> list[Change]:
-    """The newest `limit` changes, or all, newest first. It does not say what may be missing, so nothing may be written
-    because of its result. Raises HistoryUnavailable and ApiError."""
+    """The newest `limit` changes, or all, newest first.
+
+    The result does not say what may be missing, so never base a write on it. Raises HistoryUnavailable and ApiError.
+    """
     changes: list[Change] = []
     async for page in _pages(client, filters, min(limit or _PAGE_SIZE, _PAGE_SIZE)):
         changes += map(_parse_change, page["changes"])
@@ -201,7 +203,7 @@ def group_entries(changes: Iterable[Change]) -> list[Entry]:
 
 
 def permission_hint(error: Exception) -> str:
-    """What to do about an error that denies the permission to read the history; "" for any other."""
+    """What to do about an error that denies the permission to read the history; "" for any other error."""
     if not isinstance(error, Forbidden) or error.details.get("kind") != "history" or "cannot get" not in str(error):
         return ""
     binding = "knarr create rolebinding history --clusterrole=knarr:history-reader --user=USER -n NAMESPACE"
@@ -214,7 +216,7 @@ def _unavailable_reason(error: ApiError) -> HistoryUnavailable | None:
         message = "this cluster keeps no history: it is not knarr, or it runs an older release"
         return HistoryUnavailable(404, "NotFound", message)
     is_off = any(at(cause, "reason") == HISTORY_OFF for cause in error.causes())
-    is_off_on_0_5 = isinstance(error, BadRequest) and "history is off" in str(error)  # That release sends no cause.
+    is_off_on_0_5 = isinstance(error, BadRequest) and "history is off" in str(error)  # Release 0.5 sends no cause.
     if is_off or is_off_on_0_5:
         return HistoryUnavailable(error.code, error.reason, str(error))
     return None

@@ -18,16 +18,16 @@ from knarr.conventions.helm import RECORD_PLURALS, RECORD_SELECTOR
 
 @dataclass(frozen=True, slots=True, kw_only=True, repr=False)
 class HelmEntry(Entry):
-    """The changes of one command of Helm. They have its id in place of those of the stored entries."""
+    """The changes of one command of Helm. They carry the command's id instead of the stored entries' ids."""
 
     helm: Command
-    pieces: frozenset[str]  # the ids of those stored entries
-    unsure: tuple[Change, ...]  # changes that this or another command has made, whichever entry has them now
-    rivals: frozenset[Command]  # the other commands
+    pieces: frozenset[str]  # the ids of the stored entries that hold these changes
+    unsure: tuple[Change, ...]  # changes that could be from this command or from another one
+    rivals: frozenset[Command]  # the other commands that may have made the unsure changes
 
 
 async def read_commands(client: Client, *, limit: int | None = None, **filters: Unpack[Filters]) -> History:
-    """Like `read_history`. The id of a stored entry selects the whole of each command that has a part in it."""
+    """Like `read_history`. The id of a stored entry selects every command with a change in that entry, in full."""
     if filters.get("entry"):
         return await _read_by_id(client, filters)
     size = limit
@@ -55,7 +55,7 @@ async def join_commands(client: Client, history: History) -> History:
 
 
 def _changes_of(history: History) -> list[Change]:
-    """Newest first."""
+    """All changes of a history, newest first."""
     changes = (change for entry in history.entries for change in entry.changes)
     return sorted(changes, key=lambda each: each.revision, reverse=True)
 
@@ -79,7 +79,7 @@ async def _commands_near(client: Client, changes: Iterable[Change]) -> tuple[lis
 
 
 def _regrouped(changes: Sequence[Change], commands: Sequence[Command]) -> tuple[Entry, ...]:
-    """changes: newest first."""
+    """Group the changes into entries by command. changes: newest first."""
     makers = {each.revision: found for each in changes if (found := candidates(commands, each))}
     disputed = [each for each in reversed(changes) if len(makers.get(each.revision, ())) > 1]
     stored_ids = {each.revision: each.entry for each in changes}
@@ -157,7 +157,7 @@ async def _commands_with_id(client: Client, command_id: str) -> list[Command]:
 
 
 async def _has_hidden_changes(client: Client, entries: Iterable[Entry]) -> bool:
-    """The server says so only of a stored entry."""
+    """Whether the user may not read some of these entries' changes. The server reports that only for stored entries."""
     for entry in entries:
         for piece in entry.pieces if isinstance(entry, HelmEntry) else ():
             if (await read_history(client, entry=piece, user=entry.user)).hidden:

@@ -33,5 +33,5 @@ def object_undo_command(change: Change) -> str:
 
 
 def undo_command(entry_id: str) -> str:
-    """The command that takes back an entry. People paste it, so it is "" unless the id is a plain one."""
+    """The command that takes back an entry. People paste it, so it is "" unless the id is safe to paste."""
     return f"knarr undo {entry_id}" if _ENTRY_ID.fullmatch(entry_id) else ""

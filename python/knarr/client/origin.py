@@ -1,6 +1,6 @@
 """Tells apart the people who share a kubeconfig. knarr's commands put a mark of their origin into the User-Agent.
 
-It prevents mistakes, and proves nothing. It has checksums in place of the names, because every server gets it.
+The mark prevents mistakes, but proves nothing. It has checksums instead of names, because every server sees it.
 """
 
 from __future__ import annotations

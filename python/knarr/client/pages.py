@@ -48,7 +48,7 @@ def _next_query(query: Query, token: str) -> Query | None:
 
 
 def follow_tokens(read: Callable[[Query], tuple[T, str]], params: Params | None = None) -> Iterator[T]:
-    """Yield what `read` makes of each page. `read` returns that with the page's continue token."""
+    """Yield what `read` makes of each page. `read` returns its result and the page's continue token."""
     query: Query | None = _first_query(params)
     while query is not None:
         page, token = read(query)

@@ -1,6 +1,6 @@
 """Reads the objects of a knarr cluster as they were at an earlier time.
 
-The server has the whole API of the past below one path. A client of the past is an ordinary one that puts this path
+The server has the whole API of the past below one path. A client of the past is an ordinary client that puts this path
 before each request, so everything that reads objects works with it.
 """
 
@@ -20,7 +20,7 @@ from knarr.kits.text.timestamps import format_micro_time
 
 
 class _PastWire:
-    """A `Wire` that sends the requests of another one to the past. Only the history itself is read as it is now."""
+    """A `Wire` that sends the requests of another `Wire` to the past. Only the history itself is read as it is now."""
 
     def __init__(self, wire: Wire, time: datetime) -> None:
         self.time = time

@@ -95,7 +95,10 @@ def container_ports(pod: Object) -> Iterator[Object]:
 async def selected_pods(
     http: HttpClient, namespace: str, selector: str, order: PodSortKey, seconds: float, *, wait: bool = True
 ) -> list[Object]:
-    """The pods that a selector matches, the best one first. wait: until there is one; empty if the time runs out."""
+    """The pods that a selector matches, the best one first.
+
+    wait: wait until a pod matches; empty if the time runs out.
+    """
     deadline = time.monotonic() + seconds
     while True:
         listed = await retry_read(http.wire, partial(http.list, PODS, namespace, label_selector=selector), deadline)
@@ -160,7 +163,7 @@ def _ready_since(pod: Object) -> float | None:
 
 
 def _max_restart_counts(pod: Object) -> tuple[int, int]:
-    """The highest restart count of a container, and that of a sidecar."""
+    """The highest restart count among the containers, and the highest among the sidecars."""
     status = pod.get("status") or {}
     sidecars = {
         each["name"] for each in pod["spec"].get("initContainers") or [] if each.get("restartPolicy") == "Always"

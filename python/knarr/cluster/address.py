@@ -32,8 +32,9 @@ def source_address(host: str) -> str:
 
 
 def routed_address(hosts: Iterable[str] = DEFAULT_ROUTE_PROBES) -> str | None:
-    """The local address of connections to the first of these hosts that has a route; by default, that of the default
-    route."""
+    """The local address of connections to the first of these hosts that has a route; by default, the address of the
+    default route.
+    """
     for host in hosts:
         with suppress(OSError, UnicodeError):
             if not is_virtual(source := source_address(host)):

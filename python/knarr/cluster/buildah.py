@@ -15,7 +15,7 @@ _REGISTRIES_VARIABLE: Final = "CONTAINERS_REGISTRIES_CONF"
 _SEARCH_SETTING: Final = re.compile(r"^\s*(unqualified-search-registries\b|\[registries\.)", re.MULTILINE)
 _LINES: Final = re.IGNORECASE | re.MULTILINE
 _FLAGS: Final = r"(?:(?:[ \t]|\\\r?\n)+--\S+)*?"
-#: Only BuildKit's cache depends on these flags, and how soon Docker first runs a check. Older buildahs reject them.
+#: These flags only affect BuildKit's cache and the time of Docker's first health check. Older buildahs reject them.
 _SPEED_FLAGS: Final = (
     re.compile(rf"^([ \t]*(?:COPY|ADD){_FLAGS}(?:[ \t]|\\\r?\n)+)--link(?:=true|=false)?(?=\s)", _LINES),
     re.compile(rf"^([ \t]*HEALTHCHECK{_FLAGS}(?:[ \t]|\\\r?\n)+)--start-interval=\S+", _LINES),

@@ -40,7 +40,7 @@ def record(config: Config, builder: tuple[str, ...], name: str, say: Say) -> Non
 
 
 def remove_old(config: Config, say: Say) -> None:
-    """Remove older builds, and those that the cluster no longer has. Raises Refusal."""
+    """Remove older builds, and the builds that the cluster no longer has. Raises Refusal."""
     if not (copies := _read(config)):
         return
     loaded = {image.entry.name for image in list_images(config)}

@@ -113,7 +113,7 @@ def resolve_config(data_dir: str | None, given: Mapping[str, Any]) -> Config:
         exported_kubeconfig.check(Path(config.kubeconfig))
     backup_settings.check_changes(config, saved)
     volume_backup_settings.check_changes(config, saved)
-    # Only a new command is looked for, so that a lost program does not prevent a start.
+    # Check only a changed command, so that a lost program does not prevent a start.
     if config.notify_command and config.notify_command != saved.get("notify_command"):
         notify_settings.require_program(config.notify_command)
     saved_service_cidr = saved.get("service_cidr", DEFAULTS["service_cidr"]) if saved else ""

@@ -1,7 +1,7 @@
 """Tells a data directory whose disk is not mounted from a new one, so that no empty cluster starts in the mount point.
 
 The host knows of the disk from /etc/fstab. A disk that was mounted in another way is known from a small record, which
-each start leaves beside the mount point. It is not in the mount point, because some file systems need that empty.
+each start leaves beside the mount point. The record is not inside, because some file systems need an empty mount point.
 """
 
 from __future__ import annotations
@@ -57,7 +57,10 @@ def forget(directory: Path) -> None:
 
 
 def _records(directory: Path) -> dict[Path, Path]:
-    """The path of the record for each likely mount point. Those further up, such as /home, serve more than knarr."""
+    """The path of the record for each likely mount point.
+
+    Mount points further up, such as /home, serve more than knarr.
+    """
     points = (each for each in (directory, directory.parent) if each.name and each not in _TEMPORARY)
     return {
         each: each.with_name("-".join((".knarr-disk", *directory.relative_to(each.parent).parts))) for each in points

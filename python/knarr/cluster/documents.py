@@ -78,7 +78,7 @@ class JoinRequest(TypedDict, total=False):
 
 
 class EtcdAccess(TypedDict):
-    """How a joining master reaches etcd. Both are by the names of settings."""
+    """How a joining master reaches etcd. Both fields are keyed by the names of settings."""
 
     settings: dict[str, Any]
     files: dict[str, str]

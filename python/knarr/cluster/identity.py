@@ -1,8 +1,8 @@
-"""The id of a cluster, which tells its backups from those of others.
+"""The id of a cluster, which tells its backups from those of other clusters.
 
-It is the start of the hash of the first CA's key, so the hosts and snapshots of earlier releases have it too. Before
-that CA is replaced, the id is saved in `Config.cluster_id`, which spreads like a synced setting. So it survives a
-rotation, a recovery and a restore. Only a restored copy gets a new id.
+The id is the start of the hash of the first CA's key, so the hosts and snapshots of earlier releases have it too.
+Before that CA is replaced, the id is saved in `Config.cluster_id`, which spreads like a synced setting. So it survives
+a rotation, a recovery and a restore. Only a restored copy gets a new id.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def cluster_id(config: Config) -> str:
 
 
 def id_of_authority(bundle: bytes) -> str:
-    """The id of a cluster that has not saved one, from its `ca.crt`; "" if that is damaged."""
+    """The id of a cluster that has no saved id, from its `ca.crt`; "" if that is damaged."""
     from knarr.kits.crypto.pem import certificate_key_digest  # loads OpenSSL
 
     try:

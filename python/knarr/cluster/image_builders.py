@@ -36,7 +36,10 @@ NO_BUILDER = "run `sudo apt-get install buildah`; `knarr image load` takes an im
 
 
 def local_docker_endpoint(config: Config) -> str:
-    """The Docker that `docker` would use: that of DOCKER_HOST, or the node's own. Raises Refusal for a remote one."""
+    """The Docker that `docker` would use: the daemon in DOCKER_HOST, or the node's own.
+
+    Raises Refusal for a remote one.
+    """
     given = os.environ.get("DOCKER_HOST", "") or config.docker or SOCKET
     if not given.startswith(("unix://", "/")):
         raise Refusal(f"DOCKER_HOST is {given}, and only a Docker on this machine can be used", "unset DOCKER_HOST")
@@ -142,7 +145,8 @@ def builder_images(config: Config) -> dict[str, set[str]]:
 def _build_repeatably_with_buildah(invocation: buildah.Invocation, say: Say) -> None:
     """Build with buildah so that the image id repeats.
 
-    buildah's cache fails on a base image without a history. Fixed times then keep the id, if each step is repeatable.
+    buildah's cache fails on a base image without a history. Fixed timestamps then keep the id stable, if each step is
+    repeatable.
     """
     output = bytearray()
     with subprocess.Popen(
@@ -187,7 +191,7 @@ def _find_builder(config: Config) -> tuple[str, ...]:
 def _load_built(
     config: Config, builder: tuple[str, ...], name: str, nodes: Sequence[str], say: Say, *, names_users: bool = True
 ) -> None:
-    if builder == BUILDAH or config.docker_endpoint is None:  # Otherwise the builder's copy is the node's.
+    if builder == BUILDAH or config.docker_endpoint is None:  # Otherwise the builder's copy is the node's own image.
         builder_copies.record(config, builder, name, say)
     if builder == BUILDAH:
         with tempfile.TemporaryDirectory(dir=config.data_dir, prefix="image-") as scratch:

@@ -46,7 +46,10 @@ async def respond_to_nodes(client: HttpClient, recorder: Recorder) -> None:
 
 
 def _choose(unused: UnusedImages, node: Object) -> list[Entry]:
-    """The images that meet a node's request. Their layers may be shared, so it measures again and may ask for more."""
+    """The images that meet a node's request.
+
+    Their layers may be shared, so the node measures again and may ask for more.
+    """
     request = SpaceRequest.of(node)
     if request is None or request.revision != unused.revision:  # Earlier removals may be enough.
         return []
@@ -60,7 +63,10 @@ def _choose(unused: UnusedImages, node: Object) -> list[Entry]:
 
 
 def _sizes(node: Object, images: Iterable[Entry]) -> dict[Entry, int]:
-    """The sizes of the images that the node has. An entry has the size of its archive, which may have held others."""
+    """The sizes of the images that the node has.
+
+    An entry has the size of its archive, which may have held other images too.
+    """
     listed = node.get("status", {}).get("images") or ()
     sizes = {name: image.get("sizeBytes", 0) for image in listed for name in image["names"]}
     present = (entry for entry in images if reports_image(node, entry.name, entry.reference))

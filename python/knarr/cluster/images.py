@@ -114,7 +114,8 @@ async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequen
     """Wait until the Ready nodes have an image, and return the other nodes that lack it. Raises Refusal with each
     node's reason once none of them makes progress."""
     deadline, last_message = Deadline(STALL_SECONDS), ""
-    # Nodes abort stalled transfers, so a running one is progress. A retry counts once it outlasts the earlier attempts.
+    # Nodes abort stalled transfers, so a running transfer counts as progress. A retry counts once it outlasts the
+    # earlier attempts.
     longest: dict[tuple[str, str], int] = {}
     while True:
         nodes = await list_nodes()
@@ -282,7 +283,10 @@ async def admin_client(config: Config) -> AsyncIterator[HttpClient]:
 
 
 class Progress:
-    """Reports how much of an archive has been read, in tenths. Off a terminal, only for a large one."""
+    """Reports how much of an archive has been read, in tenths.
+
+    Without a terminal, it reports only for a large archive.
+    """
 
     def __init__(self, size: int, say: Say) -> None:
         self._size, self._say, self._tenths = size, say, 0

@@ -88,7 +88,7 @@ def _parse(request: Request, stored: Ipv6Ranges) -> Ipv6Ranges:
 
 
 def check(added: Ipv6Ranges, stored: Ipv6Ranges, nodes: Sequence[Object], restore: bool) -> None:
-    """Raises Refusal if the cluster cannot take these new ranges."""
+    """Raises Refusal if the cluster cannot accept these new ranges."""
     if overlap := ipv6.conflict(added, stored, nodes):
         raise Refusal(overlap, OTHER_RANGE_HINT)
     if not added.pods:
@@ -108,7 +108,10 @@ def check(added: Ipv6Ranges, stored: Ipv6Ranges, nodes: Sequence[Object], restor
 
 
 def _check_node_ranges(added: Ipv6Ranges, nodes: Sequence[Object], restore: bool) -> bool:
-    """Whether Nodes already have parts of the new pod range. Raises Refusal unless it was lost, and is restored."""
+    """Whether Nodes already have parts of the new pod range.
+
+    Raises Refusal unless that range was lost and is being restored.
+    """
     network = added.pods[0]
     held = [(own, node) for node in nodes for own in ipv6.node_ranges(node) if own.overlaps(network)]
     for own, node in held:

@@ -13,7 +13,10 @@ _SYSTEM: Final = "/api/v1/namespaces?fieldSelector=metadata.name%3Dkube-system"
 
 
 def read_ranges(config: Config) -> Ipv6Ranges:
-    """A node asks as its service proxy, which may list both kinds. Raises ApiError, Refusal."""
+    """Read the ranges.
+
+    A node uses its service proxy's credentials, which may list both kinds. Raises ApiError, Refusal.
+    """
     systems, service_cidrs = (
         call(config, "GET", path, seconds=SECONDS_MAX, as_proxy=True)["items"] for path in (_SYSTEM, SERVICE_CIDRS)
     )

@@ -346,8 +346,10 @@ def disable_units(directory: str, say: Say) -> None:
 
 
 def read_ready_report(reader: int, config: Config) -> bool:
-    """Whether the detached supervisor has reported that all roles serve. Raises the Refusal that it reported, or if it
-    ended without one."""
+    """Whether the detached supervisor has reported that all roles serve.
+
+    Raises the Refusal that it reported, and also if it ended without a report.
+    """
     try:
         received = os.read(reader, 65536)
     except BlockingIOError:
@@ -461,7 +463,7 @@ def remove_orphaned_cluster(directory: str, say: Say) -> bool:
         # The roles may have written these again during the deletion.
         for record in (paths.group, paths.progress, paths.masters, paths.synced_settings):
             record.unlink(missing_ok=True)
-    for folder in (paths.history, paths.data_dir):  # A running server makes the first one again.
+    for folder in (paths.history, paths.data_dir):  # A running server creates the history's folder again.
         if folder.is_dir() and not any(folder.iterdir()):
             folder.rmdir()
     say(f"removed what was left of the cluster in {directory}")

@@ -73,7 +73,7 @@ def add(
     restore: bool = False,
     confirm: Confirm = lambda _risks: None,
 ) -> RangeUsage:
-    """Add an IPv4 pod range. `restore` allows one that was lost while Nodes still use it. Raises Refusal."""
+    """Add an IPv4 pod range. `restore` allows a range that was lost while Nodes still use it. Raises Refusal."""
     try:
         network = parse_range(text)
     except ValueError as error:
@@ -117,7 +117,7 @@ def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> bool:
         texts = [each.get("address", "") for each in (node.get("status") or {}).get("addresses") or ()]
         if inside := [address for address in parse_each(parse_address, texts, ignore_warning) if address in network]:
             raise Refusal(f"{network} contains {inside[0]}, the address of node {name}", OTHER_RANGE_HINT)
-        # Earlier releases reserved a Node's subnet only within a known range, so others could be assigned twice.
+        # Earlier releases reserved a Node's subnet only within a known range, so other subnets could be assigned twice.
         for own in (own for own in _node_ranges(node) if own.overlaps(network)):
             may_be_reserved = own.prefixlen == config.node_prefix
             if not (restore and may_be_reserved):

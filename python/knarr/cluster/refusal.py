@@ -20,7 +20,7 @@ JOIN_AS_MASTER = (
 
 
 class Refusal(Exception):
-    """An error that the user can fix. For several problems, the message and the hint each have a line for each."""
+    """An error that the user can fix. For several problems, the message and the hint have one line per problem."""
 
     def __init__(self, message: str, hint: str = "") -> None:
         super().__init__(message)

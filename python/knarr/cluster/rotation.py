@@ -300,7 +300,9 @@ class RotationDriver:
         return since[0]
 
     def _delete_join_tokens(self, state: Rotation) -> None:
-        """Delete join tokens that predate the rotation: whoever had the old keys could get new ones with them."""
+        """Delete join tokens that predate the rotation: whoever had the old keys could get new keys with those
+        tokens.
+        """
         with translate_api_errors("cannot list the tokens"):
             secrets = list(_list_all(self.config, SECRETS, fieldSelector=f"type={tokens.SECRET_TYPE}"))
         for secret in secrets:

@@ -248,8 +248,9 @@ def no_address_error(config: Config) -> Refusal:
 
 
 def detected_address(config: Config) -> str | None:
-    """The address that this host would move to: the one towards other masters, else that of the default route, else
-    its only one. None if that is loopback or of another family, or if it would leave a VPN."""
+    """The address that this host would move to: its address towards other masters, else the default route's address,
+    else its only address. None if that is loopback or of another family, or if it would leave a VPN.
+    """
     hosts = [each.rpartition(":")[0].strip("[]") for each in masters.known_addresses(config)]
     others = [host for host in hosts if not config.master or host != config.node_ip]
     candidate = address.routed_address([*others, *address.DEFAULT_ROUTE_PROBES])

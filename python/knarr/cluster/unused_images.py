@@ -108,7 +108,10 @@ def _names_and_digests(references: Collection[str]) -> tuple[set[str], set[str]]
 
 
 def classify(image_list: Object, references: Collection[str], now: float) -> UnusedImages:
-    """references: the images that workloads name."""
+    """Sort the unused images into groups.
+
+    references: the images that workloads name.
+    """
     times = load_times(image_list)
     used, digests = _names_and_digests(references)
     used.add(INGRESS_IMAGE)
@@ -119,7 +122,7 @@ def classify(image_list: Object, references: Collection[str], now: float) -> Unu
     written = max((seconds_or_zero(each.get("time")) for each in writes), default=0.0)
     superseded, last_builds, new = [], [], []
     for entry in listed:
-        # A Compose file names the tag, and its workloads name the pinned one.
+        # A Compose file names the tag, and its workloads name the pinned tag.
         is_named = entry.name in used or pinned_name(entry.name, entry.digest) in used
         if is_named or entry.digest in digests or _is_sandbox_image(entry):
             continue
@@ -135,7 +138,10 @@ def classify(image_list: Object, references: Collection[str], now: float) -> Unu
 
 
 async def remove(client: HttpClient, unused: UnusedImages, chosen: Sequence[Entry]) -> int:
-    """Returns the list's new revision. Raises Conflict if it has changed, as when an image was loaded again."""
+    """Remove the chosen images, and return the list's new revision.
+
+    Raises Conflict if the list has changed, as when an image was loaded again.
+    """
     keys = [entry.key for entry in chosen]
     times = dict.fromkeys(LOADED_PREFIX + key for key in (*keys, *unused.stale_keys))
     patch = {"metadata": {"resourceVersion": str(unused.revision), "annotations": times}, "data": dict.fromkeys(keys)}
@@ -161,7 +167,9 @@ def _image_references(value: Any) -> Iterator[str]:
 
 
 def _is_sandbox_image(entry: Entry) -> bool:
-    """The runtime's configuration names it, for example as registry.k8s.io/pause or rancher/mirrored-pause."""
+    """Whether this is the sandbox image, which only the runtime's configuration names, such as registry.k8s.io/pause or
+    rancher/mirrored-pause.
+    """
     return "pause" in repository_of(entry.name).rpartition("/")[2].split("-")
 
 

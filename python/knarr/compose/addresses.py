@@ -41,7 +41,7 @@ class Addresses:
     def _site(self, ingress: Object) -> str:
         """A site's URL, after a short wait for its certificate.
 
-        The name may not lead here yet, and the order of a certificate is repeated by itself.
+        The name may not lead here yet, and a failed order of a certificate is retried automatically.
         """
         (tls,) = ingress["spec"]["tls"]
         url = f"https://{tls['hosts'][0]}"

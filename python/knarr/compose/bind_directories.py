@@ -9,8 +9,8 @@ from typing import Final
 
 from knarr.kits.objects import Object, annotations_of
 
-#: On a workload: the inode of each mounted directory, by its path. It is not in the template, so adding it to a
-#: running service replaces nothing.
+#: On a workload: the inode of each mounted directory, by its path. The annotation is not in the template, so adding it
+#: to a running service replaces nothing.
 MOUNTED_DIRECTORIES: Final = "knarr.dev/mounted-directories"
 _CREATED: Final = "DirectoryOrCreate"
 
@@ -18,8 +18,8 @@ _CREATED: Final = "DirectoryOrCreate"
 def have_changed(workload: Object, present: Object | None) -> bool:
     """Whether a mounted directory was replaced, as by a new checkout. The containers then still see the old one.
 
-    It records the directories in `workload`. One that the node has created keeps its type, so that its mere existence
-    is no change.
+    This also records the directories in `workload`. A directory that the node has created keeps its type, so that its
+    mere existence is no change.
     """
     created = {each["path"] for each in _directories(present) if each["type"] == _CREATED} if present else set()
     inodes = {}

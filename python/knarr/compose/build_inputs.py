@@ -56,7 +56,7 @@ def _describe(path: str) -> tuple[int, int, int, str]:
 
 
 def _ignore_lines(build: Build) -> list[str]:
-    """The lines of .dockerignore. There are none if a builder might prefer another file, or if a pattern is unusual."""
+    """The lines of .dockerignore. Empty if a builder might prefer another file, or if a pattern is unusual."""
     file = Path(build.folder, ".dockerignore")
     rivals = (f"{build.folder}/.containerignore", f"{build.file}.dockerignore", f"{build.file}.containerignore")
     if not file.is_file() or any(map(os.path.exists, rivals)):
@@ -68,7 +68,10 @@ def _ignore_lines(build: Build) -> list[str]:
 
 
 class _Context:
-    """A directory without its ignored files. An exception (`!`) always wins here, also where a builder lets it lose."""
+    """A directory without its ignored files.
+
+    An exception (`!`) always wins here, even where a builder would ignore the file.
+    """
 
     def __init__(self, folder: str, ignore_lines: list[str]) -> None:
         self._folder = folder

@@ -55,7 +55,7 @@ def known_image(config: Config, build: Build, name: str) -> str | None:
 
 
 def _builder_state(config: Config, build: Build, image: str) -> list[str]:
-    """The builder's copy of the image, which holds its cache, and every image that may be a base."""
+    """The state of the builder: its copy of the image, which holds its cache, and every image that may be a base."""
     words = set(re.findall(r"[\w.-]+", " ".join([dockerfile_of(build), *build.arguments])))
     own = full_name(image)
     return sorted(

@@ -13,7 +13,7 @@ from knarr.kits.objects import Object, name_of
 #: The tag that a plan gives an image that is yet to be built.
 UNBUILT_TAG: Final = "to-be-built"
 _PREFIXES: Final = re.compile(r"^spec\.(template\.(spec\.(containers\[[^]]*\]\.)?)?)?")
-#: The key behind a workload's field. The first pattern that matches the start of its path counts.
+#: The Compose key for each field of a workload. The first pattern that matches the start of the field's path counts.
 _KEYS: Final = (
     (r"imagePullPolicy", "pull_policy"),
     (r"command", "entrypoint"),

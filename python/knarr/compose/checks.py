@@ -17,7 +17,7 @@ from knarr.compose.removal import CLAIM
 from knarr.compose.stored import MANAGED, Stored
 from knarr.kits.objects import Object, name_of
 
-#: These say nothing about a pod that will replace a running one, and that a controller creates.
+#: These refusals of a dry run do not apply to the real pod, which a controller creates in place of a running one.
 _UNRELATED_REFUSAL: Final = re.compile(
     r"exceeded quota|status unknown for quota|service ?account|cannot create resource"
 )
@@ -27,7 +27,7 @@ def has_namespace(stored: Stored) -> bool:
     """Whether the project's namespace exists. Raises Refusal if it is being deleted, and ApiError."""
     try:
         namespace = finish(stored.client.get(resources.NAMESPACES, stored.namespace))
-    except Forbidden:  # The user may still have rights inside it.
+    except Forbidden:  # The user may still have rights inside the namespace.
         return True
     except NotFound:
         return False
@@ -51,7 +51,10 @@ def _being_deleted(namespace: str) -> Refusal:
 
 
 def missing_claims(stored: Stored, application: Application) -> list[Object]:
-    """A claim that exists is used as it is, unless another project has made it. Raises Refusal, ApiError."""
+    """The claims to create.
+
+    An existing claim is used as it is, unless another project has made it. Raises Refusal, ApiError.
+    """
     present = {name_of(each): each for each in stored.list_of(resources.PERSISTENT_VOLUME_CLAIMS, {})}
     for name in application.external_claims:
         if name not in present:

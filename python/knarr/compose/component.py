@@ -18,7 +18,8 @@ from knarr.compose.variables import Variables
 from knarr.conventions.docker_habits import FILL_VOLUMES, USER_NAME
 from knarr.kits.objects import Object, at, name_of
 
-#: A mount shows a file until an editor replaces it. With its inode in the pod's template, `up` then mounts it again.
+#: A mount keeps showing the old file after an editor replaces it. With the inode in the pod's template, `up` restarts
+#: the pod.
 MOUNTED_FILES: Final = "knarr.dev/mounted-inodes"
 #: Without a health check, a container counts as working once it has run for this long.
 SETTLE_SECONDS: Final = 3
@@ -85,7 +86,10 @@ def dependencies_of(service: Service) -> list[Dependency]:
 
 
 def convert_service(service: Service, awaited: set[str]) -> Component:
-    """awaited: the conditions for which other services wait."""
+    """Convert one service.
+
+    awaited: the conditions for which other services wait.
+    """
     keys = service.keys
     keys.get("profiles")  # Compose has applied the profiles.
     replicas = _replicas(keys)
@@ -218,7 +222,7 @@ def _name_services(service: Service) -> list[Object]:
 
 
 def _names(service: Service) -> Iterator[tuple[Keys, str, str]]:
-    """Each name by which Docker's DNS finds the service, after the key that gives it."""
+    """Each name by which Docker's DNS finds the service, as a pair of the Compose key and the name."""
     keys = service.keys
     yield keys, "", service.title
     if name := keys.get("container_name"):

@@ -103,7 +103,7 @@ def _exclusive_names_and_ports(component: Component) -> Iterator[str]:
 
 
 def _warn_of_differences(components: Sequence[Component], top: Keys) -> None:
-    """What `up` does, and plain manifests cannot."""
+    """Warn about behaviour that `up` has and plain manifests lack."""
     if any(each.dependencies for each in components):
         top.warn("depends_on", "has no effect in manifests; all services start at once")
     if any(each.claims for each in components):

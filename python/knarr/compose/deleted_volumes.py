@@ -12,7 +12,10 @@ from knarr.undo.bin import Bins
 
 SEARCH_SECONDS: Final = 10.0
 NAMESPACE_DELETED: Final = "it would start empty, because its namespace was deleted. `knarr undo` brings its data back"
-"""After `down --volumes`, the namespace stays, and an empty volume is what the user wants."""
+"""The warning after a namespace was deleted.
+
+There is none after `down --volumes`, which keeps the namespace, because then the user wants an empty volume.
+"""
 
 
 def find(client: HttpClient, namespace: str, new_claims: Sequence[str]) -> list[str]:

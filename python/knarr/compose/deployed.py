@@ -25,7 +25,7 @@ def _is_proxy_of(workload: Object, name: str) -> bool:
 
 
 def dependents_first(workloads: Sequence[Object]) -> Iterator[list[Object]]:
-    """Groups of workloads. None depends on one of an earlier group."""
+    """The workloads in groups, dependents first. No workload depends on a workload of an earlier group."""
     left = list(workloads)
     while left:
         needed = {name for each in left for name in dependencies_of(each)}
@@ -61,7 +61,7 @@ class Deployed:
         return self._titles.get(name, name)
 
     def select(self, titles: Sequence[str], *, may_be_absent: bool = False) -> list[Object]:
-        """The workloads of these services, or else of all but those of inactive profiles. Raises Refusal."""
+        """The workloads of these services, or else of all services of the active profiles. Raises Refusal."""
         if not titles:
             return [each for name, each in sorted(self.workloads.items()) if name not in self._inactive]
         for title in titles:
@@ -81,7 +81,9 @@ class Deployed:
         return [self.workloads[name] for name in names]
 
     def with_restarting_dependents(self, workloads: Sequence[Object]) -> list[Object]:
-        """Adds the services that depend on these with `restart: true`, or as a proxy that resolves once."""
+        """Add the dependents that must restart too: those with `restart: true`, and proxies that resolve names only
+        once.
+        """
         names = [name_of(each) for each in workloads]
         for name in names:  # The list grows during the loop.
             following = [other for other, terms in self.terms_of_dependents(name).items() if terms.get("restart")]
@@ -95,6 +97,6 @@ class Deployed:
         return {other: each[self.title(name)] for other, each in entries.items() if self.title(name) in each}
 
     def pods(self, names: Collection[str]) -> list[Object]:
-        """The pods of these services, the oldest first. Those of `compose run` are left out."""
+        """The pods of these services, the oldest first. The pods of `compose run` are left out."""
         pods = [each for each in self.stored.pods() if service_of(each) in names and ONE_OFF not in labels_of(each)]
         return sorted(pods, key=lambda each: (each["metadata"]["creationTimestamp"], name_of(each)))

@@ -29,7 +29,7 @@ JOB_DIGEST: Final = "knarr.dev/spec-digest"
 
 
 class Differences:
-    """Raises Refusal, ApiError.
+    """The differences between a project and the cluster. Raises Refusal, ApiError.
 
     present: the project's workloads and routes in the cluster, by their references.
     is_partial: whether services run that the user has not named.
@@ -108,7 +108,7 @@ class Differences:
         return is_terminating(item) or reference_to(item) not in set(map(reference_to, self.objects()))
 
     def followed_by(self, component: Component) -> set[str]:
-        """The titles of the services with which it restarts."""
+        """The titles of the services whose restart also restarts this component."""
         is_proxy = resolves_once(component.workload) and not self.placements.of[component.title].obstacle
         servers = {each.title for each in self.components if each.restarts.serves or not each.restarts.is_job}
         return {each.title for each in component.dependencies if each.restart or (is_proxy and each.title in servers)}
@@ -130,7 +130,10 @@ class Differences:
                 self.replaced.add(component.title)
 
     def _earlier_form(self, component: Component) -> Component | None:
-        """The component with the placement and the image's name that it runs with, which are no reason to restart."""
+        """The component with the placement and the image name that it runs with now.
+
+        A difference in these causes no restart.
+        """
         earlier = self.placements.earlier_form(component)
         return (self._images and self._images.earlier_form(earlier or component)) or earlier
 
@@ -153,10 +156,11 @@ class Differences:
         return bool(result["spec"]["template"] != present["spec"]["template"])
 
     def _must_run_again(self, component: Component, job: Object, changed: set[str]) -> bool:
-        """A Job that has ended runs again if it failed, is a server, was named, or if anything around it may have
-        changed.
+        """Whether a Job that has ended runs again.
 
-        So does a suspended one, such as an undo brings back, because it would never end.
+        It does if it failed, is a server, was named, or may be affected by a change.
+
+        A suspended Job, which an undo may bring back, also runs again, because it would never end.
         """
         ends = {each["type"] for each in at(job, "status", "conditions") or () if each["status"] == "True"}
         if "Complete" not in ends:
@@ -183,9 +187,9 @@ class Differences:
                 yield component.title, obstacle
 
     def _has_filled_volumes(self, workload: Object) -> bool:
-        """Whether a workload is a finished task whose volumes go to a server of its name.
+        """Whether a workload is a finished task whose volumes pass to a server with the same name.
 
-        Its own paths do not count then.
+        The task's own paths do not count then.
         """
         spec = workload["spec"]["template"]["spec"]
         server = next((each for each in self.components if each.name == name_of(workload)), None)
@@ -194,7 +198,7 @@ class Differences:
         return bool(is_task and claims and server and not server.restarts.is_job and claims <= set(server.claims))
 
     def _find_hidden_data(self, live: list[Object], moves: Sequence[Move]) -> list[tuple[Object, str]]:
-        """Each workload or claim, with its warning."""
+        """The workloads and claims whose data the release would hide, each with its warning."""
         names = {each.name for each in self.components} | set(map(service_of, self.leaving))
         moved = {reference_to(each.workload): each.moved_workload() for each in moves}
         workloads = [moved.get(reference_to(each), each) for each in live if each["kind"] in WORKLOADS]

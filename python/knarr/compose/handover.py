@@ -11,7 +11,7 @@ from knarr.kits.objects import Object, at, name_of
 
 
 def keep_port_names(component: Component, present: Mapping[str, Object]) -> None:
-    """Give the container's ports the names to which the present Services send, which change only last."""
+    """Keep the port names that the present Services send to, because the Services change last."""
     taken = {each.get("name") for each in component.container.get("ports", ())}
     wanted = [(new["targetPort"], old["targetPort"]) for new, old in _same_ports(component, present)]
     settled = {new for new, old in wanted if new == old}
@@ -26,7 +26,7 @@ def keep_port_names(component: Component, present: Mapping[str, Object]) -> None
 
 
 def _same_ports(component: Component, present: Mapping[str, Object]) -> Iterator[tuple[Object, Object]]:
-    """Each port of a service's Services that exists already, as it will be and as it is."""
+    """The new and the present form of each port that a service's Services already have."""
     for service in (each for each in component.routes if each["kind"] == "Service"):
         earlier = {each["name"]: each for each in at(present.get(reference_to(service)), "spec", "ports") or ()}
         yield from ((each, earlier[each["name"]]) for each in service["spec"]["ports"] if each["name"] in earlier)
@@ -42,7 +42,7 @@ def _port_references(component: Component) -> Iterator[tuple[Object, str]]:
 
 
 def widened(policy: Object, present: Object | None) -> Object:
-    """A policy that allows all that the present one and the new one allow."""
+    """A policy that allows everything that either the present policy or the new one allows."""
     new, old = policy["spec"], at(present, "spec") or {"policyTypes": ["Ingress"]}
     spec = {
         "podSelector": new["podSelector"],
@@ -56,9 +56,11 @@ def widened(policy: Object, present: Object | None) -> Object:
 
 
 def predecessors(component: Component, present: Object | None, leaving: Sequence[Object]) -> list[Object]:
-    """The leaving workloads that must stop before it starts, as when a service with a volume is renamed.
+    """The leaving workloads that must stop before a component starts, as when a service with a volume is renamed.
 
-    What the two have shared until now is no reason, and a task shares its volume with running services anyway."""
+    Something that both already share does not count. Nor does a task, which shares its volume with running services
+    anyway.
+    """
     is_task = component.restarts.is_job and not component.restarts.serves
     gained = set() if is_task else _holdings(component.workload) - (_holdings(present) if present else set())
     workloads = (each for each in leaving if each["kind"] in WORKLOADS)

@@ -20,7 +20,7 @@ class Release(NamedTuple):
 
 
 def find_hidden_data(release: Release) -> list[tuple[Object, str]]:
-    """Each workload or claim, with a warning that follows its name."""
+    """The workloads and claims whose data the release hides, each with a warning to print after its name."""
     before = _as_running(release.replaced)
     after = _as_running([each.workload for each in release.components])
     names = {each.name for each in release.components}

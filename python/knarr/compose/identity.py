@@ -17,12 +17,15 @@ from knarr.kits.objects import Object, annotations_of, name_of
 
 #: On the project's NetworkPolicy: where `up` last ran, unless -p named the project.
 DIRECTORY: Final = "knarr.dev/compose-directory"
-#: Beside the directory: the Compose files of the last `up`.
+#: On the same NetworkPolicy: the Compose files of the last `up`.
 FILES: Final = "knarr.dev/compose-files"
 
 
 def check_directory(stored: Stored, directory: Path | None) -> None:
-    """A project that has moved, or was started on another machine, counts as the same. Raises Refusal, ApiError."""
+    """Raises Refusal if the project belongs to another directory. Also raises ApiError.
+
+    A project that has moved, or was started on another machine, counts as the same.
+    """
     for policy in stored.own("NetworkPolicy") if directory else ():
         earlier = (policy["metadata"].get("annotations") or {}).get(DIRECTORY)
         if directory and earlier and Path(earlier).name == directory.name and _is_another(Path(earlier), directory):

@@ -1,7 +1,7 @@
 """Moves what a running container has in its image's VOLUME into the claim that the service now gets for it.
 
 Release 0.5 gave such a path no claim. The service restarts once, in its present version and with the claim, and its
-node moves the files meanwhile (agent/volumes/handover.py). That is an entry of the history by itself, so a release
+node moves the files meanwhile (agent/volumes/handover.py). The move is a separate entry of the history, so a release
 that is taken back afterwards returns to a version that has the data. Each step can be repeated.
 """
 
@@ -108,7 +108,7 @@ def find_moves(stored: Stored, application: Application, real: HttpClient | None
 
 
 def carry_over(stored: Stored, application: Application, show: Show, seconds: float) -> None:
-    """Raises Refusal, ApiError."""
+    """Carry out the moves. Raises Refusal, ApiError."""
     for move in find_moves(stored, application):
         show(move.component.title, f"moving {', '.join(move.claims)} into a volume")
         with one_command("knarr compose up (keep an image's VOLUME)", is_separate=True):
@@ -120,7 +120,7 @@ def _mounted_paths(pod: Object) -> Collection[str]:
 
 
 def _declared_volumes(workload: Object) -> Collection[str] | None:
-    """The VOLUMEs of a workload's image; None if that has not been read."""
+    """The VOLUMEs of a workload's image; None if the image has not been read."""
     known = recorded_image(workload)
     return None if known is None or known.config is None else known.config.volumes
 
@@ -144,7 +144,7 @@ def _refuse_loss(http: HttpClient, move: Move, pods: Sequence[Object]) -> None:
             continue
         try:
             facts = finish(fetch_facts(http, pod["spec"]["nodeName"], namespace_of(pod))).get(uid_of(pod))
-        except ApiError:  # A node that is down blocks nothing that cannot be moved anyway.
+        except ApiError:  # The node is down, so its data could not be moved anyway.
             continue
         for trouble in facts.troubles if facts else ():
             if trouble.state == "data-in-image-volume" and trouble.path not in kept:
@@ -220,7 +220,7 @@ def _carry_out_move(stored: Stored, move: Move, seconds: float) -> None:
     for claim in claims.values():
         stored.patch(claim, {"metadata": {"annotations": {AWAITS_FILES: None}}})
     if is_ready(move.pod):
-        with suppress(Refusal):  # The release then finds the pod unready, and may be the cure.
+        with suppress(Refusal):  # The release then finds the pod unready, and may repair it.
             deadline = Deadline(min(seconds, _READY_SECONDS))
             wait_until(title, lambda: "" if is_available() else title, deadline, "")
 
@@ -228,7 +228,7 @@ def _carry_out_move(stored: Stored, move: Move, seconds: float) -> None:
 def _replace(stored: Stored, move: Move, seconds: float) -> None:
     """Replace the service's pod.
 
-    The old pod must have ended before the new one starts, and nothing may go back to it by itself.
+    The old pod must have ended before the new one starts, and nothing may roll back to it automatically.
     """
     workload = move.workload
     annotations = {key: text for key, text in annotations_of(workload).items() if key != ROLLBACK_ON_FAILURE}
@@ -251,7 +251,7 @@ def _replace(stored: Stored, move: Move, seconds: float) -> None:
 
 
 def _running_template(stored: Stored, move: Move) -> Object:
-    """After a failed release, the Deployment has another one than the pod."""
+    """The template of the running pod. After a failed release, the Deployment's template differs from it."""
     owners = (each for each in stored.replica_sets() if uid_of(each) == controller_uid(move.pod))
     template: Object = copy.deepcopy(next(owners, move.workload)["spec"]["template"])
     template["metadata"]["labels"].pop("pod-template-hash", None)
@@ -261,7 +261,7 @@ def _running_template(stored: Stored, move: Move) -> Object:
 def _with_claims(template: Object, move: Move) -> Object:
     """The template with the move's claims.
 
-    They are in the order of a conversion, so that an unchanged service needs no second restart.
+    The claims are in the order that a conversion gives them, so that an unchanged service needs no second restart.
     """
     spec = template["spec"]
     container = spec["containers"][0]

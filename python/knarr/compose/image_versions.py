@@ -1,4 +1,5 @@
-"""Decides which version of its image each service runs, gets that onto its nodes, and reads it.
+"""Decides which version of its image each service runs, gets the image onto the service's nodes, and reads its
+configuration.
 
 A service keeps its recorded digest until its `image` changes, the user pulls, or the tag is loaded again. So neither a
 node's older copy nor another project's pull changes what it runs. All functions raise ApiError.
@@ -34,9 +35,9 @@ class _Choice(NamedTuple):
 
 
 class Images:
-    """The images of a project's services. Set the built ones first.
+    """The images of a project's services. Set the built images first.
 
-    components: all of the project, because a service may name the image that another one builds.
+    components: all components of the project, because a service may name the image that another one builds.
     real: reaches the nodes, if `stored` is a plan's copy.
     """
 
@@ -80,7 +81,10 @@ class Images:
         return {each.component.title: each.known for each in choices}
 
     def foresee(self, pull: str | None = None) -> dict[str, KnownImage]:
-        """Like `prepare`, but it pulls nothing. An image that no node has counts as like the service's last one."""
+        """Like `prepare`, but it pulls nothing.
+
+        An image that no node has is assumed to resemble the service's last image.
+        """
         choices = self._choose_all(pull, float("inf"), None, looks_only=True)
         self._refuse_failures([each for each in choices if self._policy(each.component, pull) == "Never"], "")
         for component, known, image in choices:
@@ -176,7 +180,7 @@ class Images:
         return _Choice(component, KnownImage(name, reference, config, image_id), image)
 
     def _running_reference(self, component: Component, pods: Sequence[Object]) -> str:
-        """Release 0.5 recorded nothing, but its pods show their digest."""
+        """The image reference that a service runs now. Release 0.5 recorded nothing, but its pods show their digest."""
         name = component.container["image"]
         for pod in pods:
             if is_active(pod) and pod["spec"]["containers"][0]["image"] == name and "@" not in name:
@@ -186,7 +190,7 @@ class Images:
         return ""
 
     def earlier_form(self, component: Component) -> Component | None:
-        """The component with the plain name that its running workload has, if that runs the very same image.
+        """The component with the plain image name of its running workload, if that workload runs the very same image.
 
         A service that is otherwise unchanged then needs no restart only to get its digest.
         """
@@ -208,7 +212,7 @@ class Images:
 def _choose_common_image(image: NodeImage, find: Callable[[str, str], NodeImage], name: str, policy: str) -> NodeImage:
     """Choose one image if the nodes have different images under one tag.
 
-    The registry decides if it may, and else the first node.
+    The registry decides if the pull policy allows that. Otherwise the first node decides.
     """
     if policy == "IfNotPresent" and (pulled := find(name, "Always")).digest:
         image = pulled

@@ -22,7 +22,10 @@ _ELSEWHERE = "run the command with sudo on a master. Or push the image to a regi
 
 
 def building_host(components: Sequence[Component], connection: Connection, data_dir: str | None) -> Config | None:
-    """This host's settings, or None if nothing is to be built. Raises Refusal if it cannot give the cluster images."""
+    """This host's settings, or None if nothing is to be built.
+
+    Raises Refusal if this host cannot load images into the cluster.
+    """
     titles = ", ".join(each.title for each in components if each.build)
     if not titles:
         return None
@@ -47,7 +50,10 @@ def _share_a_ca(first: Connection, second: Connection) -> bool:
 
 
 def build_images(config: Config, components: Sequence[Component], show: Show, say: Say) -> None:
-    """Set the built image in each container that has `build`, or names the `image` of one that has. Raises Refusal."""
+    """Set the built image in each container that has `build`, or that names the `image` of such a container.
+
+    Raises Refusal.
+    """
 
     def image_of(title: str, build: Build, name: str) -> str:
         from knarr.compose import build_inputs, build_records
@@ -62,7 +68,10 @@ def build_images(config: Config, components: Sequence[Component], show: Show, sa
 
 
 def foresee_images(components: Sequence[Component], connection: Connection, data_dir: str | None) -> None:
-    """Like `build_images`, but it builds nothing. An image counts as new unless this host knows better."""
+    """Like `build_images`, but it builds nothing.
+
+    An image counts as new unless this host's build records show otherwise.
+    """
     try:
         config = building_host(components, connection, data_dir)
     except (Refusal, OSError):

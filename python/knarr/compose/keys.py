@@ -1,4 +1,4 @@
-"""Keeps track of the keys that the conversion has read, so that no other one is dropped in silence."""
+"""Keeps track of the keys that the conversion has read, so that no unread key is silently dropped."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ class Report:
     """What the user must know about a conversion."""
 
     warnings: list[str] = field(default_factory=list)
-    refusals: dict[str, str] = field(default_factory=dict)  # for each problem, the nearest way
+    refusals: dict[str, str] = field(default_factory=dict)  # for each problem, the closest alternative
 
     def raise_refusals(self) -> None:
         if self.refusals:
@@ -49,7 +49,7 @@ class Keys:
         return self._section(key, self.get(key))
 
     def items(self, key: str, title: str = "") -> list[Keys]:
-        """Read a list of mappings. Messages call each by the value of its key `title`."""
+        """Read a list of mappings. Messages name each mapping by its value for the key `title`."""
         sections = []
         for index, values in enumerate(self.get(key, ())):
             section = self._section(f"{key}[{index}]", values)
@@ -73,7 +73,7 @@ class Keys:
         self.report.refusals[f"{self.path_of(key)}: {problem}".replace("\n", " ")] = way.replace("\n", " ")
 
     def skip_rest(self) -> None:
-        """After a refusal of the whole mapping, its other keys need no message."""
+        """Mark all keys as read. After a refusal of the whole mapping, its other keys need no message."""
         self._read.update(self.values)
 
     def report_unread(self) -> None:

@@ -57,7 +57,7 @@ def is_stopped(workload: Object) -> bool:
 
 
 def _has_no_replicas(workload: Object) -> bool:
-    """Whether something other than `stop` has scaled it to 0, so that there is nothing to start."""
+    """Whether something other than `stop` has scaled the workload to 0, so that there is nothing to start."""
     return workload["kind"] != "Job" and is_stopped(workload) and STOPPED_REPLICAS not in annotations_of(workload)
 
 
@@ -74,7 +74,7 @@ class Lifecycle:
         self._grace_seconds = grace_seconds
 
     def stop(self, workloads: Sequence[Object]) -> None:
-        """Each stops before those that it depends on."""
+        """Stop the services, each before the services that it depends on."""
         self._check_may_stop(workloads)
         for group in dependents_first(workloads):
             for each in group:
@@ -114,7 +114,10 @@ class Lifecycle:
                 self._check_image_volumes(each)
 
     def _check_image_volumes(self, workload: Object) -> None:
-        """Release 0.5 gave an image's VOLUME no claim, so those files would go with the container."""
+        """Check for files in an image's VOLUME.
+
+        Release 0.5 gave that path no claim, so they would go with the container.
+        """
         title = self._title(workload)
         for pod in filter(is_running, self._deployed.pods([name_of(workload)])):
             container = pod["spec"]["containers"][0]
@@ -171,7 +174,10 @@ class Lifecycle:
                     self._show(self._title(each), "restarted" if replaces else "started")
 
     def _awaited_conditions(self, workload: Object, starting: Sequence[Object], also_waiting: str) -> set[str]:
-        """The conditions to wait for. Without the file, this is the most that a dependent can have asked for."""
+        """The conditions to wait for.
+
+        Without the Compose file, assume the strictest condition that a dependent can have asked for.
+        """
         terms = self._deployed.terms_of_dependents(name_of(workload))
         strictest = COMPLETED if is_condition_true(workload, "Complete") else HEALTHY
         dependents = [name_of(each) for each in starting if name_of(workload) in dependencies_of(each)]

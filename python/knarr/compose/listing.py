@@ -20,7 +20,7 @@ class Container:
     image: str
     service: str
     state: str  # created, running, restarting, removing or exited
-    status: str  # the state for people
+    status: str  # the state in words for the user
     node: str = ""
     health: str = ""  # healthy or unhealthy; empty without a check
     exit_code: int = 0

@@ -115,7 +115,7 @@ class Mounts:
             name = target
             source: Object = {"emptyDir": {}}
         else:
-            # Like Docker Compose, an anonymous volume outlasts the replacement of its container.
+            # As with Docker Compose, an anonymous volume outlasts the replacement of its container.
             name = self._named_claim(named) if named else self._claim(f"{owner.title}{target}", volume)
             source = {"persistentVolumeClaim": {"claimName": name}}
             self.claims.append(name)
@@ -152,7 +152,7 @@ class Mounts:
         """The title of the claim for an image's volume.
 
         It is the title of an anonymous volume at this path, so that listing that volume changes nothing. A named volume
-        comes first.
+        takes precedence.
         """
         context = owner.context
         declared = context.top.section("volumes").values
@@ -213,7 +213,10 @@ class Mounts:
         self._mount(name, {"hostPath": source}, target, readOnly=is_read_only, mountPropagation=propagation)
 
     def _copy_file(self, volume: Keys, path: Path, target: str, is_read_only: bool) -> bool:
-        """Copy a small file, unless the container may write to it. Away from a node, text is copied too."""
+        """Copy a small file, unless the container may write to it.
+
+        If this machine is not a node, a writable text file is copied too.
+        """
         if not is_read_only and self._service.context.target.node:
             return False
         try:
@@ -262,7 +265,10 @@ class Mounts:
             self._add_tmpfs("/dev/shm", size)
 
     def _add_devices(self) -> None:
-        """Add the service's devices. A privileged container has all devices of its node, and no other one has any."""
+        """Add the service's devices.
+
+        A privileged container has all devices of its node, and any other container has none.
+        """
         keys = self._service.keys
         for device in keys.get("devices", ()):
             source, target = device.split(":")[:2] if isinstance(device, str) else (device["source"], device["target"])
@@ -272,7 +278,7 @@ class Mounts:
 
 
 def _owners_of(service: Service, is_read_only: bool = False) -> Iterator[tuple[Service, bool]]:
-    """The services whose volumes it gets, itself last, and whether `volumes_from` makes those read-only."""
+    """The services whose volumes a service gets, with itself last, and whether `volumes_from` makes those read-only."""
     for each in service.keys.get("volumes_from", ()):
         title, _, mode = each.partition(":")
         if title in service.context.top.section("services").values:

@@ -21,7 +21,7 @@ _API_VERSIONS: Final = {
 
 
 def object_name(text: str) -> str:
-    """The nearest name that Kubernetes accepts. Claims are found by it, so it must never change."""
+    """The nearest name that Kubernetes accepts. Claims are found by this name, so the rule must never change."""
     name = re.sub(r"[^a-z0-9]", "-", text.lower()).strip("-")
     if not name or len(name) > NAME_LENGTH_MAX:
         return f"{name[: NAME_LENGTH_MAX - 9]}-{short_id(text)[:8]}".lstrip("-")
@@ -39,5 +39,5 @@ def reference_to(item: Object) -> str:
 
 
 def without_empty(**fields: Any) -> Object:
-    """The fields that say something. 0 does, and False is every switch's default."""
+    """The fields that are not empty. 0 is kept. False is dropped, because it is every switch's default."""
     return {name: value for name, value in fields.items() if value is not False and value not in (None, "", [], {})}

@@ -47,7 +47,10 @@ def network_labels(service: Service) -> dict[str, str]:
 
 
 def project_policy(context: Context) -> Object:
-    """Keeps other namespaces out. In a divided project, each service's own policy lets its neighbours in."""
+    """The policy that keeps other namespaces out.
+
+    In a divided project, each service's own policy lets its neighbours in.
+    """
     declared = context.top.section("networks")
     for network in map(declared.section, declared):
         if network.get("external"):

@@ -1,6 +1,6 @@
 """The Job of `compose run`: a service's container with another command. No Service selects it.
 
-The container first waits for a line from the client, because Kubernetes can only attach to one that runs already. What
+The container first waits for a line from the client, because Kubernetes can only attach to a running container. What
 it printed before that would come from its log, which changes line ends and mixes in standard error.
 """
 
@@ -51,7 +51,10 @@ def whole_command(container: Object, image: ImageConfig | None) -> list[str]:
 
 
 class OneOff:
-    """All methods raise ApiError. held_command: the container waits for the client, and then runs this."""
+    """The Job of one `compose run`.
+
+    All methods raise ApiError. held_command: the container waits for the client, and then runs this.
+    """
 
     def __init__(
         self, stored: Stored, component: Component, held_command: Sequence[str], *, stdin: bool, tty: bool
@@ -70,7 +73,8 @@ class OneOff:
         container |= without_empty(stdin=stdin, stdinOnce=stdin, tty=tty)
         if held_command:
             # Without a terminal, the end of the input means that the client has gone.
-            # The copies keep both outputs open: containerd cuts the input off when one of them is closed.
+            # The duplicated descriptors keep both outputs open: containerd cuts the input off when one of them is
+            # closed.
             script = 'read -r _ ; exec "$@"' if tty else 'read -r _ && exec "$@" 8>&1 9>&2'
             container["command"] = [_SHELL, "-c", script, "sh", *self._restoring_variables(), *held_command]
             container.pop("args", None)
@@ -86,7 +90,7 @@ class OneOff:
         return ["env", *odd] if odd else []
 
     def _create_all(self) -> None:
-        """Create the Job and its objects. The Job is suspended until all that it owns exists."""
+        """Create the Job and its objects. The Job is suspended until all of its objects exist."""
         component = self._component
         data = choose_versions(component, [])
         template = component.template
@@ -104,7 +108,7 @@ class OneOff:
         return finish(self._stored.client.create(RESOURCES[item["kind"]], item, self._stored.namespace))
 
     def _policies(self) -> list[Object]:
-        """A service that cannot reach the outside must not do so here either."""
+        """The service's egress policies, copied for the Job, so that the Job cannot reach more than the service."""
         specs = (each["spec"] for each in self._component.routes if each["kind"] == "NetworkPolicy")
         own = {"podSelector": {"matchLabels": self._labels}, "policyTypes": ["Egress"]}
         return [
@@ -115,7 +119,10 @@ class OneOff:
 
     @contextmanager
     def existing(self, *, stays: bool = False) -> Iterator[None]:
-        """Create the Job and its objects for a block. stays: whether the Job outlasts a block that succeeds."""
+        """Create the Job and its objects for the duration of a `with` block.
+
+        stays: whether the Job outlasts a block that succeeds.
+        """
         try:
             self._create_all()
             yield
@@ -151,7 +158,7 @@ class OneOff:
         return self._require_pod()
 
     def await_exit_code(self) -> int:
-        """Raises Refusal if the container has gone without one."""
+        """Wait for the container's exit code. Raises Refusal if the container has gone without one."""
 
         def ended() -> Object | None:
             pod = self._require_pod()

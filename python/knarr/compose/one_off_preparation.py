@@ -139,7 +139,7 @@ def prepare(stored: Stored, project: Project, title: str, request: Request) -> t
 def _set_built_image(stored: Stored, components: list[Component], wanted: Component, request: Request) -> None:
     """Set the image of a service that is built.
 
-    As with Docker Compose, it is built only if there is no image yet, or if asked to.
+    As with Docker Compose, the image is built only if it does not exist yet, or if the user asks for that.
     """
     same = (each for each in (wanted, *components) if each.container["image"] == wanted.container["image"])
     builder = next((each for each in same if each.build), None)

@@ -37,7 +37,10 @@ class ProjectChange:
         return replace(report, harms=tuple(sorted(harms)))
 
     def _further_hidden_data(self, harms: Sequence[Harm]) -> Iterator[Harm]:
-        """`up` also knows the paths of services that do not run, and the volumes that are left after `down`."""
+        """The harms of hidden data that only `up` finds.
+
+        Unlike the plan, `up` knows the paths of services that do not run, and the volumes that are left after `down`.
+        """
         known = {(each.kind, each.namespace, each.name) for each in harms if each.type == "data-hidden"}
         for item, text in self.hidden_data:
             kind, name = item["kind"], name_of(item)
@@ -47,9 +50,9 @@ class ProjectChange:
                 )
 
     def _without_name_services(self, harms: Sequence[Harm]) -> list[Harm]:
-        """The harms without those of name Services.
+        """Leave out the harms of the Services that only give a workload its name.
 
-        Each service has a Service for its name, which is down whenever its workload is. One harm says both.
+        Such a Service is down whenever its workload is, so the workload's harm covers both.
         """
         names = {
             name_of(each): service_of(each)

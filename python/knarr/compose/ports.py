@@ -94,12 +94,15 @@ def exposed_ports(keys: Keys) -> list[Port]:
 
 
 def port_names(published: Iterable[Port], site: Site | None) -> PortNames:
-    """Services send to these names. So while a release changes a container's port, old and new pods both serve."""
+    """The names of a service's ports.
+
+    Services send to these names, so old and new pods both serve while a release changes a port.
+    """
     names = {(site.port.target, "TCP"): "http"} if site else {}
     for port in published:
         number = port.published or f"any-{port.target}"
         name = f"{port.protocol.lower()}-{number}"
-        is_taken = name in names.values()  # by the same port on another address
+        is_taken = name in names.values()  # The same port on another address may have the name.
         names.setdefault(
             (port.target, port.protocol), f"{port.protocol.lower()}-to-{port.target}" if is_taken else name
         )
@@ -107,7 +110,10 @@ def port_names(published: Iterable[Port], site: Site | None) -> PortNames:
 
 
 def container_ports(ports: Iterable[Port], names: PortNames) -> list[Object]:
-    """A port on one address, such as 127.0.0.1, is a hostPort: a load balancer would open it to the network."""
+    """The container's ports.
+
+    A port on one address, such as 127.0.0.1, is a hostPort: a load balancer would open it to the network.
+    """
     entries = dict.fromkeys(port if port.address else Port(port.target, port.protocol) for port in ports)
     unused = dict(names)
     return [

@@ -21,7 +21,9 @@ from knarr.kits.objects import name_of
 
 
 class Prepared(NamedTuple):
-    """application: the selected services, with their final images.
+    """A project that is ready for its release.
+
+    application: the selected services, with their final images.
 
     moves: the moves of data that must precede the release.
     """
@@ -40,7 +42,10 @@ def prepare(
     seconds: float = math.inf,
     real: HttpClient | None = None,
 ) -> Prepared:
-    """real: the cluster, if `stored` is a plan's copy. Nothing is built or pulled then. Raises Refusal, ApiError."""
+    """Prepare a project for `up`.
+
+    real: the cluster, if `stored` is a plan's copy. Nothing is built or pulled then. Raises Refusal, ApiError.
+    """
     project = request.project
     target = examine(stored.client, project, data_dir)
     running = set(map(name_of, stored.own(*WORKLOADS)))
@@ -68,7 +73,7 @@ def prepare(
 
 
 def check_project(stored: Stored, request: Request, application: Application) -> None:
-    """What can be refused before a long build. Raises Refusal, ApiError."""
+    """Refuse whatever can be refused before a long build. Raises Refusal, ApiError."""
     project = request.project
     identity.check_directory(stored, request.directory)
     names = set(map(object_name, (*project.config["services"], *project.inactive)))

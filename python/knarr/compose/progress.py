@@ -26,7 +26,7 @@ class Progress:
     has_failed: bool = False
     is_restarting: bool = False  # a container has exited, and will start again
     has_exited: bool = False  # a Deployment's container ended with 0, and the file has no restart policy
-    #: The containers that run but are not ready, and all that run, by their ids.
+    #: The ids of the running containers that are not ready, and of all running containers.
     unready: frozenset[str] = frozenset()
     running: frozenset[str] = frozenset()
 
@@ -107,7 +107,10 @@ def _of_pods(component: Component, pods: Sequence[Object]) -> Progress:
 
 
 def _gets_requests(old_pod: Object) -> bool:
-    """Where pods are not drained, as with release 0.5, the service's name leads to an old one until it has gone."""
+    """Whether an old pod still gets requests.
+
+    Without draining, as in release 0.5, the service's name leads to it until it is gone.
+    """
     is_draining = is_terminating(old_pod) and DRAIN in annotations_of(old_pod)
     return at(old_pod, "status", "phase") == "Running" and not is_draining
 
@@ -137,7 +140,10 @@ def of_deployment(
 
 
 def of_job(component: Component, job: Object, pods: Sequence[Object], settled: frozenset[str]) -> Progress:
-    """settled: the containers that have run for a while."""
+    """The state of a service that is a Job.
+
+    settled: the containers that have run for a while.
+    """
     conditions = {
         each["type"] for each in (job.get("status") or {}).get("conditions") or () if each["status"] == "True"
     }

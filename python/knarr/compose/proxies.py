@@ -1,7 +1,8 @@
 """Knows the proxies that resolve a service's name only at their start. Pure.
 
-Under Docker, a replaced container usually gets its predecessor's address, so few files ask for their restart. A pod
-always gets another one. A trial would not be enough to notice that, because the proxy may serve `/` from its own files.
+Under Docker, a replaced container usually gets its predecessor's address, so few files ask for their restart. A new pod
+always gets a new address. A trial would not be enough to notice that, because the proxy may serve `/` from its own
+files.
 """
 
 from __future__ import annotations

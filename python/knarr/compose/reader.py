@@ -23,7 +23,7 @@ INSTALL_HINT: Final = (
     "elsewhere, put the program from https://github.com/docker/compose/releases on your PATH as docker-compose. "
     "Docker itself is not needed"
 )
-#: From this release on, `config` omits `create_host_path: true`. Earlier ones omit `false`.
+#: From this release on, `config` omits `create_host_path: true`. Earlier releases omit `false`.
 _CREATES_BY_DEFAULT_SINCE: Final = 5
 _LOG_LINE: Final = re.compile(r'time="[^"]*" level=\w+ msg=(".*")')
 
@@ -153,7 +153,10 @@ def read_project_name(selection: Selection) -> str:
 
 
 def _read_variables(selection: Selection, config: Mapping[str, Any]) -> dict[str, str]:
-    """Compose prints only the names of these variables. So it gets a file that asks for their values."""
+    """Read the variables that secrets and configs name.
+
+    Compose prints only their names, so it is given a file that asks for their values.
+    """
     sources = [each for section in ("secrets", "configs") for each in (config.get(section) or {}).values()]
     names = [each["environment"] for each in sources if each.get("environment")]
     if not names:
@@ -205,7 +208,7 @@ def _parse(result: subprocess.CompletedProcess[bytes]) -> dict[str, Any]:
 
 
 def _with_single_dollars(value: Any) -> Any:
-    """Compose doubles each `$` in its output, so that it could read that again."""
+    """Undo the doubling of each `$`, which Compose applies so that it could read its own output again."""
     if isinstance(value, dict):
         return {_with_single_dollars(key): _with_single_dollars(item) for key, item in value.items()}
     if isinstance(value, list):

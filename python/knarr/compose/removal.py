@@ -18,7 +18,7 @@ CLAIM: Final = "PersistentVolumeClaim"
 
 
 def stop_workloads(stored: Stored, workloads: Sequence[Object], show: Show, seconds: float) -> None:
-    """Each stops before those that it depends on. Raises Refusal, ApiError."""
+    """Stop the workloads, each before the workloads that it depends on. Raises Refusal, ApiError."""
     for group in dependents_first(workloads):
         _delete_and_wait(stored, group, seconds)
         for each in group:
@@ -59,7 +59,7 @@ def down(
 ) -> list[str] | None:
     """Remove a project, and return the claims that stay; None if it has nothing. Raises Refusal, ApiError.
 
-    confirm: None keeps the claims. Otherwise it gets them first, and may raise.
+    confirm: None keeps the claims. Otherwise it is called with the claims first, and may raise.
     inactive: the services of other profiles. They stay, and so does each claim that may be theirs.
     """
     names = set(map(object_name, inactive))

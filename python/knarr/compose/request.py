@@ -15,7 +15,10 @@ from knarr.kits.objects import name_of
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Request:
-    """services: none for all. directory: the one that the project may be named after. pull: as the flag."""
+    """The arguments of `up`.
+
+    services: empty for all. directory: the directory that the project may be named after. pull: the value of --pull.
+    """
 
     project: Project
     services: Sequence[str] = ()
@@ -33,9 +36,10 @@ class Output:
 
 
 def selected_part(application: Application, request: Request, running: Collection[str]) -> Application:
-    """The named services with their dependencies, and with the running ones that ask to restart with them.
+    """The named services with their dependencies, and with the running services that ask to restart with them.
 
-    running: the names of the project's workloads."""
+    running: the names of the project's workloads.
+    """
     if not request.services:
         return application
     titles = set(request.services)

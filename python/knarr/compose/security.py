@@ -11,7 +11,7 @@ from knarr.compose.unsupported import EDIT_MANIFESTS
 from knarr.conventions.sysctls import SAFE_SYSCTLS
 from knarr.kits.objects import Object
 
-#: Kubernetes takes only numbers. These names have the same one in all common images.
+#: Kubernetes takes only numbers. These names have the same number in all common images.
 _IDS: Final = {"root": 0, "nobody": 65534, "nogroup": 65534}
 _LOWEST_PORT: Final = "net.ipv4.ip_unprivileged_port_start"
 _OPTIONS: Final[dict[tuple[str, str], Object]] = {
@@ -66,7 +66,7 @@ def _number(keys: Keys, key: str, name: str) -> int:
 
 
 def pod_security(keys: Keys, has_host_network: bool) -> Object:
-    """The pod's fields. Like Docker, it filters system calls, and lets any user listen on port 80."""
+    """The pod's security fields. As with Docker, they filter system calls, and let any user listen on port 80."""
     sysctls: dict[str, str] = keys.get("sysctls", {})
     for name in sorted(sysctls.keys() - SAFE_SYSCTLS):
         way = "remove it; a container with `privileged: true` can set it with `sysctl -w`"

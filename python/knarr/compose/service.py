@@ -23,7 +23,7 @@ UNKNOWN_CLASS: Final = IngressClass("", is_built_in=False)
 
 @dataclass(frozen=True, slots=True)
 class Target:
-    """What is known about the cluster. The default is that of `convert`, which asks none."""
+    """What is known about the cluster. The defaults are for `convert`, which asks no cluster."""
 
     is_known: bool = False
     node: str = ""  # the hostname label of this machine, if it is a node

@@ -68,7 +68,7 @@ class Steps:
     def _widen_policy(self, policy: Object, *, is_in_use: bool) -> None:
         """Write a policy, widened if it is in use.
 
-        New pods may need what a policy adds, and old ones what it takes away.
+        New pods may need the rules that the policy gains, and old pods the rules that it loses.
         """
         self._stored.write(handover.widened(policy, self._differences.present_of(policy)) if is_in_use else policy)
 
@@ -99,7 +99,10 @@ class Steps:
         return True
 
     def _set_expectations(self, component: Component, present: Object | None) -> None:
-        """A service that was broken before must not take back the release of others that do not need it."""
+        """Tell the follower which services must run.
+
+        A service that was already broken must not roll back the release of services that do not need it.
+        """
         differences, title = self._differences, component.title
         status = at(present, "status") or {}
         if status.get("readyReplicas"):
@@ -131,7 +134,10 @@ class Steps:
         return [*down, *self._follower.tolerated_faults]
 
     def _finish_service(self, component: Component) -> None:
-        """A name that moves to it from another service must do so before its dependents start."""
+        """Write the Services whose names move to this service from another one.
+
+        This must happen before its dependents start.
+        """
         for item in filter(self._moves, component.names):
             self._stored.write(item)
 
@@ -169,7 +175,7 @@ class Steps:
         return bool(handover.predecessors(component, differences.present_of(component.workload), differences.leaving))
 
     def _give_up_pods(self, workloads: Sequence[Object]) -> set[str]:
-        """Returns the services that keep a pod on a silent node."""
+        """Give up these workloads' pods on silent nodes. Returns the services that keep a pod on a silent node."""
         names = set(map(service_of, workloads))
         pods = silent_nodes.cut_off_pods(
             self._stored, [each for each in self._stored.pods() if service_of(each) in names]

@@ -40,7 +40,7 @@ STOPPED_REPLICAS: Final = "knarr.dev/stopped-replicas"
 #: A label of the Job and the pod of `compose run`: the name of the service.
 ONE_OFF: Final = "knarr.dev/one-off"
 _WRITE_ATTEMPTS: Final = 10
-#: Annotations that an object loses unless the file asks for them. Each `up` is a new attempt after a rollback.
+#: Annotations that are removed unless the file asks for them. Each `up` is a new attempt after a rollback.
 _REPLACED: Final = (UNDERSCORE_NAME, ROLLBACK_ON_FAILURE, ROLLED_BACK, STOPPED_REPLICAS)
 
 
@@ -82,7 +82,7 @@ class Stored:
             return None
 
     def find_own(self, wanted: Object) -> Object | None:
-        """Raises Refusal if somebody else has an object of that name."""
+        """The live object with this name. Raises Refusal if it belongs to somebody else."""
         present = self.find(wanted["kind"], name_of(wanted))
         if present and not (self._labels | MANAGED).items() <= (present["metadata"].get("labels") or {}).items():
             problem = f"{reference_to(wanted)} in the namespace {self.namespace} does not belong to this project"
@@ -132,7 +132,7 @@ class Stored:
 
 
 def _replaced(present: Object, wanted: Object) -> Object:
-    """Labels and annotations that others have added stay."""
+    """The present object with the wanted content. Labels and annotations that others have added stay."""
     metadata = present["metadata"]
     annotations = {key: text for key, text in (metadata.get("annotations") or {}).items() if key not in _REPLACED}
     return wanted | {

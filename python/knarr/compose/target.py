@@ -25,14 +25,14 @@ _DEFAULT_CLASS: Final = "ingressclass.kubernetes.io/is-default-class"
 
 
 def data_directory(kubeconfigs: Sequence[Path]) -> str | None:
-    """This host's data directory, if one of these files is its admin.conf; None for the default one."""
+    """This host's data directory, if one of these files is its admin.conf; None for the default directory."""
     directories = (str(each.absolute().parent) for each in kubeconfigs if each.name == "admin.conf")
     return next(filter(saved_settings, directories), None)
 
 
 def examine(client: HttpClient, project: Project, data_dir: str | None) -> Target:
     """Raises ApiError."""
-    configs = (project.config, project.every_profile or {})  # Only the first has the mounts of `run -v`.
+    configs = (project.config, project.every_profile or {})  # Only `project.config` has the mounts of `run -v`.
     services = [each for config in configs for each in (config.get("services") or {}).values()]
     has_binds = any(volume["type"] == "bind" for each in services for volume in each.get("volumes") or ())
     has_local_ports = any(port.get("host_ip") for each in services for port in each.get("ports") or ())

@@ -31,7 +31,7 @@ OWN_CLAIM_WAY: Final = "create a PersistentVolumeClaim of this name (docs/guides
 _CPU_WAY: Final = "use `cpus`"
 _PLACEMENT_WAY: Final = "remove it; `deploy.placement.constraints` chooses nodes"
 
-#: The nearest way for keys that are refused. Any other gets GENERAL_WAY.
+#: The closest alternative for each key that is refused. Any other key gets GENERAL_WAY.
 WAYS: Final = {
     "cpu_count": _CPU_WAY,
     "cpu_percent": _CPU_WAY,

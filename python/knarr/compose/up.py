@@ -41,7 +41,8 @@ from knarr.releasing.writes import is_changed
 if TYPE_CHECKING:
     from knarr.planning.rehearsal import Rehearsal
 
-_IDLE_SLEEP_SECONDS: Final = 5.0  # What a sleep lasts while a plan's copy is at rest. Its steps take no time.
+# How long a sleep lasts while a plan's copy is at rest. The copy's steps take no time.
+_IDLE_SLEEP_SECONDS: Final = 5.0
 
 
 def release_project(stored: Stored, prepared: Prepared, request: Request, output: Output, options: Options) -> Up:
@@ -89,7 +90,7 @@ class Up(Change):
         return found
 
     def scope(self) -> list[ObjectRef]:
-        """All releases of a project take turns."""
+        """Only the project's NetworkPolicy, so that all releases of a project take turns."""
         policy = self._prepared.application.policy
         return [ObjectRef(policy["apiVersion"], policy["kind"], self.namespace, name_of(policy))]
 
@@ -164,13 +165,16 @@ class Up(Change):
 
     @property
     def earlier_faults(self) -> list[str]:
-        """After a release that has worked: the unchanged services and the addresses that still do not."""
+        """The unchanged services and the addresses that still do not work after a successful release."""
         faults = self._steps.earlier_faults
         texts = [located(self, ref_of(each.item) if each.item else None, str(each)) for each in faults]
         return [*texts, *self.bad_gateways]
 
     def _warn_of_unused_claims(self) -> None:
-        """A renamed volume starts empty, and its user should learn where the data is."""
+        """Warn about claims that no service uses.
+
+        A renamed volume starts empty, and its user should learn where the data is.
+        """
         application = self.differences.application
         used = {name for each in (*application.components, *application.inactive) for name in each.claims}
         for workload in self._stored.own(*WORKLOADS):
@@ -189,7 +193,7 @@ class Up(Change):
         return self._project.titles.get(service, service) or str(ref)
 
     def position(self, ref: ObjectRef) -> str:
-        """The line of the key that has changed, if it is only one, and else that of the service."""
+        """The line of the changed key, or the line of the service if several keys have changed."""
         if (component := self._components.get(self._service_of(ref))) is None:
             return ""
         differences = self.differences
@@ -207,7 +211,7 @@ class Up(Change):
         return next((service_of(each) for each in items if (each["kind"], name_of(each)) == (ref.kind, ref.name)), "")
 
     def must_complete(self, job: Object) -> bool:
-        """`start` has waited for those that others need. The rest may be servers."""
+        """Never: `start` has already waited for the Jobs that others need, and the rest may be servers."""
         return False
 
     def is_migration(self, job: Object) -> bool:
@@ -233,7 +237,7 @@ class Up(Change):
     def must_follow(self, client: Object, replaced: Sequence[Object]) -> bool:
         """Whether a client must restart after the replaced workloads.
 
-        A proxy must, even if `up` has not selected it.
+        A proxy must restart even if `up` has not selected it.
         """
         names = {name_of(each) for each in replaced if each["kind"] != "Job" or not self.is_migration(each)}
         if component := self._components.get(name_of(client)):
@@ -263,7 +267,10 @@ class Up(Change):
 
 
 class _CopySwitch:
-    """A plan's copy has no containers that a gate could try, and no time passes in its steps."""
+    """The `Switch` for a plan's copy.
+
+    A plan's copy has no containers that a gate could try, and no time passes in its steps.
+    """
 
     seconds_left = math.inf
 

@@ -22,14 +22,19 @@ class Updates(NamedTuple):
         return {ROLLBACK_ON_FAILURE: "true"} if self.rolls_back else {}
 
     def deadline_fields(self, health_seconds: int) -> Object:
-        """The time that the file allows for a start must not count as a failure."""
+        """The fields for the progress deadline, so that the start time that the file allows does not count as a
+        failure.
+        """
         if not self.rolls_back and not self.monitor_seconds:
             return {}
         return {"progressDeadlineSeconds": _DEADLINE_SECONDS + self.monitor_seconds + health_seconds}
 
 
 def read_updates(service: Service, is_job: bool, starts_first: bool) -> Updates:
-    """starts_first: the order if the file names none."""
+    """Read a service's update settings.
+
+    starts_first: the order if the file names none.
+    """
     deploy = service.keys.section("deploy")
     update = deploy.section("update_config")
     action = update.get("failure_action", "pause")
@@ -55,7 +60,10 @@ def _starts_first(section: Keys, default: bool) -> bool:
 
 
 def _check_parallelism(section: Keys, updates: Updates, replicas: int) -> None:
-    """A rolling update replaces one container at a time, and any other update replaces all at once."""
+    """Check `parallelism`.
+
+    A rolling update replaces one container at a time, and any other update replaces all at once.
+    """
     count = section.get("parallelism")
     if count is None or replicas <= 1:
         return

@@ -51,7 +51,10 @@ def _references(pod_spec: Object) -> Iterator[tuple[Object, str]]:
 
 
 def unused_versions(present: Sequence[Object], users: Sequence[Object]) -> list[Object]:
-    """users: the pods, and everything with a template, including the ReplicaSets of earlier revisions."""
+    """The versions that nothing uses.
+
+    users: the pods, and everything with a template, including the ReplicaSets of earlier revisions.
+    """
     specs = (each["spec"]["template"]["spec"] if "template" in each["spec"] else each["spec"] for each in users)
     used = {source[key] for spec in specs for source, key in _references(spec)}
     return [each for each in present if name_of(each) not in used]

@@ -17,11 +17,11 @@ from knarr.releasing.errors import Fault
 from knarr.releasing.problems import Clock
 
 POLL_SECONDS: Final = 0.4
-#: If no container of a service runs for this long, `why` decides whether that is a fault or only slow.
+#: If no container of a service runs for this long, `why` decides whether the start has failed or is only slow.
 STALL_SECONDS: Final = 30.0
 #: How long to wait for the result of a one-off service that no other service waits for.
 TASK_SECONDS: Final = 30.0
-#: For the delay between a container's start and its first health check, on a busy node.
+#: A margin for the delay between a container's start and its first health check on a busy node.
 HEALTH_SLACK_SECONDS: Final = 15.0
 
 Show = Callable[[str, str], None]  # Prints a service's name and its state.
@@ -118,7 +118,7 @@ class Follower:
         return all(map(self._has_address, others))
 
     def _has_address(self, component: Component) -> bool:
-        """Whether the name of a service that is still starting leads to it."""
+        """Whether a starting service's name already resolves to it."""
         if self._states[component.title].is_done or not self._states[component.title].running:
             return True
         label = {"kubernetes.io/service-name": name_of(component.names[0])}
@@ -163,7 +163,7 @@ class Follower:
         return is_server and component.title not in self._tolerated
 
     def _of_job(self, component: Component, job: Object, pods: Sequence[Object]) -> Progress:
-        """A task that nothing waits for may be a worker that never ends."""
+        """The state of a Job. A task that nothing waits for may be a worker that never ends."""
         if component.title in self._settled:
             running = progress.of_job(component, job, pods, frozenset()).running
             return progress.of_job(component, job, pods, running)

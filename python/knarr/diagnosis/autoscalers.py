@@ -62,7 +62,7 @@ async def _target_causes(inquiry: Inquiry, item: Object, *, follow: bool = False
     if found is MISSING:
         evidence, hint = f"{title(item)} scales it", "create it, or correct scaleTargetRef"
         return [inquiry.missing(resource, target["name"], namespace, evidence, hint=hint)]
-    # An autoscaler cannot be scaled, and a chain of them would be followed to any depth.
+    # Do not follow a target that is an autoscaler: it cannot be scaled, and such a chain could have any depth.
     return await inquiry.causes_of([found] if found and follow and resource.kind != item["kind"] else [])
 
 

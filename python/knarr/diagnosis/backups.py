@@ -1,4 +1,4 @@
-"""The backups of knarr's local volumes: their age as notes, and failing or overdue ones as causes.
+"""The backups of knarr's local volumes: their age as notes, and failing or overdue backups as causes.
 
 This runs after the checks, and only for the subject itself, because a backup never explains another fault.
 """
@@ -49,7 +49,9 @@ async def add_backups_of(inquiry: Inquiry, item: Object, verdict: Verdict) -> Ve
 
 
 async def check_all_backups(inquiry: Inquiry, namespace: str) -> Verdict:
-    """The causes and notes of all claims in a namespace, or in the cluster, and the failed restores of absent ones."""
+    """The causes and notes of all claims in a namespace, or in the cluster, and the failed restores of absent
+    claims.
+    """
     survey = _Survey(inquiry, "error", None)
     with inquiry.reader.ignoring_denials():
         failures = await survey.add_claims(await inquiry.reader.objects(PERSISTENT_VOLUME_CLAIMS, namespace) or ())
@@ -176,7 +178,7 @@ class _Survey:
         return cause
 
     def _name(self, namespace: str, claim: str) -> str:
-        """A claim's name, with its namespace if the report is not about that."""
+        """A claim's name, with its namespace unless the report is about that namespace."""
         is_implied = self._subject.namespace if self._subject else self._inquiry.reader.scope
         return claim if is_implied else f"{namespace}/{claim}"
 

@@ -1,4 +1,7 @@
-"""Which ports a load balancer serves. If a new port is taken, it keeps its addresses for the others."""
+"""Which ports a load balancer serves.
+
+If a new port is taken, the load balancer keeps its addresses for the other ports.
+"""
 
 from __future__ import annotations
 

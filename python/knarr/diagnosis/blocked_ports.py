@@ -24,7 +24,7 @@ from knarr.diagnosis.route_faults import GATEWAY_GROUP
 from knarr.kits.objects import name_of, namespace_of
 from knarr.kits.text.wording import command, format_names
 
-#: These kinds cannot close an entrance by a policy, and other checks report them.
+#: These kinds are not read: they play no part in what a policy closes, and other checks report their faults.
 _NOT_NEEDED: Final = ("Secret", "EndpointSlice", "ReferenceGrant")
 _PARENT_KINDS: Final = ("GatewayClass", "Gateway", "ListenerSet")
 _EVIDENCE_BY_CODE: Final = {
@@ -42,14 +42,17 @@ _CLIENTS: Final = {
 
 
 async def service_policy_causes(inquiry: Inquiry, service: Object) -> list[Cause]:
-    """A Service without ports only gives its pods a name, and promises no connection."""
+    """The causes for a Service that policies close.
+
+    A Service without ports only gives its pods a name, and promises no connection.
+    """
     if not service["spec"].get("ports") or (table := await _table_for(inquiry, service)) is None:
         return []
     rows = list(table.rows_of(service))
     used = {target.port for row in rows for target in row.way.targets}
     working = {row.key.kind for row in rows if row.way.ready}
     users = (await inquiry.once(_users_by_host, namespace_of(service))).get(name_of(service), {})
-    causes: dict[Backend, Cause] = {}  # One row stands for the others of its port.
+    causes: dict[Backend, Cause] = {}  # One row represents all rows of its port.
     for row in sorted(rows, key=lambda each: each.key.kind != "published"):
         backend = row.backends[0]
         if backend in causes:
@@ -64,7 +67,7 @@ async def service_policy_causes(inquiry: Inquiry, service: Object) -> list[Cause
             causes[backend] = _blocked_cause(
                 inquiry, "error", row, end, "only the connections to some of its pods fail"
             )
-        elif row.key.kind not in working:  # One closed port of several, such as that of metrics, is intended.
+        elif row.key.kind not in working:  # One closed port of several, such as a metrics port, is intended.
             if row.key.kind == "published":  # Many charts make node ports that nobody uses.
                 is_certain = not working or service["spec"].get("type") != "NodePort"
             else:
@@ -74,10 +77,13 @@ async def service_policy_causes(inquiry: Inquiry, service: Object) -> list[Cause
 
 
 async def route_policy_causes(inquiry: Inquiry, route: Object) -> list[Cause]:
-    """route: an Ingress, or a route of the Gateway API."""
+    """The causes for a route that policies close.
+
+    route: an Ingress, or a route of the Gateway API.
+    """
     if (table := await _table_for(inquiry, route)) is None:
         return []
-    causes: dict[tuple[Backend, ...], Cause] = {}  # The first URL stands for the others with its backends.
+    causes: dict[tuple[Backend, ...], Cause] = {}  # The first URL represents all URLs with the same backends.
     for row in table.rows_of(route):
         if not (end := _policy_end(row)) or row.backends in causes:
             continue
@@ -93,7 +99,10 @@ def _policy_end(row: Entrance) -> Obstacle | None:
 
 
 def _port_mistakes(table: Entrances, row: Entrance, used: set[int]) -> Iterator[Obstacle]:
-    """used: the ports of the pods that the Service leads to."""
+    """The policies that name a Service's port by mistake.
+
+    used: the ports of the pods that the Service leads to.
+    """
     ends = [_policy_end(row)]
     if row.key.kind == "service" and isinstance(port := row.backends[0].port, int):
         ends += (table.policies.misled_client(each, port) for each in row.way.targets)
@@ -110,8 +119,10 @@ def _is_service_port_mistake(row: Entrance, end: Obstacle, used: set[int]) -> bo
 
 
 def _is_contradictory(table: Entrances, row: Entrance, end: Obstacle) -> bool:
-    """Whether the policies let somebody in, but to no avail, because that client is shut in.
-    If all pods may enter, none of them is known to be a client."""
+    """Whether the policies admit a client whose own egress rules block it.
+
+    If the policies admit all pods, none of them is known to be a client.
+    """
     return end.code in ("EgressNotAllowed", "DnsNotAllowed") and all(map(table.policies.names_clients, row.way.targets))
 
 
@@ -155,7 +166,8 @@ def _blocked_cause(inquiry: Inquiry, severity: Severity, row: Entrance, end: Obs
 async def _users_by_host(inquiry: Inquiry, namespace: str) -> dict[str, dict[int | str | None, str]]:
     """A sentence about a pod that names a host, by host and port. The port 0 stands for any.
 
-    A Service's own pods may have its name only to tell it to others."""
+    A Service's own pods do not count, because they may only advertise its name.
+    """
     services = await inquiry.reader.objects(SERVICES, namespace) or ()
     selectors = {name_of(each): each["spec"].get("selector") for each in services}
     found: dict[str, dict[int | str | None, str]] = {}
@@ -181,7 +193,10 @@ async def _table_for(inquiry: Inquiry, item: Object) -> Entrances | None:
 
 
 async def _read_table(inquiry: Inquiry, namespace: str) -> Entrances | None:
-    """The table of a namespace, or of all for "". None without policies, so that most clusters pay one request."""
+    """The table of a namespace, or of all for "".
+
+    None if there are no policies, so most clusters need only one request.
+    """
     reader = inquiry.reader
     if not (policies := await reader.objects(NETWORK_POLICIES, namespace)):
         return None

@@ -15,7 +15,7 @@ _INITIAL_STEPS: Final = 200_000
 _STEPS_PER_INPUT: Final = 50
 _FREE_STEPS: Final = 100  # Ordinary objects stay below this, so they are examined even when the account is empty.
 _GUESS_PAIRS_MAX: Final = 2_000_000  # pairs of characters, for all guesses of a namespace
-_WORD_LENGTH_MIN: Final = 8  # Comparing shorter words costs about as much.
+_WORD_LENGTH_MIN: Final = 8  # A shorter word costs about as much to compare, so it counts as this long.
 
 
 class TooMuchWork(Exception):
@@ -33,7 +33,10 @@ class Budget:
         self._balances[namespace] += size * _STEPS_PER_INPUT
 
     def spend(self, namespace: str, steps: int) -> None:
-        """Raises TooMuchWork for more than half of what is left, so that the next objects get their turn."""
+        """Pay for some steps.
+
+        Raises TooMuchWork for more than half of what is left, so that later objects get their turn.
+        """
         if steps <= _FREE_STEPS:
             return
         if 2 * steps > _INITIAL_STEPS + self._balances[namespace]:

@@ -24,7 +24,7 @@ EXPIRING: Final = FaultType("CertificateExpiring", "warning")
 
 _TLS_SECRETS: Final = "type=kubernetes.io/tls"
 _NOTICE_SECONDS_MAX: Final = 30 * 86_400
-#: Issuers renew when a third of the lifetime is left, so they have had their chance when this share is.
+#: Issuers renew when a third of the lifetime is left, so a renewal is overdue when only this share is left.
 _NOTICE_SHARE: Final = 1 / 4
 _REPLACE: Final = "knarr create secret tls {} -n {} --cert FILE --key FILE --dry-run=client -o yaml | knarr apply -f -"
 
@@ -56,13 +56,16 @@ async def certificate_causes(inquiry: Inquiry, namespace: str, name: str, route:
     where, use = ref_to(SECRETS, name, namespace), f"{title(route)} serves it"
     cause = inquiry.cause(fault.severity, fault.code, f"{what} in Secret {name} {state}", where, use, hint=hint)
     cause.fields = {"notBefore": format_time(certificate.start), "notAfter": format_time(certificate.end)}
-    cause.history = "none"  # Time is the cause, and the certificate before this one is older still.
+    cause.history = "none"  # Time is the cause, and an undo would only bring back an older certificate.
     return [cause]
 
 
 async def name_causes(inquiry: Inquiry, route: Object, hosts: Iterable[str], namespace: str, name: str) -> list[Cause]:
-    """The fault of a Secret that a route serves for these hosts, if its certificate is for others. A controller may
-    choose among the certificates of all Ingresses. A wildcard host may stand for only the names that it has."""
+    """The fault of a Secret that a route serves for these hosts, if its certificate is for other hosts.
+
+    A controller may choose among the certificates of all Ingresses. A wildcard host is not checked, because its real
+    names are unknown.
+    """
     names = await inquiry.once(_hosts_in, namespace, name)
     lacking = [each for each in hosts if "*" not in each and not is_covered(each, names)]
     if not names or not lacking:
@@ -98,7 +101,10 @@ async def _hosts_of_all_ingresses(inquiry: Inquiry) -> set[str] | None:
 def unless_renewal_fails(
     dates: Mapping[str, list[Cause]], faults: Iterable[Fault], reported: list[Cause]
 ) -> list[Cause]:
-    """The causes in `dates`, which are by Secret. If knarr cannot renew one, its date is only evidence of that."""
+    """The causes in `dates`, which maps each Secret to its causes.
+
+    If knarr fails to renew a certificate, its date becomes evidence of that failure instead.
+    """
     failing = {each.text.partition(": ")[0] for each in faults if each.reason == "CertificateFailed"}
     renewal = next((each for each in reported if each.reason == "CertificateFailed"), None)
     causes = []
@@ -127,7 +133,7 @@ def _format_date(seconds: float) -> str:
 
 
 def _parse(blocks: list[bytes]) -> list[_Certificate]:
-    """Stops at a damaged certificate, which the ingress controller reports."""
+    """Parse the certificates up to the first damaged one, which the ingress controller reports."""
     from cryptography import x509  # Imported late, because it takes megabytes.
 
     found = []

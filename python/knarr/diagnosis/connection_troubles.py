@@ -11,8 +11,11 @@ from knarr.diagnosis.restarts import restart_hint
 
 
 async def api_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause | None:
-    """A pod with packet rules of its own, such as a VPN's, may block the API on purpose. Most pods of the account
-    `default` never use it."""
+    """The cause for a pod that cannot reach the API.
+
+    A pod with packet rules of its own, such as a VPN's, may block the API on purpose. Most pods of the account
+    `default` never use the API.
+    """
     if (await inquiry.nodes.facts(pod)).redirects:
         return None
     has_account = any(each.kind == "ServiceAccount" and each.name != "default" for each in pod.needs)
@@ -29,7 +32,10 @@ async def api_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectR
 
 
 async def no_network_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef, restart: str) -> Cause:
-    """A pod that may change its network, such as a virtual machine's, may have passed its address on."""
+    """The cause for a pod without a network.
+
+    A pod that may change its network, such as a virtual machine's, may have passed its address on.
+    """
     severity: Severity = "warning" if (await inquiry.nodes.facts(pod)).redirects else "error"
     evidence = f"pod {pod.name} on node {pod.node} has no route: its interface with {trouble.detail} is gone or down"
     hint = f"only a new pod gets a new interface: {restart}"
@@ -49,7 +55,8 @@ async def dead_address_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where
 async def cluster_dns_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause | None:
     """The cause for a pod whose DNS servers do not know a Service.
 
-    Nothing shows that the pod looks the name up. It may only tell it to others, above all its own Service's.
+    Nothing shows that the pod looks the name up. The pod may only advertise the name, especially that of its own
+    Service.
     """
     name, _, namespace = trouble.detail.partition(".")
     if namespace == pod.namespace and (service := await inquiry.reader.get(SERVICES, name, namespace, optional=True)):
@@ -63,7 +70,10 @@ async def cluster_dns_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where:
 
 
 def search_domain_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble) -> Cause:
-    """An empty answer ends the search of musl's resolver, but not that of glibc or Go."""
+    """The cause for a search domain with a wildcard.
+
+    An empty answer ends the search of musl's resolver, but not the search of glibc or Go.
+    """
     domain = trouble.detail
     text = f"the search domain {domain} captures the outside names that pods on node {pod.node} look up"
     severity: Severity = "error" if trouble.state == "wildcard-search" else "warning"

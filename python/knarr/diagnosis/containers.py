@@ -27,7 +27,7 @@ from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.kits.text.wording import command, format_count
 
-_HOPELESS_WAIT_SECONDS: Final = 90  # What an init container lacks may be applied a moment after its pod.
+_HOPELESS_WAIT_SECONDS: Final = 90  # An object that an init container needs may be applied a moment after its pod.
 _IMAGE_REASONS: Final = ("ErrImagePull", "ImagePullBackOff", "RegistryUnavailable", "SignatureValidationFailed")
 _STARTING_REASONS: Final = ("", "ContainerCreating", "PodInitializing", "RestartingAllContainers")
 #: A pattern in the runtime's error, and what to do. Registries deny access to a repository that does not exist.
@@ -147,11 +147,13 @@ async def _mount_cause(container: Container, severity: Severity, report: str) ->
 
 
 def _failing_image(container: Container, message: str) -> tuple[str, str | None]:
-    """The image that a message names, and its pull policy: the container's own, or that of one of its volumes."""
+    """The image that a message names, and its pull policy: the container's own image, or the image of one of its
+    volumes.
+    """
     volumes = filter(None, (volume.get("image") for volume in container.pod["spec"].get("volumes") or ()))
     images = [(container.spec["image"], container.spec.get("imagePullPolicy"))]
     images += [(source.get("reference", ""), source.get("pullPolicy")) for source in volumes]
-    # Take the longest name, because one can be a part of another.
+    # Take the longest name, because one name can be a part of another.
     return max(images, key=lambda image: len(image[0]) if image[0] in message else 0)
 
 
@@ -230,7 +232,7 @@ async def _termination_cause(container: Container, ended: Object, severity: Seve
 
 
 async def _explain_slip(container: Container, cause: Cause) -> bool:
-    """Returns whether the cause is now certain."""
+    """Explain a failure by a habit from Compose. Returns whether the cause is now certain."""
     slip = await crash_slips.explain_exit(container.inquiry, container.pod, container.spec, cause.logs)
     if slip is None:
         return False

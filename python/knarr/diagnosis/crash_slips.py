@@ -1,6 +1,7 @@
 """Recognizes habits from Docker Compose as the cause of a container's failure.
 
-The same container could be right with another image. So these only explain a failure, and never make one up.
+The same container could be right with another image. So these checks only explain an existing failure, and never report
+a new one.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ _ERROR: Final = re.compile(r"(Error|Exception|error|fatal|panic):|\b(ERROR|FATAL
 _REJECTS_ROOT: Final = re.compile(r'"root" execution|run \w+ as root|running as root is not', re.IGNORECASE)
 _SERVICE_LINK: Final = re.compile(r"tcp://\d+\.\d+\.\d+\.\d+:\d+")
 _HOST: Final = r"([a-z][-a-z0-9]{0,62})"
-#: How common clients name a host without a domain that they cannot look up.
+#: The messages of common clients that cannot resolve a host name without a domain.
 _UNKNOWN_HOST: Final = re.compile(
     r"(?:translate host name|resolve host(?::|(?= '))|bad address|unknown (?:mysql )?server host|ENOTFOUND|EAI_AGAIN"
     r"|UnknownHostException:|failed to resolve(?= ')|getaddrinfo for|host not found in upstream|dial tcp: lookup"
@@ -54,7 +55,7 @@ _LOOKUP_FAILED: Final = re.compile(
 class Explanation(NamedTuple):
     evidence: str
     hint: str
-    is_certain: bool = True  # Otherwise the usual hint stays as well.
+    is_certain: bool = True  # If False, the usual hint is shown as well.
 
 
 def start_hint(container: Object, report: str) -> str:

@@ -32,7 +32,7 @@ _LATE_START_SECONDS: Final = 60
 _STATUS_DELAY_SECONDS: Final = 5  # A CronJob and its Jobs are not read at the same moment.
 #: A run hangs once the next one is due, if it has taken twice as long as usual, and at least this long.
 _HANG_SECONDS_MIN: Final = 120
-#: If no successful Job shows what is usual, it may take two periods, but not longer than this.
+#: If no successful Job shows the usual duration, a run may take two periods, but not longer than this.
 _FIRST_RUN_SECONDS_MAX: Final = 6 * 3600
 
 
@@ -56,7 +56,10 @@ class _Record:
 
     @property
     def counted_from(self) -> float:
-        """No earlier run was due: the CronJob was suspended, had another schedule, or has succeeded since."""
+        """The time from which runs count.
+
+        No earlier run was due: the CronJob was suspended, had another schedule, or has succeeded since.
+        """
         return max(self.succeeded, float(self.item["scheduleWritten"]))
 
 
@@ -120,7 +123,7 @@ def _record_of(item: Object, jobs: list[Object]) -> _Record:
         minute, job = name.removeprefix(f"{name_of(item)}-"), by_name.get(name)
         if minute.isdecimal() and not (job and _is_finished(job)):
             active.append(_Run(name, int(minute) * 60, _created(job) if job else int(minute) * 60))
-    if item["spec"].get("concurrencyPolicy") != "Forbid":  # An earlier run holds up no other.
+    if item["spec"].get("concurrencyPolicy") != "Forbid":  # An earlier run delays no later one.
         active = [each for each in active if each.started >= succeeded]
     return _Record(
         item=item,

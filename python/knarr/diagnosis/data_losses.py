@@ -28,7 +28,7 @@ from knarr.diagnosis.sub_paths import may_be_equal
 from knarr.kits.objects import Object, at
 from knarr.kits.text.wording import format_names
 
-#: Every host has its own, and a pod wants that of the host on which it runs.
+#: System directories. Every host has its own, and a pod wants those of whichever host it runs on.
 _OF_EACH_HOST: Final = re.compile(
     r"/|/(boot|dev|etc|lib|lib64|proc|run|sys|tmp|usr|var/(log|run|lib/(containerd|docker|kubelet)))(/.*)?"
 )
@@ -70,7 +70,7 @@ def data_losses(
     """One loss for each workload and path. A workload that only stops loses nothing, because its volumes stay.
 
     before, after: as for `data_table`. A claim that is not among them is known by its name.
-    takeovers: the new workloads that get the requests of an earlier one, which may keep running.
+    takeovers: the new workloads that get the requests of an earlier workload, which may keep running.
     """
     old, new = _Workloads(list(before)), _Workloads(list(after))
     added: dict[str, list[ObjectRef]] = {}
@@ -115,7 +115,7 @@ def _repository(image: str) -> str:
 
 
 def _is_heir(ref: ObjectRef, path: DataPath, former: DataRow, old: _Workloads, new: _Workloads) -> bool:
-    """Whether a new workload looks like the earlier one under another name."""
+    """Whether a new workload looks like the earlier workload under another name."""
     repository = _repository(old.containers[path.workload][path.container].image)
     return any(
         _repository(each.image) == repository or path.path in each.mounts or _paths_to(former, each)
@@ -124,7 +124,7 @@ def _is_heir(ref: ObjectRef, path: DataPath, former: DataRow, old: _Workloads, n
 
 
 def _loss_in(ref: ObjectRef, path: DataPath, former: DataRow, old: _Workloads, new: _Workloads) -> str:
-    """What the workload `ref` lacks of the data at an earlier path, or ""."""
+    """A sentence about the data at an earlier path that the workload `ref` has lost, or ""."""
     containers, earlier = new.containers[ref], old.containers[path.workload]
     ordinal = path.ordinal
     if ordinal is not None and ref.kind == "StatefulSet" and ordinal not in (wanted := ordinals_of(new.items[ref])):
@@ -137,7 +137,7 @@ def _loss_in(ref: ObjectRef, path: DataPath, former: DataRow, old: _Workloads, n
     else:
         candidates = [each for name, each in containers.items() if name not in earlier]
         if not candidates and any(_paths_to(former, each) for each in containers.values()):
-            return ""  # A helper was removed, and the others still have the data.
+            return ""  # A helper container was removed, and the others still have the data.
     role = "gets its requests" if path.workload in new.items else "takes its place"
     subject = "it" if ref == path.workload else f"{ref.kind} {ref.name} {role}, but"
     texts = [
@@ -175,7 +175,7 @@ def _covers(container: _Container, ordinal: int | None, inner: str, outer: str, 
         return False
     part = posixpath.relpath(inner, outer)
     present = _look_up(container, ordinal, inner)
-    if present is None and container.mounts[inner].get("subPath"):  # One file of settings.
+    if present is None and container.mounts[inner].get("subPath"):  # The mount is a single configuration file.
         return False
     is_same = present is not None and _is_same_data(_row_for_subdirectory(former, part), present)
     return not is_same and not is_scratch_path(part)

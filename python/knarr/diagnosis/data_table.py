@@ -33,7 +33,7 @@ from knarr.kits.objects import (
 
 Source = Literal["claim", "host", "emptyDir", "ephemeral", "image"]
 ClaimState = Literal["bound", "unbound", "terminating", "absent"]
-"""`bound`: it names a volume, which need not exist. `unbound`: it will get any volume, usually a new one."""
+"""`bound`: the claim names a volume, which need not exist. `unbound`: it will get any volume, usually a new one."""
 
 _NO_BACKUP: Final = BackupResult()
 _SPECIAL_FILES: Final = ("Socket", "CharDevice")
@@ -63,7 +63,7 @@ class DataRow:
     identity: str = ""  # The identity of the volume's data. Unlike a claim's name, it is never given to other data.
     nodes: frozenset[str] = frozenset()  # the host name of a local volume, or the nodes of the pods
     pod_uids: frozenset[str] = frozenset()  # the uids of the pods that the data goes with
-    backup: BackupResult = _NO_BACKUP  # the newest
+    backup: BackupResult = _NO_BACKUP  # the newest backup
     bin_entry: str = ""  # ID@NODE
 
     @property
@@ -92,7 +92,7 @@ def data_table(
     bin_entries: Mapping[str, str] | None = None,
     image_volumes: Mapping[str, Sequence[str]] | None = None,
 ) -> DataTable:
-    """The rows of all workloads that run pods. One that is scaled to 0, suspended or finished has none.
+    """The rows of all workloads that run pods. A workload that is scaled to 0, suspended or finished has no rows.
 
     objects: workloads, pods, claims and PersistentVolumes, with `apiVersion` and `kind`. Others are ignored.
     bin_entries: ID@NODE by the name of the volume.
@@ -107,7 +107,7 @@ def data_table(
 
 
 def claim_row(claim: Object, volume: Object | None, bin_entry: str = "") -> DataRow:
-    """What a pod finds in a claim. volume: the one that the claim names, if it is known."""
+    """What a pod finds in a claim. volume: the volume that the claim names, if it is known."""
     volume_name = at(claim, "spec", "volumeName") or ""
     host = host_of(volume) if volume else ""
     return DataRow(
@@ -123,7 +123,10 @@ def claim_row(claim: Object, volume: Object | None, bin_entry: str = "") -> Data
 
 
 def changed_rows(before: DataTable, after: DataTable) -> Iterator[tuple[DataPath, DataRow, DataRow | None]]:
-    """The paths that had data and lead elsewhere now, each with both rows. The second is None if the path is gone."""
+    """The paths that had data and lead elsewhere now, each with both rows.
+
+    The second row is None if the path is gone.
+    """
     for path, former in before.items():
         present = after.get(path)
         had_data = bool(former.identity) or former.source != "claim"
@@ -132,7 +135,7 @@ def changed_rows(before: DataTable, after: DataTable) -> Iterator[tuple[DataPath
 
 
 def runs_pods(workload: Object) -> bool:
-    """workload: a built-in one, or a pod."""
+    """Whether a built-in workload or a pod is meant to run now."""
     if is_terminating(workload) or at(workload, "spec", "suspend") or at(workload, "spec", "replicas") == 0:
         return False
     if workload["kind"] == "Job":
@@ -188,7 +191,7 @@ def has_workload_as_owner(item: Object) -> bool:
 
 
 def _pods_by_workload(workloads: Sequence[Object]) -> dict[str, list[Object]]:
-    """The pods that are on a node and stay there, by the uid of each workload above them, and by their own."""
+    """The pods that are on a node and stay there, by the uid of each workload above them, and by their own uid."""
     owners = {uid_of(each): controller_of(each).get("uid", "") for each in workloads}
     pods: dict[str, list[Object]] = {}
     for pod in workloads:

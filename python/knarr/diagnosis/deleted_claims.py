@@ -50,7 +50,7 @@ def volume_hint(volume: Object) -> str:
 
 
 async def claim_causes(inquiry: Inquiry, claim: Object, deleted: str) -> list[Cause]:
-    """The cause for a claim whose own deletion, or that of its namespace, began at the time `deleted`."""
+    """The cause for a claim whose own deletion, or whose namespace's deletion, began at the time `deleted`."""
     namespace, name = namespace_of(claim), name_of(claim)
     if "spec" not in claim:  # only the claim's metadata was listed
         claim = await inquiry.reader.get(PERSISTENT_VOLUME_CLAIMS, name, namespace, optional=True) or claim
@@ -79,7 +79,10 @@ async def claim_causes(inquiry: Inquiry, claim: Object, deleted: str) -> list[Ca
 
 
 async def causes_in_namespace(inquiry: Inquiry, namespace: Object) -> list[Cause]:
-    """The causes for the claims of a deleted namespace. They are deleted only after its pods, so they may look fine."""
+    """The causes for the claims of a deleted namespace.
+
+    The claims are deleted only after its pods, so they may look fine.
+    """
     deleted = namespace["metadata"]["deletionTimestamp"]
     causes: list[Cause] = []
     for claim in await inquiry.reader.objects(PERSISTENT_VOLUME_CLAIMS, name_of(namespace)) or ():
@@ -91,7 +94,7 @@ async def causes_in_namespace(inquiry: Inquiry, namespace: Object) -> list[Cause
 
 
 async def causes_for_pod(inquiry: Inquiry, pod: Object) -> list[Cause]:
-    """The causes for a pod's deleted claims. Other hints may say to delete the pod."""
+    """The causes for a pod's deleted claims. They matter because other hints may say to delete the pod."""
     causes: list[Cause] = []
     for name in claim_names(pod) if pod["spec"].get("nodeName") else ():
         claim = await inquiry.reader.get(PERSISTENT_VOLUME_CLAIMS, name, namespace_of(pod), optional=True)

@@ -13,7 +13,7 @@ from knarr.kits.cron import Schedule
 
 COUNTED_MAX: Final = 100
 _HOUR: Final = 3600
-#: The offsets from UTC that zones have, in hours. The most likely one is first.
+#: The offsets from UTC that zones have, in hours. The most likely offset is first.
 _OFFSETS: Final = (
     *range(15),
     *range(-12, 0),

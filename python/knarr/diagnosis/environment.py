@@ -38,7 +38,7 @@ _EVALUATES: Final = re.compile(r"\b(eval|envsubst)\b")
 
 
 class Address(NamedTuple):
-    """A host that a variable names: one without a domain, or DOCKER_HOST."""
+    """A host that a variable names: a name without a domain, or DOCKER_HOST."""
 
     container: str
     variable: str
@@ -52,7 +52,7 @@ class Address(NamedTuple):
 
 
 class Unfilled(NamedTuple):
-    """A reference to another variable that stays in a value as it is. Its name is left out: it may be a password."""
+    """An unexpanded reference to another variable. The name is left out, because it may be a password."""
 
     container: str
     variable: str
@@ -100,7 +100,7 @@ def addresses(container: Object) -> Iterator[Address]:
 
 @lru_cache(maxsize=1024)
 def _database_variable(name: str) -> re.Match[str] | None:
-    """Matches the name of a variable with a database's host. MYSQL_ROOT_HOST, which names clients, is not one."""
+    """Matches the name of a variable with a database's host. MYSQL_ROOT_HOST, which names clients, does not match."""
     return _DATABASE_HOST.fullmatch(name) if len(name) < _VALUE_LENGTH_MAX else None
 
 

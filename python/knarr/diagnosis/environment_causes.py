@@ -93,7 +93,8 @@ async def _other_address(inquiry: Inquiry, pod: Pod, entry: Address) -> _Warning
     service = await inquiry.reader.get(SERVICES, entry.host, pod.namespace, optional=True)
     if service is not MISSING:
         return _missing_port(service, entry) if service else None
-    for resource in (DEPLOYMENTS, STATEFUL_SETS):  # Without one, the name may be that of a host outside the cluster.
+    # Without such a workload, the name may be a host outside the cluster.
+    for resource in (DEPLOYMENTS, STATEFUL_SETS):
         workload = await inquiry.reader.get(resource, entry.host, pod.namespace, optional=True)
         if workload and ref_to(resource, entry.host, pod.namespace) != await inquiry.workload_of(pod.stub()):
             evidence = f"{title(workload)} exists, but only a Service gives its pods a name"

@@ -7,7 +7,8 @@ from knarr.client.errors import ConnectionFailed, Unauthorized
 
 def describe_or_raise(error: BaseException) -> str:
     """Describe an error that one object may have caused. Raise it again if it ends the whole diagnosis."""
-    is_panic = type(error).__name__ == "PanicException"  # The core's class is no Exception, and cannot be imported.
+    # The core's panic class is not an Exception, and cannot be imported.
+    is_panic = type(error).__name__ == "PanicException"
     if isinstance(error, Unauthorized | ConnectionFailed) or not (is_panic or isinstance(error, Exception)):
         raise error
     return f"{type(error).__name__}: {error}"

@@ -15,7 +15,8 @@ from knarr.kits.text.timestamps import seconds_or_zero
 #: A pod that stays ready for this long has recovered, so its next crash is a new fault.
 _RECOVERY_SECONDS: Final = 30
 _GOOD_IF_TRUE: Final = (*HEALTHY_CONDITIONS, "Progressing", "PodScheduled", "ScalingActive", "AbleToScale")
-_BAD_IF_TRUE: Final = (*UNHEALTHY_CONDITIONS, "Pressure", "Unavailable", "Failing")  # how such types end
+# The endings of such condition types.
+_BAD_IF_TRUE: Final = (*UNHEALTHY_CONDITIONS, "Pressure", "Unavailable", "Failing")
 
 
 def fault_began(item: Object) -> float:
@@ -40,9 +41,9 @@ def restart_count(pod: Object) -> int:
 
 
 def crashes_began(pod: Object, changes: Iterable[Change], now: float) -> float:
-    """The first crash of a pod's current series. `changes` are the latest of its history, newest first.
+    """The first crash of a pod's current series. `changes` are the pod's latest changes, newest first.
 
-    The status cannot tell this: it has only the last crash, and a pod without a probe is ready between any two.
+    The status cannot tell this: it has only the last crash, and a pod without a probe is ready between any two crashes.
     """
     began = 0.0
     for change in changes:
@@ -51,7 +52,8 @@ def crashes_began(pod: Object, changes: Iterable[Change], now: float) -> float:
             began = seconds
         if change.operation == "create" or (began and _has_recovered(change.before, seconds)):
             return began or fault_began(pod)
-    # The series is older than these changes. Only a pod with enough restarts can have crashed since its creation.
+    # The series of crashes is older than these changes. Only a pod with enough restarts can have crashed since its
+    # creation.
     created = seconds_or_zero(pod["metadata"].get("creationTimestamp"))
     return created if restart_count(pod) * RECENT_SECONDS >= now - created else 0
 

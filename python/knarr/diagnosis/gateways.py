@@ -60,13 +60,13 @@ async def check_gateway_or_route(inquiry: Inquiry, item: Object) -> Verdict:
 
 
 def _secrets_of(item: Object) -> list[tuple[str, str]]:
-    """The namespace and name of each Secret that its listeners serve."""
+    """The namespace and name of each Secret that an object's listeners serve."""
     found = (each for listener in entries_at(item, "spec", "listeners") for each in listener_secrets(item, listener))
     return list(dict.fromkeys(found))
 
 
 async def _mark_missing_reference(inquiry: Inquiry, item: Object, causes: list[Cause]) -> None:
-    """Conditions and Events say only in words which object is missing."""
+    """Mark the object that is missing, because conditions and Events name it only in words."""
     references = [(_resource_of(parent), parent.namespace, parent.name) for parent, _ in parents_of(item)]
     references += [(SECRETS, *each) for each in _secrets_of(item)]
     references += [(SERVICES, each.namespace, each.name) for _, each in _backends(item)]

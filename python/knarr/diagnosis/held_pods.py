@@ -11,7 +11,7 @@ from knarr.diagnosis.ports import LOOPBACK_HINT
 from knarr.kits.objects import condition, name_of, namespace_of
 from knarr.kits.text.wording import command
 
-_ANSWER_SECONDS: Final = 20  # for a server that listens, but not as it should
+_ANSWER_SECONDS: Final = 20  # the grace period for a server that listens, but answers wrongly
 
 
 async def held_pod_cause(inquiry: Inquiry, pod: Object, hold: Hold) -> Cause:

@@ -1,7 +1,7 @@
 """Compares the hosts' clocks and shared settings, and names each host that differs from the majority.
 
 A host's clock is in its Lease, which it renews regularly. But the Lease of a host that has just died looks like
-that of a slow clock, until its Node is marked. So a difference counts only if the order of the writes
+the Lease of a host with a slow clock, until its Node is marked. So a difference counts only if the order of the writes
 proves it, or if the Lease is renewed during a wait.
 """
 
@@ -26,9 +26,12 @@ SETTING_DIFFERS: Final = FaultType("SettingDiffers")
 MINOR_SETTING_DIFFERS: Final = FaultType("SettingDiffers", "warning")
 
 CLOCK_SECONDS_MAX: Final = 60.0
-"""A join allows this difference. That of two Leases can be larger, because they are renewed at different moments."""
+"""A join allows this difference between clocks.
+
+Two Leases can differ by more, because they are renewed at different moments.
+"""
 _ESSENTIAL_SETTINGS: Final = frozenset({"cluster-cidr", "service-cidr", "cluster-domain", "service-node-port-range"})
-"""The cluster works while hosts differ in any other."""
+"""Hosts must agree on these settings. The cluster still works if they differ in any other."""
 _MASTER: Final = "node-role.kubernetes.io/control-plane"
 
 
@@ -51,7 +54,7 @@ def _seniority(node: Object) -> tuple[bool, str, str]:
 
 
 def setting_findings(nodes: Sequence[Object]) -> Iterator[Finding]:
-    """nodes: the most senior first."""
+    """The findings for hosts whose shared settings differ. nodes: the most senior first."""
     hosts: defaultdict[str, defaultdict[str, list[str]]] = defaultdict(lambda: defaultdict(list))
     for node in nodes:
         for setting, value in settings_of(node).items():

@@ -154,7 +154,10 @@ async def _certificate_causes(inquiry: Inquiry, ingress: Object, faults: list[Fa
 
 
 def _hosts_served(ingress: Object, secret: str) -> list[str]:
-    """The hosts that have both a rule and this Secret. An only entry of `tls` without hosts is for all rules."""
+    """The hosts that have both a rule and this Secret.
+
+    If `tls` has a single entry without hosts, it applies to all rules.
+    """
     entries = ingress["spec"]["tls"]
     secured = [host for each in entries if each.get("secretName") == secret for host in each.get("hosts") or ()]
     routed = dict.fromkeys(rule.get("host") or "" for rule in ingress["spec"].get("rules") or [{}])

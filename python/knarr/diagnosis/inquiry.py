@@ -60,7 +60,7 @@ class Cause:
     missing: Absent | None = None  # the object whose absence is the cause
     history: Literal["related", "own", "none"] = "related"  # the objects whose edits may explain the cause
     is_dormant: bool = False  # whether the cause harms only the next start of pods that run
-    origin: Cause | None = None  # the fault of which this is a milder form
+    origin: Cause | None = None  # the fault of which this cause is a milder form
     oldest_pod: Object | None = None  # the oldest of the examined pods that have this cause
     holders: list[Object] = field(default_factory=list)  # the first other examined objects, dependents before owners
     last_edit: LastEdit | None = None
@@ -153,7 +153,7 @@ class Inquiry:
             return [self._failure_cause(where, error)]
 
     def bounded(self, where: ObjectRef, causes: Iterable[Cause]) -> list[Cause]:
-        """Drop duplicates. Of too many causes, keep the worst, and add one that says so."""
+        """Drop duplicates. If there are too many causes, keep the worst, and add a cause that says so."""
         found = list(dict.fromkeys(causes))
         if len(found) <= CAUSES_MAX:
             return found
@@ -236,7 +236,10 @@ class Inquiry:
         return cause
 
     def softened(self, causes: Iterable[Cause], severity: Severity) -> list[Cause]:
-        """The causes, with a milder form in place of each that is worse than `severity`. Both forms affect the same."""
+        """The causes, with a milder form in place of each that is worse than `severity`.
+
+        Both forms affect the same objects.
+        """
         found = []
         for cause in causes:
             if SEVERITIES.index(cause.severity) >= SEVERITIES.index(severity):

@@ -13,7 +13,7 @@ from knarr.pods import selects
 T = TypeVar("T")
 Label = tuple[str, str]
 
-_ANY: Final = ("", "")  # No label has an empty key, so this stands for all objects.
+_ANY: Final = ("", "")  # No label has an empty key, so this pair stands for all objects.
 
 
 class Labelled(NamedTuple, Generic[T]):
@@ -43,7 +43,7 @@ class LabelIndex(Generic[T]):
     def selected(self, selector: Object, payer: str | None = None) -> list[T]:
         """The items that match a LabelSelector. Raises TooMuchWork.
 
-        payer: the namespace of the selector, if that is another one.
+        payer: the namespace of the selector, if it differs from the items' namespace.
         """
         rarest = min(_required_labels(selector), key=self._sizes.__getitem__)
         candidates = self._by_label.get(rarest, [])

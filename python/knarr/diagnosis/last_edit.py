@@ -49,7 +49,10 @@ _DATA_HOLDERS: Final = (
 
 
 class _HistoryReader:
-    """Reads the history. After a failure it sends no more requests, unless the user only lacks a part of it."""
+    """Reads the history.
+
+    After a failure it sends no more requests, unless the failure was only a missing right for a part of the history.
+    """
 
     def __init__(self, http: HttpClient) -> None:
         self.is_available = True
@@ -98,7 +101,7 @@ async def add_last_edits(inquiry: Inquiry, http: HttpClient, faults: Sequence[Ca
 
 
 async def _add_last_edit(inquiry: Inquiry, history: _HistoryReader, cause: Cause) -> list[Gap]:
-    """Returns the gaps that may hide a later edit."""
+    """Set `last_edit` of one cause. Returns the gaps that may hide a later edit."""
     began = await _fault_start_time(inquiry, history, cause)
     if began is None:
         return []
@@ -125,7 +128,7 @@ async def _add_last_edit(inquiry: Inquiry, history: _HistoryReader, cause: Cause
 
 
 async def _fault_start_time(inquiry: Inquiry, history: _HistoryReader, cause: Cause) -> float | None:
-    """When the fault began; 0 if no status tells; None if it began before all that is known of it."""
+    """When the fault began; 0 if no status tells; None if it began before the known history."""
     if cause.object.kind == "Node" and not cause.missing:
         node = await inquiry.reader.get(resources.NODES, cause.object.name, optional=True)
         return fault_began(node) if node else 0
@@ -143,7 +146,8 @@ async def _fault_start_time(inquiry: Inquiry, history: _HistoryReader, cause: Ca
 async def _related(inquiry: Inquiry, cause: Cause) -> Related:
     where = cause.object
     related = Related({key_of(where)})
-    if cause.history == "own" or not (where.namespace or cause.missing):  # No edit of its pods explains a node's fault.
+    # An edit of a node's pods never explains the node's fault.
+    if cause.history == "own" or not (where.namespace or cause.missing):
         return related
     pod = cause.oldest_pod
     for item in [pod] if pod else cause.holders:
@@ -219,7 +223,7 @@ async def _claim_owners(inquiry: Inquiry, namespace: str) -> set[tuple[str, str,
 
 
 def _changes_of(history: History) -> list[Change]:
-    """Newest first."""
+    """All changes of a history, newest first."""
     changes = [change for entry in history.entries for change in entry.changes]
     return sorted(changes, key=lambda change: change.revision, reverse=True)
 

@@ -14,13 +14,14 @@ from knarr.kits.text.wording import format_names
 
 _RELEASE_LABELS: Final = ("app.kubernetes.io/instance", "release")
 _HELM_RELEASE: Final = "meta.helm.sh/release-name"
-_COMPARED_MAX: Final = 20  # releases, and Services
+_COMPARED_MAX: Final = 20  # the most releases, and the most Services, to compare
 
 
 async def mixed_release_causes(inquiry: Inquiry, service: Object, pods: list[Pod]) -> list[Cause]:
     """The causes for a Service that selects pods of several releases. One Service for two releases is a canary or a
-    blue-green set-up, and a headless one may let them find each other. It is suspect only if another release has its
-    own Service with the same selector."""
+    blue-green set-up, and a headless Service may let them find each other. So a Service is suspect only if another
+    release has its own Service with the same selector.
+    """
     if service["spec"].get("clusterIP") == "None":
         return []
     for label in _RELEASE_LABELS:

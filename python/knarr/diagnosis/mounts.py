@@ -17,7 +17,7 @@ _MISSING_PROGRAM: Final = re.compile(
     r'exec: "([^"]+)": (?:stat [^:]*: no such file|executable file not found)|executable file `([^`]+)` not found'
 )
 _MISSING_FILE: Final = re.compile(r"no such file|not found|can't open|cannot find|unable to access", re.IGNORECASE)
-_ARGUMENTS_MAX: Final = 8  # An interpreter's script is among the first.
+_ARGUMENTS_MAX: Final = 8  # An interpreter's script is among its first arguments.
 _PATH_LENGTH_MAX: Final = 4096
 
 
@@ -44,7 +44,7 @@ def describe_mounts(spec: Object, container: Object) -> list[object]:
 
 
 def mount_over_program(container: Object, report: str) -> tuple[Object, str] | None:
-    """If the runtime's report misses a program that lies below a mount, that mount and the program."""
+    """The mount and the program, if the runtime reports a missing program whose path is below a mount."""
     if (match := _MISSING_PROGRAM.search(report)) is None:
         return None
     program = match[1] or match[2]
@@ -56,7 +56,7 @@ def mount_over_program(container: Object, report: str) -> tuple[Object, str] | N
 
 
 def mount_over_argument(container: Object, logs: Iterable[str]) -> tuple[Object, str] | None:
-    """If the log misses a file that the command names and that lies below a mount, that mount and the file."""
+    """The mount and the file, if the log reports a missing file that the command names and that is below a mount."""
     complaints = [line for line in logs if _MISSING_FILE.search(line)]
     for word in [*container.get("command", ()), *container.get("args", ())][:_ARGUMENTS_MAX]:
         is_missed = "." in word and any(word in line for line in complaints)

@@ -1,5 +1,8 @@
-"""Services that an operator keeps for a custom object. Some are spare, such as the one for replicas that a database
-with one instance does not have. Only the owner can tell, and an edit of such a Service would not last."""
+"""Services that an operator keeps for a custom object.
+
+Some are unused on purpose, such as the Service for the replicas of a database that has only one instance. Only the
+owner can tell, and an edit of such a Service would not last.
+"""
 
 from __future__ import annotations
 

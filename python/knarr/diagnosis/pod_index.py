@@ -36,8 +36,8 @@ _SOURCE_KINDS: Final = {
     for prefix, kind in (("secret", "Secret"), ("configMap", "ConfigMap"))
     for suffix in ("", "Ref", "KeyRef")
 }
-_ENVIRONMENT_MAX: Final = 20  # notable variables of a pod
-_TOKEN_VOLUME: Final = re.compile(rb"kube-api-access-[a-z0-9]{5}")  # Each pod gets another name.
+_ENVIRONMENT_MAX: Final = 20  # the most notable variables per pod
+_TOKEN_VOLUME: Final = re.compile(rb"kube-api-access-[a-z0-9]{5}")  # The token volume has a different name in each pod.
 _MIRROR: Final = "kubernetes.io/config.mirror"
 
 
@@ -151,7 +151,7 @@ class PodIndex:
         return pod
 
     def _summarize_spec(self, item: Object) -> _SpecSummary:
-        """Replicas follow each other in a list, so the last summary usually fits."""
+        """Summarize a pod's spec. Replicas follow each other in a list, so the last summary usually fits."""
         spec = item["spec"]
         key = _TOKEN_VOLUME.sub(b"", json_dumps(spec | {"nodeName": "", "affinity": None}))
         if self._last_spec and self._last_spec[0] == key:
@@ -255,7 +255,9 @@ def _objects_read_once(spec: Object, containers: list[Object]) -> Iterator[tuple
 
 
 def named_device_requests(spec: Object) -> Iterator[tuple[str, Object]]:
-    """Each entry of a container's `resources.claims` that names a request, after the name of that container."""
+    """Each entry of a container's `resources.claims` that names a request, as a pair of the container's name and the
+    entry.
+    """
     if not spec.get("resourceClaims"):
         return
     for container in (*(spec.get("initContainers") or ()), *spec["containers"]):

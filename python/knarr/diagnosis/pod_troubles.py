@@ -140,7 +140,8 @@ async def _is_shared(inquiry: Inquiry, pod: Pod, claim: str) -> bool:
 async def _stray_data_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause:
     """The cause for data beside a claim.
 
-    A Job may work in its own layer, and store only the result. A shared claim may wait for another's files.
+    It is only a warning for a Job, which may store just its result, and for a shared claim, which another workload may
+    fill.
     """
     is_certain = trouble.state == "data-beside-claim" and not pod.runs_once and pod.controller[1:2] != ("Job",)
     severity: Severity = "error" if is_certain and not await _is_shared(inquiry, pod, trouble.claim) else "warning"
@@ -185,7 +186,10 @@ async def _killed_process_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, wh
 
 
 async def _unwritable_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause | None:
-    """Content that is only read is no fault, least of all if another workload may write it."""
+    """The cause for a claim that the container cannot write to.
+
+    That is no fault if the container only reads the claim, as is likely if another workload shares it.
+    """
     is_shared = await _is_shared(inquiry, pod, trouble.claim)
     if is_shared and trouble.state == "unwritable":
         return None
@@ -207,7 +211,7 @@ async def _unwritable_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where:
 async def _host_path_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause:
     """The cause for a hostPath that the container cannot write to.
 
-    The host may fill the directory for a container that only reads it, so only a complaint shows harm.
+    The host may fill the directory for a container that only reads it, so only a complaint by the container shows harm.
     """
     with inquiry.reader.ignoring_denials():
         item = pod.stub() | {"spec": {"nodeName": pod.node}}
@@ -226,7 +230,7 @@ async def _host_path_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: 
 
 
 async def _token_cause(inquiry: Inquiry, pod: Pod, issued_for: tuple[str, ...]) -> Cause | None:
-    """Most pods of the account `default` never use their token."""
+    """The cause for a pod whose token is no longer valid. Most pods of the account `default` never use their token."""
     name = next((each.name for each in pod.needs if each.kind == "ServiceAccount"), "default")
     account = await inquiry.reader.get(SERVICE_ACCOUNTS, name, pod.namespace, metadata=True, optional=True)
     if not account or set(issued_for) == {uid_of(account)}:

@@ -171,7 +171,8 @@ async def _node_limit_causes(inquiry: Inquiry, pod: Object, severity: Severity, 
     if at(pod, "status", "reason") == reason:
         report = pod["status"].get("message")
     else:
-        started = seconds_or_zero(at(pod, "status", "startTime"))  # The start has ended the wait of earlier Events.
+        # The start has ended any wait that earlier Events report.
+        started = seconds_or_zero(at(pod, "status", "startTime"))
         events = await inquiry.reader.events(pod)
         report = next((each.message for each in events if each.reason == reason and each.time >= started), "")
     if not report:
@@ -251,7 +252,7 @@ async def _volume_causes(inquiry: Inquiry, pod: Object, containers: list[Contain
 
 
 async def _setup_causes(inquiry: Inquiry, pod: Object, events: list[Event]) -> list[Cause]:
-    """Explain volume and sandbox failures. Those older than the latest container Event are ignored as resolved."""
+    """Explain volume and sandbox failures. Failures older than the latest container Event are ignored as resolved."""
     progress = max((each.time for each in events if each.container), default=0)
     failures = [each for each in events if each.reason in _SETUP_FAILURES and each.time > progress]
     reports = [each.message for each in failures]

@@ -25,7 +25,7 @@ from knarr.kits.text.wording import command, format_count, format_names
 from knarr.values import selector_text
 
 LOOPBACK_HINT: Final = "make the server listen on 0.0.0.0; only the pod itself reaches its loopback address"
-_CONNECTIONS_MAX: Final = 3  # pods that are tried for each port
+_CONNECTIONS_MAX: Final = 3  # the most pods to try for each port
 _SUGGESTED_SOCKETS_MAX: Final = 50
 _LISTEN_SECONDS: Final = 120  # how long a server without probes may take to open its port
 
@@ -168,7 +168,10 @@ class _PortCheck:
         return self._unverified_causes(unchecked)
 
     async def _stalled_causes(self, ready: list[Pod]) -> list[Cause]:
-        """The kernel completes the connections of a server that hangs, so a probe of type tcpSocket passes too."""
+        """The causes for a server that lets connections wait.
+
+        The kernel completes the connections of a server that hangs, so a probe of type tcpSocket passes too.
+        """
         causes = []
         for pod in ready:
             for port, count, seconds in () if pod.is_hollow else (await self._inquiry.nodes.facts(pod)).stalled_ports:

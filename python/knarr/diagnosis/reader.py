@@ -1,7 +1,7 @@
 """Sends and caches all API requests of a diagnosis. A failed request is listed in the report as "not checked".
 
 A method returns None for what cannot be read. Checks must not take that for an object that is missing. A read that is
-`optional` may be forbidden, because many users lack the right to it. Its other failures are listed like any.
+`optional` may be forbidden, because many users lack the right to it. Its other failures are listed as usual.
 """
 
 from __future__ import annotations
@@ -223,7 +223,7 @@ class Reader:
     async def _find_listed(
         self, resource: Resource, namespace: str, name: str, metadata: bool, likely: str
     ) -> Object | None:
-        """The object or MISSING, if a list tells. After some single reads of a kind, this lists it."""
+        """The object or MISSING, if a list has the answer. After some single reads of a kind, this lists it."""
         scope = self._list_scope(resource, namespace)
         self._reads[resource, scope] += 1
         may_list = metadata or likely or resource not in (SECRETS, CONFIG_MAPS)
@@ -378,7 +378,7 @@ class Reader:
     # ---- pods ----
 
     async def all_pods(self, namespace: str) -> PodIndex | None:
-        """An index of the namespace's pods. It may include those of other namespaces."""
+        """An index of the namespace's pods. It may include pods of other namespaces."""
         return await self._pod_index(self._list_scope(PODS, namespace))
 
     async def pods(self, namespace: str, selector: Object, owners: Collection[str] | None = None) -> list[Pod] | None:
@@ -433,7 +433,7 @@ class Reader:
         self._reads[EVENTS, kind] += 1
         if self._reads[EVENTS, kind] <= _SINGLE_READS_MAX:
             found = await self._event_index(namespace, f"involvedObject.uid={uid_or_name(item)}")
-        else:  # healthy pods have many Events, so only namespaces with an unhealthy one are read
+        else:  # Read only namespaces with an unhealthy pod; healthy pods have many Events.
             scope = namespace if kind == "Pod" else self._list_scope(EVENTS, namespace)
             found = await self._event_index(scope, f"involvedObject.kind={kind}")
         return (found or {}).get(uid_or_name(item), [])

@@ -1,4 +1,4 @@
-"""Which edits concern a fault, which of them is named, and how. Pure."""
+"""Finds the edits that concern a fault, chooses the one to report, and describes it. Pure."""
 
 from __future__ import annotations
 
@@ -93,11 +93,11 @@ def _sources(holders: Iterable[Object]) -> Iterator[tuple[str, str]]:
 
 
 def choose(changes: Iterable[Change], missing: str = "", deletion: Change | None = None) -> list[Change]:
-    """The changes of the entry to name, newest first. `changes` are those that concern the fault.
+    """The changes of the entry to name, newest first. `changes` are the changes that concern the fault.
 
     missing: the name of the object whose absence is the fault.
-    deletion: the edit that deleted it. The fault began then, however late it shows, unless a later edit has added the
-    reference to the object.
+    deletion: the edit that deleted it. The fault began with that deletion, however late it shows, unless a later edit
+    has added the reference to the object.
     """
     found = sorted(changes, key=lambda change: change.revision, reverse=True)
     if deletion:
@@ -123,12 +123,12 @@ def _adds_name(change: Change, name: str) -> bool:
 
 
 def _is_by_person(change: Change) -> bool:
-    """Add-ons write all the time, and would hide the edit that matters."""
+    """Whether a person made a change. Add-ons write all the time, and would hide the edit that matters."""
     return not change.user.startswith("system:serviceaccount:")
 
 
 def _is_minor(change: Change) -> bool:
-    """Whether an edit only restarts pods, or only labels or annotates. An edit before it is the better lead."""
+    """Whether an edit only restarts pods, or only labels or annotates. An earlier edit is then the better lead."""
     if action_of(change) == "deleted":
         return change.resource == "pods" and change.before is not None and bool(controller_of(change.before))
     if change.operation != "update" or change.values_lost:
@@ -139,7 +139,8 @@ def _is_minor(change: Change) -> bool:
 
 def describe(changes: Sequence[Change], now: float, *, may_undo: bool, taken_along: ObjectRef | None) -> LastEdit:
     """Describe the changes of one entry, which are given newest first. The entry may have changed other objects too, so
-    the undo is limited to those that are named. taken_along: the missing object, if it went with a deleted one."""
+    the undo is limited to the named objects. taken_along: the missing object, if it went with a deleted object.
+    """
     newest = changes[0]
     lines = [_line(each) for each in changes[:_LINES_MAX]]
     if len(changes) > _LINES_MAX:

@@ -1,10 +1,10 @@
 """Whether running pods could start again, and the hints that restart them.
 
-A running pod works without what it read at its start, so nothing else shows that an object was deleted under it. Pods
+A running pod no longer needs the objects that it read at its start, so nothing else shows that one was deleted. Pods
 with the same needs share one lookup, and only metadata is read where that is enough.
 
-A user who may not read an object gets the answer of the pod's node. Without that, there is a note: the lack of a
-right is no sign of a fault, and it would never end.
+A user who may not read an object gets the answer of the pod's node. If the node cannot answer, there is only a note,
+because a missing right is no fault.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _DO_NOT_RESTART: Final = "Until then, do not restart or delete these pods"
 
 
 class Obstacles(NamedTuple):
-    """What stands in the way of a pod's next start. An absent need has a key only if the object itself exists."""
+    """What stands in the way of a pod's next start. A missing need names a key only if the object itself exists."""
 
     absent: Sequence[Need] = ()
     deleted_claims: Sequence[Object] = ()
@@ -83,7 +83,8 @@ async def _look_up(inquiry: Inquiry, namespace: str, needs: tuple[Need, ...]) ->
     for need in needs:
         resource, is_claim = NEEDED_RESOURCES[need.kind], need.kind == "PersistentVolumeClaim"
         found = await inquiry.reader.get(resource, need.name, namespace, metadata=not is_claim, optional=True)
-        if found and need.key and need.key not in found["keys"]:  # The metadata names only keys that have a manager.
+        # Metadata lists only the keys that have a field manager.
+        if found and need.key and need.key not in found["keys"]:
             found = await inquiry.reader.get(resource, need.name, namespace, optional=True)
         if found is None:
             unread.append(need)
@@ -123,7 +124,7 @@ async def _causes_of_pod(inquiry: Inquiry, pod: Pod) -> list[Cause]:
 
 
 async def _absence_cause(inquiry: Inquiry, pod: Pod, need: Need) -> Cause:
-    """Pods that already fail for this reason share the cause."""
+    """The cause for a missing object or key. Pods that already fail for this reason share the cause."""
     resource, use = NEEDED_RESOURCES[need.kind], describe_use(pod.name, need)
     if need.key:
         found = await inquiry.reader.get(resource, need.name, pod.namespace, optional=True)
@@ -151,14 +152,14 @@ async def _lost_image_cause(inquiry: Inquiry, pod: Pod, image: str) -> Cause:
 
 
 def _pull_secret_cause(inquiry: Inquiry, pod: Pod, need: Need) -> Cause:
-    """Many charts name a pull secret that their public images do not need."""
+    """The cause for a missing pull secret. Many charts name a pull secret that their public images do not need."""
     text, where = f"the pull secret {need.name} does not exist", ref_to(resources.SECRETS, need.name, pod.namespace)
     hint = "if the images are private, create it before the pods restart; otherwise remove it from imagePullSecrets"
     return inquiry.cause("warning", "MissingPullSecret", text, where, describe_use(pod.name, need), hint=hint)
 
 
 async def safe_restart_hint(inquiry: Inquiry, pod: Pod, hint: str) -> str:
-    """`hint` ends the pod. Returns it with its preconditions, or a warning if no new pod could start."""
+    """Add preconditions to a hint that ends the pod. If no new pod could start, return a warning instead."""
     obstacles = await obstacles_of(inquiry, pod)
     if obstacles.prevent_start:
         gone = [f"{each.kind} {each.name}" + (f" (key {each.key})" if each.key else "") for each in obstacles.absent]

@@ -92,7 +92,10 @@ def _annotation_problems(item: Object) -> Iterator[tuple[str, str]]:
 
 
 def _meant_switch(name: str) -> str:
-    """The annotation that `name` nearly is, or "". Other programs' annotations have their own prefix."""
+    """The annotation that `name` is probably a misspelling of, or "".
+
+    Other programs' annotations have their own prefix.
+    """
     if "/" in name and not name.lower().startswith("knarr"):
         return ""
     endings = {switch.partition("/")[2]: switch for switch in rollouts.SWITCHES}

@@ -1,7 +1,8 @@
 """The faults of Ingresses, Gateways and their routes, and the rules that need nothing but the object.
 
 Other faults depend on Traefik's options or on other namespaces, which a namespace's user may not read. The leading
-master finds those (cluster/ingress/monitor.py), and keeps one Event for each while it lasts. `why` reads these Events.
+master finds those faults (cluster/ingress/monitor.py), and keeps one Event for each while it lasts. `why` reads these
+Events.
 """
 
 from __future__ import annotations
@@ -71,7 +72,7 @@ _FOUND_BY_WHY: Final = (
 WARNING_REASONS: Final = frozenset(("HostWithoutTls", "IgnoredBackend", "LiteralPath", "UnknownCertResolver"))
 _HINT: Final = "; hint: "
 _HINT_CHARACTERS_MAX: Final = 180
-_TEXT_CHARACTERS_MAX: Final = 820  # An Event's message has at most 1,024.
+_TEXT_CHARACTERS_MAX: Final = 820  # An Event's message has at most 1,024 characters.
 _GOOD_CONDITIONS: Final = ("Accepted", "Programmed", "ResolvedRefs")
 _BAD_CONDITIONS: Final = ("Conflicted", "PartiallyInvalid")
 _CONDITION_HINTS: Final = {
@@ -86,7 +87,10 @@ _CONDITION_HINTS: Final = {
 
 
 class Fault(NamedTuple):
-    """`text` follows the name of the object and a colon. The reasons in REPORTED have their hints there."""
+    """A fault of a route.
+
+    `text` follows the name of the object and a colon. The reasons in REPORTED have their hints there.
+    """
 
     reason: str
     text: str
@@ -136,7 +140,7 @@ def acme_faults(ingress: Object) -> Iterator[Fault]:
 
 
 def tls_host_faults(ingress: Object) -> Iterator[Fault]:
-    """Compare the hosts in `tls` with those of the rules. A difference in one direction only may be intended."""
+    """Compare the hosts in `tls` with the hosts in the rules. A difference in one direction only may be intended."""
     entries = ingress["spec"].get("tls") or ()
     routed = {rule.get("host") or "" for rule in ingress["spec"].get("rules") or ()}
     if not entries or not routed or "" in routed or not all(each.get("hosts") for each in entries):
@@ -174,7 +178,7 @@ def condition_faults(item: Object) -> Iterator[Fault]:
         holders.append((f"its parent {at(each, 'parentRef', 'name')}", each))
     for subject, holder in holders:
         bad = [each for each in entries_at(holder, "conditions") if _is_bad(each) and not is_outdated(item, each)]
-        # The other conditions say why it is not programmed.
+        # The other conditions say why the object is not programmed.
         if entry := min(bad, key=lambda each: each["type"] == "Programmed", default=None):
             text = f"{subject} reports {entry['type']}={entry['status']} ({reason_and_message(entry)})"
             yield Fault("Condition", text, _CONDITION_HINTS.get(str(entry.get("reason")), ""))

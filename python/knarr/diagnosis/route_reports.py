@@ -1,4 +1,6 @@
-"""Turns the faults of an Ingress, a Gateway or a route into causes, with those that the leading master reports."""
+"""Turns the faults of an Ingress, a Gateway or a route into causes, including the faults that the leading master
+reports.
+"""
 
 from __future__ import annotations
 

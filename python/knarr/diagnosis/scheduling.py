@@ -88,7 +88,7 @@ async def scheduling_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
 
 
 async def _waits_for_predecessor(inquiry: Inquiry, pod: Object) -> bool:
-    """Whether a new pod may get the place of one that its workload is stopping."""
+    """Whether a new pod may get the place of a pod that its workload is stopping."""
     if not controller_of(pod) or inquiry.seconds_since(pod["metadata"]["creationTimestamp"]) >= START_SECONDS:
         return False
     return await inquiry.workload_of(pod) in await inquiry.once(_workloads_with_stopping_pods, namespace_of(pod))

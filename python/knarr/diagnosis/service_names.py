@@ -21,7 +21,7 @@ _WORD_LENGTH_MAX: Final = 4096
 _VARIABLE: Final = re.compile(r"\$(\(\w+\)|\{\w+\}|\w+)")
 _OWN_NAME: Final = re.compile(r"\$[({]?(HOSTNAME|hostname|(MY_)?POD_NAME)\b[)}]?")
 _HOST: Final = r"([a-z][-a-z0-9]{0,62}(?:\.[-a-z0-9]{1,63}){0,6})(?![-\w.@])"
-#: A host in a URL, before a port, or in a variable or an option that is named for one.
+#: Matches a host name in a URL, before a port, or as the value of a variable or option whose name suggests a host.
 _ADDRESS: Final = re.compile(
     rf"://(?:[^/@\s]{{0,200}}@)?{_HOST}(?!:[^/\s]{{0,200}}@)"
     rf"|(?<![^=,\s]){_HOST}:\d{{2,5}}(?![^,/\s])"
@@ -84,7 +84,7 @@ async def pod_name_causes(inquiry: Inquiry, stateful_set: Object) -> list[Cause]
 async def _why_nameless(inquiry: Inquiry, stateful_set: Object, domain: str) -> str:
     """Why a StatefulSet's pods have no DNS names, or "".
 
-    The Service need not be headless: one with a cluster IP gives names to its pods too.
+    The Service need not be headless: a Service with a cluster IP gives names to its pods too.
     """
     if not domain:
         return "it has no serviceName"
@@ -99,7 +99,10 @@ async def _why_nameless(inquiry: Inquiry, stateful_set: Object, domain: str) -> 
 
 
 async def _uses(inquiry: Inquiry, namespace: str) -> list[_Use]:
-    """The hosts in the arguments and variables of a namespace's workloads. It costs requests, so suspect first."""
+    """The hosts in the arguments and variables of a namespace's workloads.
+
+    This costs requests, so call it only on suspicion.
+    """
     if not inquiry.reader.allow_costly_request("namespaces were searched for host names"):
         return []
     uses = []
@@ -114,7 +117,7 @@ async def _uses(inquiry: Inquiry, namespace: str) -> list[_Use]:
 def _hosts_of(workload: Object) -> Iterator[str]:
     """The host names that a workload uses.
 
-    A variable in a host is taken for the name of the first pod, or for its ordinal.
+    A variable in a host is assumed to be the first pod's name or ordinal.
     """
     spec = at(workload, "spec", "template", "spec") or {}
     for container in (*(spec.get("initContainers") or ()), *(spec.get("containers") or ())):
@@ -125,5 +128,5 @@ def _hosts_of(workload: Object) -> Iterator[str]:
 
 
 def _short_labels(host: str, namespace: str) -> tuple[str, ...]:
-    """A namespace of 0 was a variable."""
+    """A host's DNS labels without the namespace and the cluster's domain. The namespace `0` stands for a variable."""
     return tuple(re.sub(rf"\.({namespace}|0)(\.svc(\..*)?)?$", "", host).split("."))

@@ -215,7 +215,7 @@ async def backend_causes(inquiry: Inquiry, namespace: str, name: str, port: int 
         return [
             inquiry.cause("error", "MissingPort", text, ref_of(service), use, evidence, hint="use one of its ports")
         ]
-    # A Service that gets requests is not spare, whatever its owner reports.
+    # A Service that gets requests is needed, whatever its owner reports.
     return [
         each.origin if each.origin and each.severity == "warning" else each
         for each in (await inquiry.check(service)).causes

@@ -28,7 +28,10 @@ async def stale_causes(inquiry: Inquiry, pods: Sequence[Pod]) -> list[Cause]:
 
 
 async def _causes_of_pod(inquiry: Inquiry, pod: Pod, waiting: set[ObjectRef]) -> list[Cause]:
-    """waiting: the workloads that have a pod which has not started."""
+    """The causes for one pod.
+
+    waiting: the workloads that have a pod which has not started.
+    """
     causes = []
     for reason, text, evidence in [each async for each in _outdated_parts(inquiry, pod)][: CAUSES_MAX + 1]:
         where = await inquiry.workload_of(pod.stub())

@@ -12,7 +12,7 @@ _PATH_LENGTH_MAX: Final = 4096  # Variables that refer to each other can grow wi
 
 
 def sub_path(container: Object, mount: Object) -> str:
-    """The subPath, or the subPathExpr with the literal variables filled in. Any other stays `$(NAME)`."""
+    """The subPath, or the subPathExpr with the literal variables filled in. Any other variable stays `$(NAME)`."""
     if not mount.get("subPathExpr"):
         return mount.get("subPath") or ""
     values: dict[str, str] = {}

@@ -1,4 +1,4 @@
-"""What Traefik rejects in an Ingress or a Service, whatever its options are. It only logs these faults.
+"""What Traefik rejects in an Ingress or a Service, whatever its options are. Traefik only logs these faults.
 
 Source: Traefik 3.8, pkg/provider/kubernetes/ingress, and its label parser paerser.
 """
@@ -139,7 +139,10 @@ def _path_fault(host: str, path: Object, options: dict[str, str]) -> Fault | Non
 
 
 def gateway_route_faults(route: Object) -> Iterator[Fault]:
-    """Traefik reports a route as accepted even if it cannot compile its regular expressions."""
+    """The faults of a route's regular expressions.
+
+    Traefik reports a route as accepted even if it cannot compile its regular expressions.
+    """
     for match in (each for rule in entries_at(route, "spec", "rules") for each in entries_at(rule, "matches")):
         for condition in (match.get("path"), *entries_at(match, "headers"), *entries_at(match, "queryParams")):
             value = str(at(condition, "value") or "")
@@ -149,7 +152,10 @@ def gateway_route_faults(route: Object) -> Iterator[Fault]:
 
 
 def _regexp_problem(pattern: str) -> str:
-    """The usual reasons for which Go rejects a pattern. Python's compiler has another syntax, and can take long."""
+    """The usual reasons for which Go rejects a pattern.
+
+    Python's `re` cannot check this: it has another syntax, and can be slow.
+    """
     depth, previous = 0, ""
     for match in _REGEXP_TOKEN.finditer(pattern):
         token = match[0]

@@ -81,7 +81,10 @@ async def check_deployment(inquiry: Inquiry, item: Object) -> Verdict:
 
 
 async def _go_back_hint(inquiry: Inquiry, item: Object, sets: list[Object], pods: list[Pod]) -> str:
-    """Name the revision that still runs, because the one before the newest may have failed too."""
+    """The hint for a rollback.
+
+    Name the revision that still runs, because the revision before the newest may have failed too.
+    """
     revisions = {uid_or_name(each): annotations_of(each).get(REVISION, "") for each in sets}
     earlier = sorted((int(each) for each in revisions.values() if each.isdecimal()), reverse=True)[1:]
     working = (pod for pod in pods if pod.ready and not pod.deleted)
@@ -156,7 +159,7 @@ def _format_replicas(count: int, desired: int, state: str) -> str:
 async def _pod_causes(inquiry: Inquiry, item: Object, pods: list[Pod] | None) -> list[Cause]:
     """Collect the causes of a workload's pods."""
     causes = await inquiry.causes_of_pods(pod for pod in pods or () if not pod.ended or pod.deleted)
-    if not _is_replacing_pods(item):  # What only the earlier template needs may be deleted with the change.
+    if not _is_replacing_pods(item):  # The change may delete objects that only the earlier template needs.
         causes += await next_start_causes(inquiry, pods or ())
     causes += await trouble_causes(inquiry, pods or ())
     causes += await stale_causes(inquiry, pods or ())

@@ -50,7 +50,10 @@ async def publish_devices(
 
 
 async def _apply_slice(client: HttpClient, item: Object) -> None:
-    """An apply rejects misspelled fields, and replaces the slice that a kept cluster has from its last start."""
+    """Apply a ResourceSlice.
+
+    Unlike a create, an apply rejects misspelled fields, and replaces the slice of an earlier run.
+    """
     await client.request(
         "PATCH",
         RESOURCE_SLICES.path(name=item["metadata"]["name"]),

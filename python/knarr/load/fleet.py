@@ -22,7 +22,7 @@ def _divide(whole: range, parts: int) -> list[range]:
 
 
 class Fleet:
-    """The figures are sums over the groups, and mean what those of `_core.HollowNodes` mean."""
+    """All hollow nodes of a run. The figures are those of `_core.HollowNodes`, summed over the groups."""
 
     def __init__(
         self,

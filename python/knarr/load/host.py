@@ -45,8 +45,9 @@ def connection_budget(
 ) -> ConnectionBudget:
     """Give each node its own connections, as far as the servers can hold them while one of several is down.
 
-    Each node holds `watches`, and the run `others` more. server_files: a server's limit of open files; by default, that
-    of this process. Increases the latter, and raises Refusal if it is too low."""
+    Each node holds `watches` connections, and the run holds `others` more. server_files: a server's limit of open
+    files; by default, this process's limit. Increases this process's limit, and raises Refusal if it is too low.
+    """
     least = -(-nodes * (watches + 1) // _STREAMS_PER_CONNECTION)
     reserved = _RESERVED_FILES + others // _STREAMS_PER_CONNECTION
     limit = _raise_file_limit(reserved + least, reserved + int(nodes * per_node / _FILE_LIMIT_SHARE) + 1)

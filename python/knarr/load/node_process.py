@@ -60,7 +60,7 @@ class _Report:
     unanswered: list[float] = field(default_factory=list)
     last_error: tuple[float, int, bytes] | None = None
     cpu_seconds: float = 0.0
-    stalled_seconds: float = 0.0  # the longest delay of its timers since the last report
+    stalled_seconds: float = 0.0  # the longest delay of the child's timers since the last report
     has_added: bool = False
     add_error: str = ""
 
@@ -77,20 +77,23 @@ async def _receive(reader: asyncio.StreamReader) -> Any:
 
 
 class NodeProcess:
-    """The run's view of a child. Its methods mean what those of `_core.HollowNodes` mean."""
+    """The run's view of a child. Its methods mirror `_core.HollowNodes`."""
 
     def __init__(self, process: asyncio.subprocess.Process) -> None:
         self.pid = process.pid
         self._process = process
         self._report = _Report()
-        self._reports: list[_Report] = []  # those whose samples have not been taken
+        self._reports: list[_Report] = []  # the reports whose samples have not been taken
         self._failed = 0
         self._stalled_seconds = 0.0
         self._reader = asyncio.create_task(self._read_reports())
 
     @classmethod
     async def start(cls, group: NodeGroup) -> NodeProcess:
-        """The child gets its own process group: after Ctrl-C, the nodes must still terminate the run's pods."""
+        """Start the child.
+
+        The child gets its own process group: after Ctrl-C, the nodes must still terminate the run's pods.
+        """
         pipe = asyncio.subprocess.PIPE
         command = (sys.executable, "-P", "-c", f"import {__name__} as child; child.main()")
         child = cls(await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe, process_group=0))

@@ -42,7 +42,7 @@ _KUBELET_WATCHES: Final = (
 for each ConfigMap that a pod names."""
 
 AGENT_CONNECTIONS: Final = 2
-"""Those of knarr.agent.connections."""
+"""The number of connections in knarr.agent.connections."""
 
 AGENT_WATCHES: Final = (
     f"/api/v1/nodes?{_OWN_NAME_SELECTOR}",

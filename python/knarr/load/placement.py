@@ -2,7 +2,8 @@
 
 The scenario's own templates get a node selector and a toleration here. A MutatingAdmissionPolicy adds the same to the
 pods that others create, such as an operator. No taint keeps off a pod that tolerates all taints. So a
-ValidatingAdmissionPolicy keeps its claims from being bound to a hollow node, and the run stops if it gets one.
+ValidatingAdmissionPolicy keeps its claims from being bound to a hollow node, and the run stops if such a pod lands on a
+hollow node.
 """
 
 from __future__ import annotations
@@ -109,7 +110,10 @@ class ForeignPods:
         self._position = 0
 
     def refuse_any_on_hollow_nodes(self) -> None:
-        """Raise Refusal if one waits for a hollow node of the run. A DaemonSet loses nothing by that."""
+        """Raise Refusal if a pod from outside the run is assigned to one of its hollow nodes.
+
+        DaemonSet pods are ignored.
+        """
         for position, key, _, encoded in self._journal.after(self._position, _PODS_PER_CHECK):
             self._position = position
             if encoded is None or key.partition("/")[0] in self._namespaces:

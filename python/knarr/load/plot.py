@@ -110,7 +110,7 @@ def _timeline_labels(result: Result, x: Scale, width: int) -> list[tuple[float, 
 
 
 def _layers(series: Sequence[Series]) -> list[int]:
-    """For each series, a layer above those of all earlier ones that it touches."""
+    """For each series, a layer above the layers of all earlier series that it touches."""
     values, layers = [{at: value for at, value in each.points if value} for each in series], list[int]()
     for own in values:
         touched = (

@@ -21,8 +21,8 @@ class Progress:
         self.total = total
         self.rate = rate
         self.done = 0
-        self.failed = 0  # of those that are done
-        self.lag = 0.0  # how many seconds after its time the last request was sent
+        self.failed = 0  # how many of the finished items have failed
+        self.lag = 0.0  # how many seconds late the last request was sent
         self.details: dict[str, Any] = {}  # further fields for the result
         self.began = time.monotonic()
         self._max_seconds = max_seconds
@@ -36,7 +36,7 @@ class Progress:
         return f"{self.what}: {self.done} of {self.total}, {rate:.0f}/s{left}"
 
     def rates(self) -> dict[str, float]:
-        """The asked and the reached rate, for the result. Only successful requests count."""
+        """The requested and the achieved rate, for the result. Only successful requests count."""
         if self.rate is None or not self.total:
             return {}
         reached = (self.done - self.failed) / (self.total / self.rate + self.lag)
@@ -66,7 +66,10 @@ class ProgressBoard:
             del self._shown[progress]
 
     def report(self) -> list[str]:
-        """A line for each unfinished piece of work. One that has not advanced since the last call has the error."""
+        """A line for each unfinished piece of work.
+
+        If it has not advanced since the last call, its line includes the last error.
+        """
         lines = []
         for progress, before in self._shown.items():
             if progress.done < progress.total:

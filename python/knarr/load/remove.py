@@ -144,7 +144,10 @@ class Removal:
             volley.cancel()
 
     async def _delete_stranded_pods(self) -> str:
-        """No node will confirm the end of a pod on a deleted hollow node. That includes those of other workloads."""
+        """Delete the pods on deleted hollow nodes.
+
+        No node will confirm their end. That includes the pods of other workloads.
+        """
         await self._delete_labelled([NAMESPACES])  # First, so that their controllers create no new pods.
         prefix = node_prefix(self._run)
         stranded = [

@@ -27,8 +27,8 @@ _BLOCKS: Final = tuple(IPv4Network(f"{first}.0.0.0/8") for first in range(240, 2
 
 @dataclass
 class Survey:
-    is_empty: bool = True  # whether it has neither nodes nor pods
-    # Outside the system's namespaces and those of load tests: whether each tolerates the taint of hollow nodes.
+    is_empty: bool = True  # whether the cluster has neither nodes nor pods
+    # Whether each workload tolerates the taint of hollow nodes. System and load test namespaces are left out.
     workloads: dict[str, bool] = field(default_factory=dict)
     used_blocks: set[IPv4Network] = field(default_factory=set)
 

@@ -19,7 +19,7 @@ _UNDECIDED_SHARE: Final = 0.01  # what a 99th percentile leaves out
 
 
 def judge(result: Result, seen_gaps: list[str], has_timed_out: bool) -> Result:
-    """Add `verdict`, `held` and `gaps` to a result. seen_gaps: those that the steps have found."""
+    """Add `verdict`, `held` and `gaps` to a result. seen_gaps: the gaps that the steps have found."""
     stall, pod_gaps = _describe_stall(result), [*_pod_gaps(result)]
     calls = [row | {"inconclusive": True} if pod_gaps and _is_pod_start(row) else row for row in result["calls"]]
     gaps = [*seen_gaps, *_rate_gaps(result), *pod_gaps, *_node_gaps(result), *_sample_gaps(result)]
@@ -57,7 +57,7 @@ def _rate_gaps(result: Result) -> Iterator[str]:
 
 
 def _pod_gaps(result: Result) -> Iterator[str]:
-    """Undecided pods matter if the limit would be missed had they all failed."""
+    """The gaps for pods whose outcome is unknown. They count only if their failure would break the limit."""
     pods = result["pods"]
     total = sum(pods.values())
     row: dict[str, Any] = next((each for each in result["calls"] if _is_pod_start(each)), {})

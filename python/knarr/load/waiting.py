@@ -38,7 +38,7 @@ class ObjectSet:
     namespaces: list[str]  # [""] for a cluster-scoped kind
     revisions: dict[int, int] = field(default_factory=dict)  # The last written revision, by object number.
     written: dict[int, float] = field(default_factory=dict)  # When that write was due.
-    reached: set[str] = field(default_factory=set)  # The conditions that all have reached since the last write.
+    reached: set[str] = field(default_factory=set)  # The conditions that all objects have reached since the last write.
 
     def key(self, number: int) -> str:
         return f"{self.namespaces[number % len(self.namespaces)]}/{self.name}-{number}"
@@ -88,7 +88,7 @@ class Observer:
         word = readiness.name_of_condition(until)
         if not is_tracked(objects.resource, until):
             yield JournalWait(self.journal(objects.resource), objects, until)
-        elif self._are_pods_awaited:  # by another step, and a track counts for only one
+        elif self._are_pods_awaited:  # Another step uses the shared track, which serves only one.
             track = self._track(self._pod_path(), (self._namespaces, ""))
             try:
                 yield PodWait(self._client, track, objects, word)
@@ -209,7 +209,7 @@ class JournalWait:
         if resource_version_of(item) >= self._revisions[number] and self._test(item):
             self.times.setdefault(number, seen)
         else:
-            self.times.pop(number, None)  # It had lost the condition again before this wait began.
+            self.times.pop(number, None)  # The object lost the condition again before this wait began.
             self._unmet[number] = encoded
 
     def _decode(self, encoded: bytes) -> Object:

@@ -67,7 +67,10 @@ def matches_record(ingress: Entries, conditions: Entries) -> bool:
 def is_foreign(
     ingress: Entries, conditions: Entries, managed_fields: Entries, own_addresses: Callable[[], Collection[str]]
 ) -> bool:
-    """Whether another controller wrote these addresses. `own_addresses` returns those of the nodes and the pool."""
+    """Whether another controller wrote these addresses.
+
+    `own_addresses` returns the addresses of the nodes and the pool.
+    """
     if not ingress:
         return False
     if not ingress[0].get("ports"):  # knarr always lists the ports.
@@ -80,7 +83,7 @@ def is_foreign(
     if _record(conditions):
         return True
     # Only an earlier release has seen this Service. If the nodes have moved since, as in a restore, nothing but the
-    # managers tells its addresses from kube-vip's. Whoever forges them gets no more than any new Service gets.
+    # managers tells its addresses from kube-vip's. Whoever forges the managers gets no more than any new Service gets.
     return _OWN_MANAGER not in status_managers(managed_fields)
 
 

@@ -38,7 +38,7 @@ from knarr.network.watches import RecordEvent, pod_warning
 log = logging.getLogger("knarr.network")
 
 SHARES = {"outbound": 7 / 8, "remote": 7 / 8, "subnet": 29 / 32, "inbound": 15 / 16}
-"""A single remote client is stopped before the rest of its subnet, and that before its server's other clients."""
+"""A single remote client is stopped before the rest of its subnet, and the subnet before the server's other clients."""
 SUBNET_BITS, SUBNET_MASK = 64, "ffff:ffff:ffff:ffff::"
 """The subnet that counts as one client. With IPv6, a host can use all addresses of its subnet."""
 SHARE_MIN = 1 / 64
@@ -64,7 +64,7 @@ SHORT_TIMEOUTS = """
     chain output { type filter hook output priority 20; udp dport 53 meta nfproto @lease ct timeout set "query"; }
 """
 """Pods can cause connections that look like a node's own and must not be dropped: forwarded DNS queries, and
-masqueraded connections to the cluster's ports. A busy node forgets these early.
+masqueraded connections to the cluster's ports. A busy node forgets these connections early.
 
 The timeout policies need a kernel with CONFIG_NF_CONNTRACK_TIMEOUT.
 """

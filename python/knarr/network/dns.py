@@ -6,7 +6,7 @@ assigned to an unconnected link of the node, so that queries from the node and i
 
 The server does not bind port 53: it would conflict with a server of the host that listens on all addresses, such as
 dnsmasq, whichever starts first. The table `ip knarr-dns` redirects the queries to another port. It does the same for
-the network address of the node's pod range, where nodes that run kube-proxy send theirs.
+the network address of the node's pod range, where nodes that run kube-proxy send their queries.
 """
 
 from __future__ import annotations
@@ -148,7 +148,7 @@ class ClusterDns:
         return self._server.take_outcomes()
 
     def has_public_name(self, names: Collection[str]) -> bool:
-        """Whether one of these forwarded names is no attempt at a name of the cluster."""
+        """Whether any of these forwarded names is a public name, and not a failed guess at a name in the cluster."""
         search_domains = read_search_domains(self.resolv_conf)
         outside = (name for name in names if f".{self._domain}." not in name)
         return any(is_public_name(name, search_domains, self._namespaces) for name in outside)
@@ -196,8 +196,11 @@ NamedEndpoint = tuple[str, str, Ports]  # address, hostname, ports
 
 
 def split_by_health(backends: Backends) -> tuple[list[NamedEndpoint], list[NamedEndpoint]]:
-    """The endpoints that a name leads to, and the other ones that stay. The best are healthy, and then those that are
-    not being deleted. A Service that publishes unready pods marks all as ready, so `serving` tells their health."""
+    """The endpoints that a name leads to, and the other endpoints that stay.
+
+    Healthy endpoints are preferred, and then those that are not being deleted. A Service that publishes unready pods
+    marks all as ready, so `serving` tells their health.
+    """
     ranked = [
         ((not endpoint.serving, endpoint.terminating), (endpoint.address, endpoint.hostname, each.ports))
         for _, each in sorted(backends.slices.items())

@@ -30,7 +30,7 @@ ROUNDS: Final = 3
 """How many rounds in a row must have no answer."""
 RESPONSE_SECONDS: Final = 2.0  # as in the forwarder
 UNASKED_SECONDS: Final = 3600.0
-"""Servers that have never answered are no fault once no pod has needed them for this long."""
+"""Servers that have never answered stop counting as a fault once no pod has needed them for this long."""
 HEADER: Final = struct.Struct("!2sBBHH4x")  # id, two bytes of flags, questions, answers; see RFC 1035, 4.1.1
 RECURSION_DESIRED, IS_RESPONSE = 0x01, 0x80
 NOERROR, SERVFAIL = 0, 2
@@ -47,7 +47,7 @@ class Response(NamedTuple):
 
 
 class Forwarder(Protocol):
-    """A domain is a stub domain, or "" for all other names."""
+    """What the watch needs of the DNS forwarder. A domain is a stub domain, or "" for all other names."""
 
     @property
     def upstreams(self) -> Mapping[str, Sequence[Server]]: ...
@@ -95,14 +95,17 @@ def answers(server: Server, domain: str) -> bool:
 
 
 class UpstreamWatch:
-    """report: gets the fields of each domain whose servers are dead."""
+    """Watches the upstream DNS servers.
+
+    report: gets the fields of each domain whose servers are dead.
+    """
 
     def __init__(self, forwarder: Forwarder, report: Callable[[Sequence[Fields]], None]) -> None:
         self._forwarder = forwarder
         self._report = report
         self._have_answered: set[str] = set()
         self._suspicions: dict[str, Suspicion] = {}
-        self._has_result = False  # Until then, the report of the previous agent stands.
+        self._has_result = False  # Until there is a result, the previous agent's report stands.
 
     @property
     def is_in_use(self) -> bool:

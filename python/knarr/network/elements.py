@@ -209,7 +209,7 @@ def service_elements(
             here = assign_numbers(numbering, f"{name}-here", usable_endpoints(candidates, local=True))
         elif service.balanced:
             # Prefer local endpoints, which see the client's address. Without any, forward to other nodes.
-            # A terminating one gives way to a ready one elsewhere.
+            # A ready endpoint elsewhere wins over a terminating local one.
             ready = [each for each in candidates if each[0].ready]
             local = usable_endpoints(ready or candidates, local=True)
             here = assign_numbers(numbering, f"{name}-here", local) or None

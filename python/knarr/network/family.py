@@ -1,7 +1,7 @@
 """The two address families, and what differs between them. Code that serves both takes a `Family`.
 
-Addresses and ranges are text here, as `values.py` has parsed them. It writes an IPv4-mapped address as IPv4, so a
-colon means IPv6.
+Addresses and ranges are text here, as `values.py` has parsed them. That module writes an IPv4-mapped address as IPv4,
+so a colon means IPv6.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ class Family:
     icmp: str  # after `meta l4proto`
     iptables: str
     loopback: str  # a range
-    unspecified: str  # the address that stands for all of a host's
+    unspecified: str  # the address that stands for all addresses of a host
 
     def __repr__(self) -> str:
         return self.name

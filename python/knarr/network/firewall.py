@@ -1,8 +1,8 @@
 """Lets the cluster's own traffic through an iptables firewall that denies by default, such as ufw.
 
 Accepting a packet in a table of our own does not help, because a drop in any table is final. So the rules go into the
-firewall's chains, after the operator's rules and before the default: an explicit deny still holds. Of the host's own
-ports, pods get only cluster DNS and the API. Each `cluster_cidr` here has the ranges of one family.
+firewall's chains, after the operator's rules and before the default: an explicit deny still holds. On the host itself,
+pods may reach only cluster DNS and the API. Each `cluster_cidr` here has the ranges of one family.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ OWN_RULE = re.compile(r'--comment "knarr rule ([0-9a-f]+)"')
 DEFAULT_DENY = re.compile(r'-A \S+ (-m comment --comment ("[^"]*"|\S+) )?-j (DROP|REJECT|ufw-after-\S+)( |$)')
 PING = {IPV4: "-p icmp --icmp-type echo-request", IPV6: "-p ipv6-icmp --icmpv6-type echo-request"}
 DISCOVERY = tuple(f"-p ipv6-icmp --icmpv6-type neighbour-{each}" for each in ("solicitation", "advertisement"))
-"""Unlike ARP, these pass the firewall, often with addresses that are not of a pod."""
+"""Unlike ARP, neighbour discovery passes the firewall, often with addresses that belong to no pod."""
 
 Matches = Mapping[ChainName, Sequence[str]]
 """The packets to accept, by chain."""
@@ -72,7 +72,8 @@ def accepted_matches(cluster_cidr: str, bridge: str, dns_address: str, api_addre
 
 def plan_commands(listed: str, desired: Matches) -> list[str]:
     """The commands that put our rules in their place, given the output of `iptables -S`. A chain that accepts by
-    default gets none."""
+    default gets no rules.
+    """
     lines = listed.splitlines()
     commands = []
     for chain in CHAINS:

@@ -51,7 +51,8 @@ CHAINS_NAMED_MAX: Final = 5
 ETHERNET_IPV4: Final = 0x0800
 DISCARD_PORT: Final = 9
 LINK: Final = "probe"
-PORT_MAC: Final = "fe:ff:ff:ff:ff:ff"  # A bridge may take the lowest address of its ports, and pods have cached that.
+# A bridge may adopt its ports' lowest MAC address, and pods have cached the bridge's present one.
+PORT_MAC: Final = "fe:ff:ff:ff:ff:ff"
 IP_HEADER: Final = struct.Struct("!BxH4xBBH4s4s")  # version and size, length, TTL, protocol, checksum, addresses
 
 
@@ -63,7 +64,10 @@ def foreign_forward_chains(listing: str) -> list[str]:
 
 
 def unused_addresses(network: IPv4Network, used: Collection[str]) -> tuple[IPv4Address, IPv4Address]:
-    """Two addresses that no pod has, from the end of the range. A full range still has its first and last one."""
+    """Two addresses that no pod has, from the end of the range.
+
+    If the range is full, its network and broadcast addresses are used.
+    """
     free = (network[index] for index in range(network.num_addresses - 2, 1, -1) if str(network[index]) not in used)
     source, destination = islice(chain(free, (network[0], network[-1])), 2)
     return source, destination
@@ -72,7 +76,8 @@ def unused_addresses(network: IPv4Network, used: Collection[str]) -> tuple[IPv4A
 def is_forwarded(bridge: str, source: IPv4Address, destination: IPv4Address) -> bool:
     """Send one probe through the bridge. Blocks. Raises OSError."""
     port = f"knarr-p{os.urandom(4).hex()}"
-    mtu = next((each["mtu"] for each in list_links("show", "dev", bridge)), 1500)  # A bridge takes its ports' lowest.
+    # A bridge adopts the lowest MTU of its ports.
+    mtu = next((each["mtu"] for each in list_links("show", "dev", bridge)), 1500)
     with ExitStack() as stack:
         host = stack.enter_context(open(netns.OWN, "rb"))
         peer = f"name {port} address {PORT_MAC} mtu {mtu} netns /proc/{os.getpid()}/fd/{host.fileno()}"
@@ -92,7 +97,7 @@ def _returns(connection: socket.socket, source: IPv4Address, destination: IPv4Ad
     """
     own_mac = connection.getsockname()[4]
     payload = os.urandom(32)
-    source_port = 32768 + payload[0] * 64  # A new flow each time, which no earlier verdict covers.
+    source_port = 32768 + payload[0] * 64  # Use a new flow each time, so that no earlier firewall verdict applies.
     datagram = struct.pack("!HHH2x", source_port, DISCARD_PORT, 8 + len(payload)) + payload
     fields = [0x45, IP_HEADER.size + len(datagram), 64, socket.IPPROTO_UDP, 0, source.packed, destination.packed]
     fields[4] = -int.from_bytes(IP_HEADER.pack(*fields)) % 0xFFFF
@@ -108,8 +113,11 @@ def _returns(connection: socket.socket, source: IPv4Address, destination: IPv4Ad
 
 
 class ForwardingWatch:
-    """attachments: returns the pods on the bridge. ranges: returns those of all pods. report: gets the fault's fields,
-    or nothing if there is none."""
+    """Watches whether pods' packets are forwarded.
+
+    attachments: returns the pods on the bridge. ranges: returns the address ranges of all pods. report: gets the
+    fault's fields, or nothing if there is none.
+    """
 
     def __init__(
         self,

@@ -86,7 +86,8 @@ class MergedMaps(Generic[Value]):
 
     def put(self, owner: Owner, part: Maps[Value]) -> int:
         """Replace an owner's entries; an empty part removes it. The caller must not modify the part afterwards.
-        Returns how many have changed."""
+        Returns how many entries have changed.
+        """
         changes = list(diff_maps(self._parts.get(owner, {}), part))
         if self._before is not None:
             for name, key, _, _ in changes:

@@ -304,7 +304,8 @@ class Table(ABC):
 
     def _send(self, commands: list[str], replaces: bool) -> None:
         """Run commands in one transaction if possible. It must fit into the socket's buffer, which libnftables cannot
-        enlarge in a user namespace. There, a large one is split: otherwise the table could never be loaded."""
+        enlarge in a user namespace. There, a large transaction is split: otherwise the table could never be loaded.
+        """
         try:
             with self.nft.monitor.own_transaction(self.qualified_name, replaces):
                 self.nft.run("\n".join(commands))
@@ -403,11 +404,14 @@ class ServiceTable(FamilyTable):
         return sum(map(super()._write, split_by_port(changes, ELEMENTS_PER_TRANSACTION) if self.loaded else [changes]))
 
     def declaration(self, name: str) -> str:
-        """Declare an affinity map. It needs a default timeout, because nftables 1.0.2 ignores a rule's. Without a
-        size, the kernel allows 65,535 clients and reserves no memory for them."""
+        """Declare an affinity map.
+
+        It needs a default timeout, because nftables 1.0.2 ignores a rule's timeout. Without a size, the kernel allows
+        65,535 clients and reserves no memory for them.
+        """
         if not name.startswith(AFFINITY_PREFIX):
             return ""
-        # Any number of 32 bits describes the hash. With `typeof jhash`, `nft list ruleset` would crash.
+        # Declare the hash as any 32-bit type. With `typeof jhash`, `nft list ruleset` would crash.
         client = affinity_key(IPV4) if self.address_family is IPV4 else "numgen random mod 2"
         return f"typeof {client} : {NUMBER}; flags dynamic,timeout; timeout {AFFINITY_SECONDS}s;"
 

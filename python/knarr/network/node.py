@@ -279,7 +279,7 @@ class NodeNetwork:
                 start("host-ports", partial(reconcile, self._repair_host_ports, hint), critical=False)
 
     def _remove_former_addresses(self) -> None:
-        """Remove what the previous process left of another pool, before the rules that guard it go."""
+        """Remove what the previous process left of another pool, before the rules that guard those addresses go."""
         virtual = self._config.virtual_addresses
         remove_virtual(virtual_addresses().difference((virtual.api_address, *virtual.pool) if virtual else ()))
 

@@ -47,7 +47,7 @@ class Pacer:
             self.charge(namespace, self._cpu_clock() - began)
 
     def charging_steps(self, namespace: str, steps: Iterable[None]) -> Iterator[None]:
-        """Charges the time of a generator, but not that between its steps."""
+        """Charges the time of a generator, but not the time between its steps."""
         used = 0.0
         began = self._cpu_clock()
         for _ in steps:

@@ -26,7 +26,7 @@ FAILURES_TOLERATED = 2
 """Failed rounds before the node is NotReady. A round can collide with a firewall reload or a pod's removal."""
 REASON_CHARACTERS_MAX = 300
 SHORTAGE_HINTS = {
-    # This error's text contains the next one's.
+    # This error's text contains the text of the next error.
     errno.ENFILE: "close other programs' files, or raise the sysctl fs.file-max",
     errno.EMFILE: "raise knarr's hard limit of open files, which is LimitNOFILE with systemd, and restart it",
     errno.ENOMEM: "free some memory",
@@ -43,7 +43,7 @@ async def reconcile(
     change waits for others, while they keep coming.
 
     While it keeps raising OSError or NftError, the supervised task is reported as failing, with the hint, unless the
-    error calls for another.
+    error calls for another hint.
     """
     changed = changed or Latch()
     backoff = Backoff(RETRY_SECONDS_FIRST, CHECK_SECONDS)

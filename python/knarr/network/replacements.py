@@ -69,7 +69,7 @@ def describe(others: Survey, disabled: Collection[str], has_policies: bool) -> d
 
 
 def describe_dns(others: Survey, disabled: Collection[str], address: str, service: Key | None) -> str:
-    """Like `describe`. service: the one whose pods serve the DNS address."""
+    """Like `describe`. service: the Service whose pods serve the DNS address."""
     if "dns" in disabled:
         if service is None:
             return f"pods cannot resolve names: no Service has the cluster IP {address} and a ready endpoint"

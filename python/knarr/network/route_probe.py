@@ -41,8 +41,10 @@ def misrouted_pods(attached: Sequence[Attachment]) -> Fields | None:
 
 
 def default_route_to_pods(attached: Sequence[Attachment]) -> Fields | None:
-    """The facts of a default route that ends at a pod or at the bridge. In a table other than the main one, such a
-    route is somebody's design. Raises OSError."""
+    """The facts of a default route that ends at a pod or at the bridge.
+
+    In a table other than the main one, such a route is intentional. Raises OSError.
+    """
     route = _route_to(OUTSIDE_ADDRESS)
     if route is None or (route.destination, route.table) != ("0.0.0.0/0", MAIN_TABLE):
         return None
@@ -70,8 +72,11 @@ def _link_name(route: Route) -> str:
 
 
 class RouteWatch:
-    """attachments: returns the pods that ought to be reached through the bridge. report: gets each fault's fields, or
-    nothing if there is none."""
+    """Watches the routes to and from pods.
+
+    attachments: returns the pods that ought to be reached through the bridge. report: gets each fault's fields, or
+    nothing if there is none.
+    """
 
     def __init__(
         self,
@@ -102,7 +107,7 @@ class RouteWatch:
                 self._report(fault, [fields])
 
     def _find(self, attached: Sequence[Attachment]) -> dict[FaultType, Fields | None]:
-        """A host that has never had a default route is offline on purpose."""
+        """The faults of the routes. A host that has never had a default route is offline on purpose."""
         outside = _route_to(OUTSIDE_ADDRESS)
         to_pods = default_route_to_pods(attached)
         if outside is not None and not to_pods:

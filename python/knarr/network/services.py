@@ -331,7 +331,7 @@ def _parse_endpoint(version: int, node: str, item: Object) -> Endpoint:
 
 def usable_endpoints(candidates: list[tuple[Endpoint, int]], local: bool, zone: str = "") -> list[tuple[Endpoint, int]]:
     """The endpoints that packets go to: the ready ones, or else those that are still serving while they terminate;
-    `local`: only those on this node. Otherwise hints may narrow the choice. zone: that of this node.
+    `local`: only those on this node. Otherwise hints may narrow the choice. zone: this node's zone.
 
     Source: KEP-1669, KEP-1672, KEP-3015.
     """

@@ -95,7 +95,7 @@ def parse_protocol(text: str | None) -> str:
 
 
 def parse_each(parse: Callable[[Given], Parsed], given: Iterable[Given] | None, warn: Warn) -> tuple[Parsed, ...]:
-    """Parse all values. Those that raise ValueError are left out, with a warning."""
+    """Parse all values. Values that raise ValueError are left out, with a warning."""
     parsed = []
     for value in given or ():
         try:

@@ -1,4 +1,4 @@
-"""Finds the keys that an operator's own writes wake for ever, as when each reconcile generates a new password.
+"""Finds the keys that an operator's own writes keep waking for ever, as when each reconcile generates a new password.
 
 A reconcile continues such a series if all of this holds:
 
@@ -158,7 +158,10 @@ class Rewrites:
         return max(0.0, history.written_at + seconds - now)
 
     def on_executed(self, key: str, writes: Sequence[Write], outcomes: Outcomes, now: float) -> None:
-        """`writes` may be only a part of the plan, because the runner postpones frequent writes of a status."""
+        """Record an executed plan.
+
+        `writes` may be only a part of the plan, because the runner postpones frequent writes of a status.
+        """
         history = self._histories.get(key)
         written = [(write, each) for write, each in zip(writes, outcomes, strict=True) if isinstance(each, Written)]
         targets = {_target(write) for write, _ in written}
@@ -207,7 +210,10 @@ def _find_rewritten(history: _History, reads: Reads) -> None:
 
 
 def _differs(before: Any, after: Any, is_written: bool) -> bool:
-    """The revision of a written object says nothing: the write changes it, and so may the object's controller."""
+    """Whether an object has changed.
+
+    A written object's revision is ignored, because the write and the object's controller change it.
+    """
     if is_written and before and after:
         return bool(before._replace(revision=0) != after._replace(revision=0))
     return bool(before != after)

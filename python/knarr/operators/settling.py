@@ -1,8 +1,8 @@
 """Lets an operator finish what its own writes have started, so that even a short test meets endless writes.
 
-Only keys whose last plan wrote something new are followed. Each is left for good once it rests, fails, stalls, or keeps
-writing without continuing a series. Patience is counted in polls on the operator's own loop, so a busy machine gets
-more time.
+Only keys whose last plan wrote something new are followed. A key is dropped for good once it rests, fails, stalls, or
+keeps writing without continuing a series. Patience is counted in polls on the operator's own loop, so a busy machine
+gets more time.
 """
 
 from __future__ import annotations
@@ -17,9 +17,9 @@ from knarr.operators.running import Operator
 
 _POLL_SECONDS: Final = 0.005
 _JOIN_POLLS: Final = 20  # Keys that write within this many polls are followed too.
-_QUIET_POLLS_MAX: Final = 60  # Longer than the runner postpones a key that has been woken.
-_STALLED_POLLS_MAX: Final = 1000  # For a response or a watch event.
-_OTHER_PLANS_MAX: Final = 10  # Plans that do not continue a series. One begins with the third plan.
+_QUIET_POLLS_MAX: Final = 60  # This is longer than the runner postpones a woken key.
+_STALLED_POLLS_MAX: Final = 1000  # the longest wait for a response or a watch event
+_OTHER_PLANS_MAX: Final = 10  # The most plans that do not continue a series. A series begins with the third plan.
 
 
 @dataclass(slots=True)

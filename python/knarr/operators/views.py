@@ -106,7 +106,9 @@ class CheckedViews(Views):
         return [self._lenses[watch.row] for watch in self._controller.watches]
 
     def check_order(self, watch: Watch, namespace: str, name: str) -> None:
-        """Report if the object exists only the other way round, and nothing shows that `namespace` is one."""
+        """Report if the object exists only with namespace and name swapped, and `namespace` is not a known
+        namespace.
+        """
         if not self._lenses[watch.row].get(name, namespace) or self._key.lstrip("/").partition("/")[0] == namespace:
             return
         if not any(lens.get("", namespace) or lens.in_namespace(namespace) for lens in self._all_lenses()):

@@ -1,6 +1,6 @@
 """Checks the arguments of the client's methods at the call, so that a wrong shape is never taken for another.
 
-An argument's name selects its check. `checked` fails at import if a method has an argument without one.
+An argument's name selects its check. `checked` fails at import if a method has an argument without a check.
 """
 
 from __future__ import annotations

@@ -320,7 +320,7 @@ class AsyncClient(Planning, Containers, HistoryReading, Undoing, LogSearch):
 
 
 def _with_kind(items: Iterable[Any], resource: Resource) -> Iterator[Any]:
-    """A list states the type of its items only once."""
+    """Add `apiVersion` and `kind` to each item, because a list states them only once."""
     api_version = resource.api_version
     try:
         for item in items:

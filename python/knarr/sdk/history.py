@@ -122,7 +122,7 @@ async def select_changes(
             raise InputError(f"write an object as KIND/NAME, such as deployment/web, not {f'{target}/{name}'!r}")
     is_everywhere = namespace == ALL or (bool(entry) and not namespace)
     scope = None if is_everywhere else namespace or kinds.default_namespace
-    # The end of an object is part of its story, also if a controller deleted it.
+    # Include an object's deletion, even if a controller made it.
     filters: Filters = {"namespace": scope, "name": name, "entry": entry}
     filters["include"] = "all" if all else "lasting" if name else "edits"
     if target is not None:

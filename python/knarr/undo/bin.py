@@ -30,7 +30,7 @@ def choose_entry(entries: Iterable[Object], claim: Key, volume: str, deleted: fl
     own.sort(key=lambda each: each["time"])
     if exact := [each for each in own if each.get("volume") == volume]:
         return str(exact[-1]["name"])
-    # An older agent, or one with a full disk, does not say which volume an entry was.
+    # An older agent, or an agent with a full disk, does not say which volume an entry was.
     unnamed = [each for each in own if not each.get("volume")]
     return str(min(unnamed, key=lambda each: abs(each["time"] - deleted))["name"]) if unnamed else ""
 
@@ -49,7 +49,10 @@ def source_of(task: Object) -> str:
 
 
 def restored_source(task: Object, volume: str, since: float) -> Object:
-    """The data that a task has put into this volume after a time, and when that `ended`. Empty if there is none."""
+    """The data that a task has put into this volume after a time, with the time at which the task `ended`.
+
+    Empty if there is none.
+    """
     if labels_of(task).get(volume_tasks.LABEL) != "restore" or namespace_of(task) != volume_tasks.NAMESPACE:
         return {}
     state = _decode_task_field(task, "state")

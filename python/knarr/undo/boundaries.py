@@ -1,4 +1,4 @@
-"""Says in a plan where its entry may be more or less than one command, and guards Helm's releases."""
+"""Says in a plan if its entry may cover several commands, or only a part of one, and guards Helm's releases."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ async def _neighbors(client: HttpClient, entry: Entry) -> list[Entry]:
     )
     found = list(earlier.entries)
     period = _PAUSE_MAX
-    while True:  # The history is read backwards, so the nearest later entries need a period that has few.
+    while True:  # The history is read backwards, so finding the nearest later entries needs a period with few entries.
         later = await read_commands(
             client, limit=_SEARCHED_ENTRIES, user=entry.user, after=last.revision, until=last.time + period
         )
@@ -69,7 +69,7 @@ async def _neighbors(client: HttpClient, entry: Entry) -> list[Entry]:
 
 
 def _guess_warnings(entry: Entry, neighbors: Sequence[Entry]) -> Iterator[Note]:
-    """A single request with no other one near it leaves nothing to guess."""
+    """Warn that an entry's boundaries are a guess. A single request without neighbors gets no warning."""
     program = program_of(entry) or "its program"
     guess = f"{program} does not mark its commands, so this entry is a guess from the pauses between its writes"
     if neighbors:

@@ -28,13 +28,13 @@ from knarr.undo.recreation import is_own_record
 _EARLIER_UNDO: Final = re.compile(rf"{UNDO_COMMAND} ([0-9a-f]{{10}})(?: ([^./ ]+)\.?([^/ ]*)/(.+?)(?: -n (\S+))?)?")
 #: The manifests directory is applied with the administrator's certificate, but is nobody's last command.
 _MANIFESTS_PROGRAM: Final = "knarr-manifests"
-_RECENT_ENTRIES: Final = (3, 200)  # how many are searched for the user's last command, at first and at most
-#: If the user's entry before the last is this close to it, two people may have been at work.
+_RECENT_ENTRIES: Final = (3, 200)  # how many entries are searched for the user's last command, at first and at most
+#: If the user's last two entries are this close together, two people may have been at work.
 _SAME_TIME: Final = timedelta(minutes=30)
 
 
 def command_of(entry_id: str, only: Key | None) -> str:
-    """The command that the history shows. `choose` reads it."""
+    """The command that the history shows. `choose` parses it."""
     if only is None:
         return f"{UNDO_COMMAND} {entry_id}"
     name = quote(only.name, safe=":@")  # The name of a role may have any character.
@@ -49,10 +49,12 @@ async def choose(
     namespace: str,
     say: Callable[[str], object] = lambda text: None,
 ) -> tuple[str, str, Key | None, str]:
-    """The entry, its user if that is known, the object to undo, and the id of the undo that has begun with them.
+    """Choose what to undo.
+
+    Returns the entry, its user if known, the object, and the id of an undo that has already begun.
 
     If the user's last command was an undo, it is continued. So repeating an interrupted command does not reverse it.
-    say: gets a note if the last entry may be that of another person with the same kubeconfig.
+    say: gets a note if the last entry may be from another person with the same kubeconfig.
     """
     if entry_id:
         return entry_id, "", only, ""
@@ -88,7 +90,10 @@ async def _last_entries(client: HttpClient, only: Key | None, namespace: str) ->
 
 
 async def _later_volume_tasks(client: HttpClient, user: str, namespace: str, last: Entry) -> list[Entry]:
-    """The commands that have changed the data of a namespace's claims, newest first. Their tasks are elsewhere."""
+    """The commands that have changed the data of a namespace's claims, newest first.
+
+    Their tasks are in another namespace.
+    """
     filters: Filters = {"user": user, "namespace": volume_tasks.NAMESPACE, "label_selector": volume_tasks.LABEL}
     try:
         history = await _read_current(client, **filters | {"after": last.changes[-1].revision})
@@ -160,7 +165,7 @@ def _refuse_later_gap(history: History, entry: Entry) -> None:
 async def read_entry(client: HttpClient, entry_id: str) -> History:
     history = await _read_current(client, entry=entry_id, include="lasting", secrets=True)
     if history.entries:
-        # What is left of a stored entry beside Helm's commands has only this id, and they have their own.
+        # A stored entry keeps this id for the changes that are not Helm's. Helm's commands have ids of their own.
         entries = [each for each in history.entries if each.id == entry_id] or history.entries
         return replace(history, entries=tuple(map(without_former_hooks, entries)))
     if history.hidden:
@@ -170,8 +175,10 @@ async def read_entry(client: HttpClient, entry_id: str) -> History:
 
 
 def single_entry(entries: Sequence[Entry], author: str, only: Key | None) -> Entry:
-    """The entry that is meant, among the entries with one id. Ids are short, so a user can search for another's. And a
-    stored entry may have parts of several commands of Helm.
+    """The entry that is meant, among the entries with one id.
+
+    Ids are short, so one user can produce the id of another user's entry. And a stored entry may have parts of several
+    commands of Helm.
 
     Raises UndoFailed.
     """

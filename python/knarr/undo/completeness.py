@@ -20,7 +20,7 @@ _ROUNDING_SECONDS: Final = 1.0  # An object's own times are whole seconds.
 
 
 def check_history(facts: Facts, plan: UndoPlan, deleted: Sequence[Effect]) -> None:
-    """deleted: the objects that are to come back."""
+    """Note in the plan where the history is incomplete. deleted: the objects that are to come back."""
     if facts.is_hidden and facts.only is None:
         plan.refusals.append(Note("you may not read all changes of this entry", "ask an administrator to undo it"))
     if any(each.operation == "erase" for each in facts.entry.changes):
@@ -31,7 +31,7 @@ def check_history(facts: Facts, plan: UndoPlan, deleted: Sequence[Effect]) -> No
 
 
 def erasures(facts: Facts) -> list[Change]:
-    """The erasures since the entry, except those of objects that have been changed again."""
+    """The erasures since the entry, except for objects that have been changed again."""
     return [changes[-1] for changes in facts.later.values() if changes and changes[-1].operation == "erase"]
 
 

@@ -52,7 +52,11 @@ def _is_custom_creation(step: Step) -> bool:
 
 
 def _order(plan: UndoPlan, effects: Sequence[Effect]) -> None:
-    """Among custom objects, dependents come before their owners, and what a deletion took along before its cause."""
+    """Order the steps.
+
+    Among custom objects, dependents come before their owners. Objects that a deletion took along come before the object
+    that caused it.
+    """
     deleted = {uid_of(each.deleted): each for each in effects if each.deleted and each.key.is_custom}
 
     def position(step: Step) -> tuple[int, int]:
@@ -65,7 +69,7 @@ def _order(plan: UndoPlan, effects: Sequence[Effect]) -> None:
 
 
 def _leave_out_ownerless(facts: Facts, plan: UndoPlan) -> None:
-    """What an operator has derived from an object must not run without it, unless the user asks for that."""
+    """Leave out objects that an operator derived from an owner that stays deleted, unless the user asks for them."""
     ownerless = {
         step.key
         for step in plan.steps
@@ -95,7 +99,10 @@ def _depth(effect: Effect, deleted: dict[str, Effect]) -> int:
 
 
 def _with_status_guard(step: Step) -> Step:
-    """A master that would drop the status refuses a creation with a resourceVersion. Masters may differ in release."""
+    """Add a resourceVersion to a creation, so that a master that would drop the status refuses it.
+
+    The masters may run different releases.
+    """
     version = str(resource_version_of(step.before))
     return replace(step, body=step.body | {"metadata": step.body["metadata"] | {"resourceVersion": version}})
 

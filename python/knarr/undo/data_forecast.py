@@ -1,7 +1,7 @@
-"""Compares the data that a plan leaves in each needed claim with what it had before the entry. Pure.
+"""Compares the data that a plan leaves in each needed claim with the claim's data before the entry. Pure.
 
-The planner brings a needed claim back if its name is free. This judges the rest: a claim that stays deleted, is being
-deleted, or has another volume. Its pods are not started while the former data can still be had.
+The planner brings a needed claim back if its name is free. This module judges the other cases: a claim that stays
+deleted, is being deleted, or has another volume. Its pods are not started while the former data can still be recovered.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from knarr.undo.restored_data import restored_sources
 class _Difference(NamedTuple):
     text: str
     hint: str
-    is_recoverable: bool = True  # or that is not known
+    is_recoverable: bool = True  # also True if that is unknown
 
 
 def data_differences(facts: Facts, plan: UndoPlan, needs: Iterable[Need]) -> tuple[list[Note], list[Note]]:
@@ -51,7 +51,7 @@ def data_differences(facts: Facts, plan: UndoPlan, needs: Iterable[Need]) -> tup
 def suspect_deletions(facts: Facts, plan: UndoPlan) -> Iterator[Note]:
     """Notes about claims that an operator may have deleted.
 
-    An operator may delete claims that nothing ties to its object. That is a guess, so they stay deleted.
+    An operator may delete claims that have no visible link to its object. That is a guess, so they stay deleted.
     """
     planned = {step.key for step in plan.steps}
     custom = [step.key for step in plan.steps if step.key.is_custom and step.action in ("create", "update")]
@@ -105,7 +105,10 @@ def _difference(facts: Facts, need: Need, bodies: dict[Key, Object]) -> _Differe
 
 
 def _hint_to_keep_data(facts: Facts, claim: Key, volume: Object | None) -> str:
-    """The hint for a claim that is being deleted. The deletion of a claim cannot be stopped, and ends with its pods."""
+    """The hint for a claim that is being deleted.
+
+    The deletion of a claim cannot be stopped, and completes when its pods end.
+    """
     if volume is None or volumes.is_lost_with_claim(facts, volume):
         return f"its data may be lost for good when its pods stop. `knarr why {claim.arguments}` says how to keep it"
     user = claims_in_use(facts).get(claim, "its workload")

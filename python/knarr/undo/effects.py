@@ -23,7 +23,7 @@ AFTERMATH: Final = timedelta(minutes=1)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Effect:
-    """An object before and after an entry. If the uids differ, the entry has deleted one and created another."""
+    """An object before and after an entry. If the uids differ, the entry has deleted one object and created another."""
 
     key: Key
     resource: Resource
@@ -64,7 +64,7 @@ def with_taken_along(own: Sequence[Effect], later: Sequence[Change]) -> list[Eff
     effects = {each.key: each for each in own}
     gone = {uid_of(each.deleted) for each in own} - {""}
     deletions = [change for change in later if change.operation == "delete"]
-    # The last state of a pod says that it has ended, and that of any object may have lost finalizers.
+    # Use the first state of the deletion. In its last state, a pod has ended, and any object may have lost finalizers.
     first_states = {uid_of(each.before): each for each in reversed(later) if _is_deletion(each)}
     beginnings = [each for uid, each in first_states.items() if uid and not is_terminating(each.before)]
     beginnings += [each for each in deletions if not uid_of(each.before)]
@@ -82,7 +82,7 @@ def with_taken_along(own: Sequence[Effect], later: Sequence[Change]) -> list[Eff
             effects[key] = replace(effects[key], after=None)
 
     count = -1
-    while count != len(gone):  # In the foreground, dependents go before their owners.
+    while count != len(gone):  # In a foreground deletion, dependents go before their owners.
         count = len(gone)
         for change in finalizer_deletions(finalizations, beginnings, gone):
             take_along(change)
@@ -108,8 +108,11 @@ def is_orphaned(item: Object | None, gone: set[str]) -> bool:
 
 
 def _was_owned(deletion: Change, birth: int, ends: Mapping[str, Change]) -> bool:
-    """Whether an object ever had one of the owners that it names. Anybody can name one that is gone or is in another
-    namespace. birth: the revision of its creation, if that is known. ends: the deletions, by uid."""
+    """Whether an object ever had one of the owners that it names.
+
+    Anybody can name an owner that is gone or in another namespace. birth: the revision of its creation, if that is
+    known. ends: the deletions, by uid.
+    """
     created = seconds_or_zero(at(deletion.before, "metadata", "creationTimestamp"))
     for owner in owners_of(deletion.before):
         if (end := ends.get(owner["uid"])) is None:
@@ -121,8 +124,10 @@ def _was_owned(deletion: Change, birth: int, ends: Mapping[str, Change]) -> bool
 
 
 def _follows(change: Change, deletions: Iterable[Change], gone: set[str]) -> bool:
-    """Whether a controller deleted an object just after one that is gone. That is all there is to go by for a Secret
-    whose key was rotated, because its owners are unknown."""
+    """Whether a controller deleted an object just after an object in `gone`.
+
+    That is the only clue for a Secret whose encryption key was rotated, because its owners are unknown.
+    """
     times = (each.time for each in deletions if uid_of(each.before) in gone and each.namespace == change.namespace)
     return change.category == "controller" and any(abs(change.time - time) < AFTERMATH for time in times)
 
@@ -149,7 +154,8 @@ def _next_creation(effect: Effect, later: Iterable[Change]) -> int:
 
 def _compose(changes: Sequence[Change]) -> Effect:
     first, last = changes[0], changes[-1]
-    unknown: Object = {"apiVersion": "v1", "metadata": {}}  # Of a Secret whose key is gone, nothing may be left.
+    # A Secret whose encryption key is gone may have no readable state.
+    unknown: Object = {"apiVersion": "v1", "metadata": {}}
     before = None if first.operation == "create" else first.before or unknown
     after = None if last.operation == "delete" else last.after or unknown
     if is_terminating(after) and any(map(_is_deletion, changes)):

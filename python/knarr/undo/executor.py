@@ -35,7 +35,7 @@ _Result = TypeVar("_Result")
 
 
 class _Replaced(UndoFailed):
-    """Another object has the name of one that the undo has written."""
+    """Another object has the name of an object that the undo has written."""
 
 
 class StalePlan(Exception):
@@ -43,7 +43,7 @@ class StalePlan(Exception):
 
 
 def dependent_steps(steps: Sequence[Step]) -> list[bool]:
-    """For each step, whether the server could refuse it only because the earlier ones have not been carried out."""
+    """For each step, whether the server could refuse it only because the earlier steps have not been carried out."""
     earlier: set[Key] = set()
     changed_limits: set[str] = set()  # by namespace
     has_pod_settings = False
@@ -127,7 +127,8 @@ class Executor:
                     continue
                 current = plan.steps[position]
                 dependents.append((current, written))
-                # An operator looks for the dependents as soon as it sees their owner, so they get it at once.
+                # An operator looks for the dependents as soon as it sees their owner, so they get their owner reference
+                # at once.
                 for step, written in self._take_adoptable(dependents, current):
                     await self._with_webhooks(current, partial(self._adopt, step, written))
             for step, written in dependents:
@@ -139,7 +140,7 @@ class Executor:
         plan.is_done = True
 
     async def _carry_out_at(self, position: int) -> Object | None:
-        """If that step needs a webhook which later steps bring back, these take its place."""
+        """Carry out one step. If it needs a webhook that later steps bring back, those steps go first."""
         while True:
             step = self._plan.steps[position]
             self._writing = step.key
@@ -151,8 +152,11 @@ class Executor:
                     raise
 
     async def _refresh_claims(self, dependents: list[tuple[Step, Object]], owner: Step) -> None:
-        """Read the dependent claims again. The binder has changed the claims since their creation. That is done before
-        their owner is back, because conflicts would lengthen the time in which its operator sees only some of them."""
+        """Read the dependent claims again, because the binder has changed them since their creation.
+
+        This happens before their owner is back. Afterwards, conflicts would lengthen the time in which the owner's
+        operator sees only some of its claims.
+        """
         if (uid := uid_of(owner.before)) not in self._owner_uids:
             return
         for index, (step, written) in enumerate(dependents):
@@ -162,7 +166,8 @@ class Executor:
 
     def _take_adoptable(self, dependents: list[tuple[Step, Object]], current: Step) -> list[tuple[Step, Object]]:
         """Remove and return the dependents whose owners all exist now. Claims come first: CloudNativePG does nothing
-        until it owns its Services, and could promote a stale replica if it then saw only that one's claim."""
+        until it owns its Services, and could promote a stale replica if it then saw only that replica's claim.
+        """
 
         def is_adoptable(step: Step) -> bool:
             return all(owner["uid"] in self._plan.new_uids for owner in step.owners)
@@ -174,7 +179,7 @@ class Executor:
         return sorted(found, key=lambda each: not each[0].key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS))
 
     async def _with_webhooks(self, step: Step, write: Callable[[], Awaitable[_Result]]) -> _Result:
-        """Repeat a write until the webhooks answer that the steps before this one have brought back."""
+        """Repeat a write until the webhooks that earlier steps have brought back respond."""
         end = time.monotonic() + self._seconds
         is_announced = False
         while True:
@@ -197,7 +202,7 @@ class Executor:
                 raise
 
     async def _carry_out(self, step: Step) -> Object | None:
-        """Returns the object, if it needs its owners set."""
+        """Carry out a step. Returns the object if its owners must still be set."""
         if step.action == "restore":
             await bin.restore(self._client, step.key, step.bin_entry, self._seconds, self._say)
             return None

@@ -24,7 +24,7 @@ class Listed(NamedTuple):
 
 
 class BinSearch(NamedTuple):
-    """The outcome of the search for a deleted local volume. The first two are "" if its data is not found."""
+    """The outcome of the search for a deleted local volume. The first two fields are "" if its data is not found."""
 
     entry: str = ""  # ID@NODE
     problem: str = ""  # why the volume's node could not be asked
@@ -38,7 +38,7 @@ class Facts:
     is_partial: bool = False
     later: dict[Key, list[Change]] = field(default_factory=dict)  # from the entry's first change on, oldest first
     gaps: set[Gap] = field(default_factory=set)
-    is_hidden: bool = False  # the user may not read all of the entry
+    is_hidden: bool = False  # whether the user may not read all of the entry
     live: dict[Key, Object | None] = field(default_factory=dict)  # lacks what the user may not read
     outdated: set[Key] = field(default_factory=set)  # objects whose kind is served only in other versions now
     owner_keys: dict[str, Key] = field(default_factory=dict)  # the keys of the deleted objects' owners, by uid
@@ -47,10 +47,11 @@ class Facts:
     # By claim; lacks the claims that the user may not search for.
     bins: dict[Key, BinSearch] = field(default_factory=dict)
     bin_problems: dict[str, BinProblem] = field(default_factory=dict)  # the problems of the volumes at stake, by name
-    entry_starts: dict[str, int] = field(default_factory=dict)  # the first revisions of entries that 0.5 has undone
+    # The first revisions of the entries that release 0.5 has undone.
+    entry_starts: dict[str, int] = field(default_factory=dict)
     early_states: dict[str, Object] = field(default_factory=dict)  # custom objects before the deletion began, by uid
     late_statuses: set[str] = field(default_factory=set)  # the uids of the objects whose early state is not known
-    #: For each deleted custom object whose status is a subresource: why it cannot come back with it, or "".
+    #: For each deleted custom object whose status is a subresource: why it cannot come back with its status, or "".
     status_obstacles: dict[Key, str] = field(default_factory=dict)
 
     def add_changes(self, changes: list[Change]) -> None:
@@ -84,7 +85,10 @@ class Facts:
         return sorted((each for changes in self.later.values() for each in changes), key=lambda each: each.revision)
 
     def _as_before_deletion(self, effect: Effect) -> Effect:
-        """What an operator writes while its object or namespace is torn down is not the state to go back to."""
+        """The effect with the state from before the deletion began.
+
+        An operator's writes during a teardown are not restored.
+        """
         if effect.deleted is None or (early := self.early_states.get(uid_of(effect.deleted))) is None:
             return effect
         if is_terminating(effect.deleted):
@@ -133,7 +137,7 @@ class Facts:
         """The uid of the object that a creation has brought back, or ""."""
         if creation.recreates or not is_by_undo(creation):
             return creation.recreates or ""
-        # Release 0.5 has not recorded it. It is the object that went first once the undone entry had begun.
+        # Release 0.5 did not record the uid. Assume the first object that was deleted after the undone entry began.
         first = self.entry.changes[0].revision
         start = (self.entry_starts | {self.entry.id: first}).get(undone_entry(creation), 0)
         if start < first:

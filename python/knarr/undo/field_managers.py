@@ -2,7 +2,8 @@
 
 The server makes the writer the owner of each field that it changes, so the next server-side apply would conflict with
 the undo. Therefore a second write, which changes no field, replaces `managedFields`. While an object still has the
-undo's manager, that write is due. A creation needs none, except on a master of 0.5: the server keeps its managers.
+undo's manager, that write is still due. A creation needs no such write, except on a master of 0.5: the server keeps its
+managers.
 """
 
 from __future__ import annotations
@@ -26,7 +27,10 @@ def manager_names(item: Object | None) -> set[str]:
 
 
 def managers_at_creation(before: Object, body: Object, new_uids: Mapping[str, str]) -> list[Object]:
-    """The managedFields with which a deleted object comes back. new_uids: of the owners that it has from the start."""
+    """The managedFields with which a deleted object comes back.
+
+    new_uids: the new uids of the owners that it has from the start.
+    """
     subresources = ("", "scale", "status") if "status" in body else ("", "scale")
     entries = []
     for entry in at(before, "metadata", "managedFields") or ():
@@ -42,7 +46,7 @@ def managers_at_creation(before: Object, body: Object, new_uids: Mapping[str, st
 def _with_new_owner(field: _Field, new_uids: Mapping[str, str]) -> _Field | None:
     """A managed field with its owner's new uid.
 
-    An owner reference is known by its uid. Returns None for one that the object does not have.
+    An owner reference is known by its uid. Returns None for a reference that the object does not have.
     """
     if field[:2] != _OWNERS:
         return field
@@ -56,8 +60,9 @@ def _owner_key(uid: str) -> str:
 
 
 def former_managers(before: Object, after: Object, written: Object) -> list[Object]:
-    """The managedFields for an object that the undo has just written. For one that it has created, `after` is
-    `before`."""
+    """The managedFields for an object that the undo has just written. For a newly created object, `after` is
+    `before`.
+    """
     old, new, current = map(_by_identity, (before, after, written))
     taken = {field for entry in current.values() if entry["manager"] == MANAGER for field in _fields(entry)}
     entries = []

@@ -15,8 +15,8 @@ from knarr.kits.objects import annotations_of, at, controller_uid, is_terminatin
 from knarr.kits.text.timestamps import seconds_or_zero
 
 _ACCOUNT_PREFIX: Final = "system:serviceaccount:"
-#: The cluster's own controllers remove these finalizers, and delete only what owners, namespaces and definitions
-#: explain.
+#: The cluster's own controllers remove these finalizers, and delete only dependents, or the contents of a namespace or
+#: CRD.
 _OWN_FINALIZERS: Final = ("foregroundDeletion", "orphan", "kubernetes", "customresourcecleanup.apiextensions.k8s.io")
 _OWN_DOMAINS: Final = (".kubernetes.io", ".knarr.dev")
 
@@ -33,7 +33,7 @@ class Finalization(NamedTuple):
 
     @property
     def seconds(self) -> float:
-        """The deletionTimestamp. That of a pod is the end of its grace period."""
+        """The deletionTimestamp. For a pod, that is the end of its grace period."""
         metadata = at(self.removal.before, "metadata")
         return seconds_or_zero(metadata["deletionTimestamp"]) - float(metadata.get("deletionGracePeriodSeconds") or 0)
 
@@ -45,7 +45,8 @@ class Finalization(NamedTuple):
         is_same_program = deletion.program == removal.program
         if deletion.user == removal.user:
             return is_account or is_same_program
-        # Flux deletes in the name of a tenant's ServiceAccount. Many operators have one program name, so ask for more.
+        # Flux deletes as a tenant's ServiceAccount. Many operators share one program name, so also require the object's
+        # name.
         return is_account and is_same_program and self.is_named(deletion)
 
     def is_named(self, deletion: Change) -> bool:
@@ -55,7 +56,7 @@ class Finalization(NamedTuple):
 
 
 def find_finalizations(changes: Iterable[Change]) -> list[Finalization]:
-    """changes: oldest first."""
+    """Find the finalizations in these changes, which are given oldest first."""
     beginnings: dict[str, int] = {}
     found = []
     for change in changes:
@@ -77,7 +78,8 @@ def finalizer_deletions(
         if not is_possible or uid_of(deletion.before) in gone:
             continue
         covering = [each for each in finalizations if each.covers(deletion)]
-        named = [each for each in covering if each.is_named(deletion)]  # The operator may work on several at once.
+        # The operator may finalize several objects at once.
+        named = [each for each in covering if each.is_named(deletion)]
         owner = controller_uid(deletion.before or {})
         if any(each.uid in gone for each in named or covering) and (not owner or owner in gone):
             yield deletion
@@ -91,5 +93,8 @@ def _foreign_finalizers(item: Object | None) -> set[str]:
 
 
 def _is_by_operator(change: Change) -> bool:
-    """A person who removes a finalizer by hand may have deleted anything else meanwhile."""
+    """Whether an operator made a change.
+
+    A person who removes a finalizer by hand may have deleted unrelated objects meanwhile.
+    """
     return change.user.startswith(_ACCOUNT_PREFIX) or (bool(change.user) and not change.command)

@@ -33,7 +33,10 @@ def former_object(facts: Facts, key: Key) -> Object | None:
 
 
 def former_claim(facts: Facts, key: Key) -> Object | None:
-    """The claim that had this name, in its last state. So it names its volume, even if it got that a moment later."""
+    """The claim that had this name, in its last state.
+
+    So it names its volume, even if it was bound just after the entry.
+    """
     if (first := former_object(facts, key)) is None:
         return None
     states = [*(each.before for each in facts.later.get(key, ())), facts.live.get(key)]

@@ -1,4 +1,4 @@
-"""Takes the steps out of a plan that would be harmful without the others. Pure."""
+"""Removes the steps of a plan that would be harmful because other steps are missing. Pure."""
 
 from __future__ import annotations
 
@@ -28,7 +28,10 @@ def without_unsafe(facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> UndoP
 
 
 def _hold_back(plan: UndoPlan, holds: Sequence[Note], again: str) -> UndoPlan:
-    """An object that stays as it is may still use what the entry has created. So that stays too, except rights."""
+    """Remove the held steps from a plan.
+
+    A held object may still use the objects that the entry has created, so those stay too. Roles and bindings do not.
+    """
     notes = [replace(each, hint=f"{each.hint}. Then run `{again}`") for each in holds]
     held = {each.key for each in notes}
     is_in_use = any(step.key in held and step.action != "delete" for step in plan.steps)
@@ -43,7 +46,7 @@ def _hold_back(plan: UndoPlan, holds: Sequence[Note], again: str) -> UndoPlan:
 
 
 def _derived_from(plan: UndoPlan, held: set[Key | None]) -> list[Note]:
-    """What an operator has made from an object must not run without it."""
+    """The notes for objects that an operator has derived from held objects. They must not run without their owner."""
     creations = [step for step in plan.steps if step.action == "create"]
     owners = {uid_of(step.before): step.key for step in creations if step.key in held}
     return [

@@ -19,7 +19,10 @@ def ran_hooks(entry: Entry) -> list[str]:
 
 
 def without_former_hooks(entry: Entry) -> Entry:
-    """Helm deletes a hook of an earlier command before it runs it again. If that came back, it might run once more."""
+    """An entry without the deletions of earlier hooks.
+
+    Helm deletes an old hook before it runs the hook again. If the undo brought that back, it might run once more.
+    """
     if not isinstance(entry, HelmEntry):
         return entry
     created = {uid_of(each.after) for each in entry.changes if each.operation == "create"}

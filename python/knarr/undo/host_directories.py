@@ -1,4 +1,4 @@
-"""Checks that pods which an undo has started again are on the nodes that have their directories."""
+"""Checks that the pods that an undo has restarted are on the nodes that have their directories."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Keeps an undo from leaving somebody with rights but without the limits that came with them. Pure.
 
-It judges the steps that are really left, so it covers a partial undo and that of one object alike:
+It judges only the remaining steps, so it also covers a partial undo and the undo of one object:
 
 - a step that grants rights waits for each limit that its namespace had before the entry;
 - a step that starts pods waits for the entry's NetworkPolicies, and for the labels of the Namespace;
@@ -47,7 +47,7 @@ LIMITS: Final = (
     kinds.VALIDATING_WEBHOOK_CONFIGURATIONS,
     kinds.MUTATING_WEBHOOK_CONFIGURATIONS,
 )
-#: The server enforces a Namespace's annotations and labels with these prefixes. A policy may select any other label.
+#: The server enforces a Namespace's annotations and labels with these prefixes. A policy may select by any other label.
 _ENFORCED: Final = ("knarr.dev/", "pod-security.kubernetes.io/", "scheduler.alpha.kubernetes.io/")
 _NAME_LABEL: Final = "kubernetes.io/metadata.name"
 
@@ -58,7 +58,7 @@ class _Lack(NamedTuple):
     key: Key
     former: Object
     text: str
-    cure: str  # a command
+    cure: str  # the command that restores the limit
     is_own: bool  # The entry has removed the limit.
 
 
@@ -154,7 +154,7 @@ class _Judge:
             cure = undo_command(entry, key, is_partial=self._is_in_other_namespace(key))
             return _Lack(key, former, str(key), cure, effect is not None)
         if effect is None or self._is_undone(effect, live):
-            return None  # Whoever has changed the limit since has decided that.
+            return None  # Somebody has changed the limit since, and that decision stands.
         return _Lack(key, former, f"the former settings of {key}", _patch_command(key, former, live), True)
 
     def _is_undone(self, effect: Effect, live: Object) -> bool:
@@ -212,7 +212,7 @@ class _Judge:
         return [labels_of(at(item, *POD_SPEC_PATHS[item["kind"]][:-1])) for item in found]
 
     def _covers(self, key: Key, limit: Object, namespace: str, is_own: bool) -> bool:
-        """Whether a limit applies in a namespace. One for the whole cluster counts only if it is the entry's."""
+        """Whether a limit applies in a namespace. A cluster-wide limit counts only if the entry has changed it."""
         if not namespace:
             return is_own
         if key.namespace or key.is_a(kinds.NAMESPACES):
@@ -287,7 +287,10 @@ def _content(item: Object) -> Object:
 
 
 def _patch_command(key: Key, wanted: Object, live: Object) -> str:
-    """live: empty if `wanted` is the patch itself."""
+    """The command that patches an object to `wanted`.
+
+    live: empty if `wanted` is the patch itself.
+    """
     patch = merge_patch(_content(live), _content(wanted)) if live else wanted
     text = json.dumps(patch, separators=(",", ":"))
     return f"knarr patch {key.arguments} --type=merge -p {shlex.quote(text)}"

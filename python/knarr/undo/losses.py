@@ -23,7 +23,7 @@ from knarr.undo.plan import Note, Step, UndoPlan
 
 
 def dangers(facts: Facts, steps: list[Step], own: set[Key]) -> list[Note]:
-    """own: the objects of the entry."""
+    """The warnings about data that the steps would delete. own: the objects of the entry."""
     notes = []
     causes: dict[Key, Key] = {}  # for each deleted object, the key of the step that deletes it
     gone: set[str] = set()
@@ -101,7 +101,7 @@ def _scaled_away(facts: Facts, step: Step, operated: dict[Key, Object]) -> Itera
 def unasked_refusals(plan: UndoPlan) -> list[Note]:
     """The refusals of an undo that asks nobody.
 
-    A script counts on the bin. Only a person may give up data that a full disk would push out of it.
+    A script relies on the bin, so only a person may give up data that a full disk would push out of the bin.
     """
     hint = (
         "if the data is not needed, run the undo in a terminal without --yes, which asks; or make that change yourself"

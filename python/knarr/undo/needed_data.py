@@ -29,7 +29,7 @@ WORKLOADS: Final = (*workload_resources(), kinds.PODS)
 class Need(NamedTuple):
     user: Key  # the workload or the custom object whose step would start the pods
     claim: Key
-    former: Object  # the claim before the entry; empty if it is gone, and the history may lack its deletion
+    former: Object  # the claim before the entry; empty if the claim is gone and its deletion is not in the history
 
 
 def find_needs(facts: Facts, effects: Sequence[Effect]) -> list[Need]:
@@ -65,13 +65,16 @@ def takes_claims(effect: Effect) -> bool:
 
 
 def may_have_operator(effect: Effect) -> bool:
-    """Whether an operator may have removed pods or claims because of it."""
+    """Whether an operator may have removed pods or claims because of an effect."""
     is_changed = effect.deleted or (effect.is_edit and at(effect.before, "spec") != at(effect.after, "spec"))
     return effect.key.is_custom and bool(is_changed)
 
 
 def claims_in_use(facts: Facts) -> dict[Key, str]:
-    """The claims that the live workloads use, each with the title of one of those. A CronJob's pods end anyway."""
+    """The claims that the live workloads use, each with the title of one such workload.
+
+    CronJobs do not count, because their pods end anyway.
+    """
     keys = (key for key in known_keys(facts, *WORKLOADS) if not key.is_a(kinds.CRON_JOBS))
     live = filter(None, map(facts.live.get, keys))
     rows = data_table(live).items()
@@ -105,7 +108,7 @@ def _of_workloads(facts: Facts, effects: Iterable[Effect]) -> Iterator[tuple[Key
         key, before = effect.key, effect.before
         if before is None or not key.is_a(*WORKLOADS):
             continue
-        # Only its pods keep a deleted claim. So that goes if the entry or its undo replaces them.
+        # A deleted claim lasts only while its pods do. So it is lost if the entry or its undo replaces them.
         if effect.deleted and recreation.is_made_anew(key, before):
             own = [] if effect.is_taken_along else _all_claims(before)
             yield from ((key, claim) for claim in own if _was_terminating(facts, claim))
@@ -125,7 +128,7 @@ def _was_terminating(facts: Facts, claim: Key) -> bool:
 
 
 def _all_claims(workload: Object) -> list[Key]:
-    """A workload's claims, even if another workload owns it, so that it has no rows of its own."""
+    """A workload's claims, even if it has no rows of its own because another workload owns it."""
     return _claims_taken(workload | {"metadata": workload["metadata"] | {"ownerReferences": []}}, None)
 
 
@@ -148,8 +151,10 @@ def _of_owners(facts: Facts, effects: Sequence[Effect]) -> Iterator[tuple[Key, K
 
 
 def _scaled_claims(facts: Facts, key: Key, stateful_set: Object, end: float) -> Iterator[Key]:
-    """The claims that went with a scale-down before the revision `end`, or still may. The operator's own write may be
-    yet to come, and the history keeps it for less time than the deletions."""
+    """The claims that a scale-down has deleted before the revision `end`, or may still delete.
+
+    This looks at the deletions, because the operator's own write may be yet to come, or may have left the history.
+    """
     in_use = _all_claims(stateful_set)
     for claim in volumes.claims_of(key, stateful_set, known_keys(facts, kinds.PERSISTENT_VOLUME_CLAIMS)):
         deletions = (each for each in facts.later.get(claim, ()) if each.after is None or is_terminating(each.after))
@@ -180,7 +185,7 @@ def _is_by_program(change: Change) -> bool:
 def _of_finalizers(effects: Sequence[Effect], of_workloads: Iterable[tuple[Key, Key]]) -> Iterator[tuple[Key, Key]]:
     """The claims that were deleted for an operator's finalizer.
 
-    An operator would make anew what it has deleted for its finalizer, although its object did not own that.
+    The operator would create them again, empty, even though its object did not own them.
     """
     taken_along = {each.key for each in effects if each.is_taken_along}
     claims = [each.key for each in effects if each.is_taken_along and each.key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS)]
@@ -191,7 +196,7 @@ def _of_finalizers(effects: Sequence[Effect], of_workloads: Iterable[tuple[Key, 
 
 
 def _claims_taken(before: Object, after: Object | None) -> list[Key]:
-    """The claims that a workload had at a path, and has not there any more."""
+    """The claims that a workload no longer has at their former paths."""
     present = data_table([after] if after else [])
     rows = data_table([before]).items()
     return [_claim_key(path.workload.namespace, row) for path, row in rows if row.claim and present.get(path) != row]
@@ -208,7 +213,7 @@ def _next_edit(facts: Facts, effect: Effect) -> float:
 
 
 def _left_by_operator(facts: Facts, key: Key, former: Object, end: float) -> Object | None:
-    """A dependent after what programs did to it before the revision `end`; None if they have deleted it."""
+    """A dependent with the changes that programs made before the revision `end`; None if they have deleted it."""
     changes = [each for each in facts.later.get(key, ()) if each.revision < end and each.operation != "erase"]
     state = former
     for change in filter(_is_by_program, changes):

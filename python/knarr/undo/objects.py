@@ -49,7 +49,7 @@ class Key:
 
     @property
     def arguments(self) -> str:
-        """The words that name it in a command for the user to paste."""
+        """The words that name the object in a command for the user to paste."""
         words = command("{}/{}", self.group_resource, self.name)
         return words + command(" -n {}", self.namespace) if self.namespace else words
 
@@ -67,7 +67,7 @@ def undone_entry(change: Change) -> str:
 
 
 def author_of(change: Change | None) -> str:
-    """Such as `by ann at 2026-11-23T20:24:18Z (entry 3f2a9c01be)`."""
+    """A change's author in words, such as `by ann at 2026-11-23T20:24:18Z (entry 3f2a9c01be)`."""
     if change is None:
         return "by a controller, or in a gap of the history"
     entry = f" (entry {change.entry})" if change.entry else ""

@@ -27,10 +27,10 @@ from knarr.undo.obstacles import start_obstacles
 from knarr.undo.plan import Note, Step, UndoPlan, undo_command
 from knarr.undo.surroundings import list_by_key
 
-_SINGLE_READS_MAX: Final = 5  # More objects of one kind and namespace are read with a list.
-_RECENT_CHANGES: Final = 100  # among which the undo's own write to an object is looked for
+_SINGLE_READS_MAX: Final = 5  # With more objects of one kind and namespace, a list is read instead.
+_RECENT_CHANGES: Final = 100  # how many changes are searched for the undo's own write to an object
 _RELEASE_SECONDS_MAX: Final = 30.0  # how long a StatefulSet that grows again may take to get a claim back from its pod
-_OPERATOR_SECONDS: Final = 5.0  # for the write of an operator that has read the entry, but not the undo
+_OPERATOR_SECONDS: Final = 5.0  # time for a late write by an operator that has seen the entry, but not the undo
 _CLAIMS: Final = kinds.PERSISTENT_VOLUME_CLAIMS
 
 
@@ -89,8 +89,10 @@ async def _object_differences(client: HttpClient, plan: UndoPlan) -> dict[Key, s
 
 
 async def _wrong_fields(client: HttpClient, step: Step, live: Object) -> list[str]:
-    """The fields that the server has not taken, or that something has set to the entry's value again. Any other later
-    change is somebody's own."""
+    """The fields that the server has not accepted, or that something has set to the entry's value again.
+
+    Any other later change is a deliberate edit, and is ignored.
+    """
     wrong = _differing_fields(step, live)
     if not wrong or step.is_rescue:
         return []
@@ -116,7 +118,10 @@ def _is_write_of(step: Step, live: Object, change: Change) -> bool:
 
 
 def _differing_fields(step: Step, live: Object) -> list[FieldChange]:
-    """The step's fields that have other values. What the server and controllers add to a new object is none of them."""
+    """The step's fields whose live values differ.
+
+    Fields that the server and controllers add to a new object are ignored.
+    """
     if step.action == "update":
         own = tuple(each.path for each in field_changes(step.live, step.body))
         return [each for each in field_changes(live, step.body) if _overlaps(each.path, own)]
@@ -147,7 +152,10 @@ def _overlaps(path: str, others: Iterable[str]) -> bool:
 
 
 async def _data_differences(client: HttpClient, facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> dict[Key, str]:
-    """Compare each claim with the one that the plan was made for. The plan has compared that with the former one."""
+    """Compare each claim with the claim that the plan expected.
+
+    The plan has already compared that with the former claim.
+    """
     named = {each.key for each in plan.missing}
     expected = {need.claim: facts.live.get(need.claim) for need in needs if need.user not in named}
     expected |= {step.key: step.body for step in plan.steps if step.action == "create" and step.key.is_a(_CLAIMS)}
@@ -174,7 +182,7 @@ async def _data_differences(client: HttpClient, facts: Facts, plan: UndoPlan, ne
 async def _settled_claims(client: HttpClient, keys: Sequence[Key]) -> dict[Key, Object]:
     """Read claims once their owners have settled.
 
-    After a scale-down is taken back, it is open for a moment whether the claims go with their pods.
+    After a scale-down is taken back, it is undecided for a moment whether the claims go with their pods.
     """
     end = time.monotonic() + _RELEASE_SECONDS_MAX
     while True:
@@ -190,7 +198,8 @@ def _goes_with_pod(claim: Object | None) -> bool:
 
 async def _claims_at_risk(client: HttpClient, facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> list[Key]:
     """Wait until each StatefulSet that deletes claims has acted on the undo. Returns the claims that it may still
-    delete after that time. Those that the undo has brought back have no pod to go with."""
+    delete after that time. Claims that the undo has brought back are safe, because no pod owns them.
+    """
     updated = {step.key for step in plan.steps if step.action == "update"}
     kept = [need.claim for need in needs if need.user in updated and facts.live.get(need.claim)]
     live = {key: facts.live.get(key) or {} for key in known_keys(facts, kinds.STATEFUL_SETS)}

@@ -27,8 +27,11 @@ def overwriter_warnings(steps: Sequence[Step]) -> list[Note]:
 
 
 def _tool(item: Object, action: str, recorded: set[Release]) -> Note | None:
-    """Flux and Argo CD come first, because they may install a Helm chart. recorded: the releases whose records change
-    back too, so that Helm agrees with the result."""
+    """The tool that manages an object.
+
+    Flux and Argo CD come first, because they may install a Helm chart. recorded: the releases whose records change back
+    too, so that Helm agrees with the result.
+    """
     labels, annotations, managers = labels_of(item), annotations_of(item), manager_names(item)
     is_ignored = (labels | annotations).get("kustomize.toolkit.fluxcd.io/reconcile") == "disabled"
     if (name := labels.get("kustomize.toolkit.fluxcd.io/name")) and not is_ignored:

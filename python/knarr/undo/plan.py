@@ -131,7 +131,7 @@ class UndoPlan:
 
 
 def undo_command(entry: str, only: Key | None = None, is_partial: bool = False) -> str:
-    """A command for a hint. It has the id, because the user's last entry may be another one by then."""
+    """A command for a hint. It has the id, because the user's last entry may have changed by then."""
     words = [command("knarr undo {}", entry), only.arguments if only else "", "--partial" if is_partial else ""]
     return " ".join(filter(None, words))
 
@@ -147,7 +147,7 @@ class UndoFailed(Exception):
 
 
 def _note_lines(label: str, notes: list[Note]) -> list[str]:
-    """Notes in a row that have the same hint share it."""
+    """The lines for some notes. Consecutive notes with the same hint share it."""
     lines: list[str] = []
     for note, following in zip_longest(notes, notes[1:]):
         lines += (replace(note, hint="") if following and following.hint == note.hint else note).lines(label)
@@ -163,7 +163,7 @@ def _without_values(change: FieldChange) -> FieldChange:
 
 
 def _field_lines(change: FieldChange) -> list[str]:
-    """Long values and texts of several lines are cut down to the part that differs."""
+    """The lines for a changed field. Long and multi-line values are cut down to the part that differs."""
     old = _shown(change.old)
     new = _shown(change.new)
     has_lines = any(isinstance(value, str) and "\n" in value for value in (change.old, change.new))

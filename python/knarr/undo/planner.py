@@ -31,7 +31,7 @@ _REVERSIBLE_SUBRESOURCES: Final = frozenset({"scale", "resize", "status"})
 
 
 def make_plan(facts: Facts) -> UndoPlan:
-    """All steps. holds.py takes out those that must wait."""
+    """The plan with all steps. holds.py later removes the steps that must wait."""
     return _Planner(facts).plan()
 
 
@@ -165,7 +165,7 @@ class _Planner:
             self._removed.add(key)
 
     def _edit_by_another_person(self, key: Key, live: Object) -> Change | None:
-        """The last one that is still in effect."""
+        """The last edit by another person that is still in effect."""
         for change in reversed(self._facts.others_changes(key)):
             is_other_person = change.user != self._facts.entry.user and not change.user.startswith("system:")
             if not is_other_person or change.category != "edit" or is_by_undo(change):
@@ -313,8 +313,9 @@ class _Planner:
 
     def _wait_for_doomed_claims(self, claims: list[Key]) -> None:
         """Wait for claims that go with their pods. An operator may be too slow to take claims back from pods that are
-        stopping, and new pods would then start empty. So these claims go first, and come back with their data. Waiting
-        must not cost a pod that still runs."""
+        stopping, and new pods would then start empty. So these claims go first, and come back with their data. The wait
+        must not end a pod that still runs.
+        """
         facts = self._facts
         present = {key: claim for key in claims if (claim := present_object(facts, key))}
         if not any(map(volumes.pod_owning, present.values())):
@@ -347,7 +348,10 @@ class _Planner:
                 self._plan.steps.append(_rescue(each))
 
     def _map_owners(self) -> None:
-        """Keep the references to owners that exist or come back. With any other, the object would be deleted again."""
+        """Keep the references to owners that exist or come back.
+
+        With any other reference, the object would be deleted again.
+        """
         facts, plan = self._facts, self._plan
         coming = {uid_of(step.before) for step in plan.steps if step.action == "create"}
         for uid, key in facts.owner_keys.items():
@@ -364,8 +368,11 @@ class _Planner:
         plan.steps = steps
 
     def _order_steps(self) -> None:
-        """Sort the steps. Deletions come last, when nothing needs their objects any more, unless the name is needed. An
-        undo that only takes rights away does that before it changes their limits."""
+        """Sort the steps.
+
+        Deletions come last, when nothing needs their objects any more, unless the name is needed. An undo that only
+        removes rights does so before it changes their limits.
+        """
         created = {step.key for step in self._plan.steps if step.action == "create"}
         bindings = [step for step in self._plan.steps if step.key.is_a(*limits.BINDINGS)]
         only_revokes = bool(bindings) and not any(limits.step_widens(step) for step in self._plan.steps)
@@ -401,7 +408,10 @@ def _rescue(dependent: Listed) -> Step:
 
 
 def _without_pod_owners(claim: Object) -> Object:
-    """A StatefulSet that shrinks gives a claim to its pod, only so that both go together."""
+    """The claim without pods as owners.
+
+    A StatefulSet that shrinks makes a pod own its claim only so that both go together.
+    """
     owners = [each for each in owners_of(claim) if each.get("kind") != "Pod"]
     return claim | {"metadata": claim["metadata"] | {"ownerReferences": owners}}
 

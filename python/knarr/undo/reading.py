@@ -1,7 +1,7 @@
 """Reads what the planner needs.
 
 The order matters while a deletion is under way: live objects are read before the history that must have their
-deletions. So nothing can slip from one place to the next unseen.
+deletions. So an object that is deleted meanwhile shows up in at least one of the two.
 """
 
 from __future__ import annotations
@@ -75,7 +75,7 @@ class Reader:
         return facts
 
     async def add_details(self, keys: Iterable[Key]) -> None:
-        """Also read what controllers did to these objects, so that a refusal can name them."""
+        """Also read what controllers did to these objects, so that a refusal can name the controllers."""
         for key in keys:
             await self._read_changes(**_filters(key) | {"include": "all"})
 
@@ -159,7 +159,7 @@ class Reader:
     # The history
 
     async def _read_changes(self, **filters: Unpack[Filters]) -> None:
-        """What the user may not read is left out."""
+        """Read changes, without those that the user may not read."""
         wanted: Filters = {"include": "lasting", "after": self._after, "secrets": True, **filters}
         with suppress(Forbidden):
             history = await read_current(self._client, **wanted)
@@ -202,7 +202,7 @@ class Reader:
             if after not in covered or before not in covered:
                 covered = range(after, before + 1)
                 await self._read_changes(after=after, before=before)
-            # The rest of the others' deletions tells what is theirs.
+            # Also read the rest of other objects' deletions, to tell which dependents belong to them.
             for key in [key for key, changes in facts.later.items() if is_terminating(changes[-1].after)]:
                 await self._follow(key)
             deleted = [each for each in facts.all_effects() if each.deleted and not _is_made_anew(each)]

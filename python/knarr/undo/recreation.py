@@ -17,9 +17,9 @@ from knarr.undo.reversal import COUNTERS
 
 ACCOUNT_TOKEN: Final = "kubernetes.io/service-account-token"
 _BOOTSTRAP_TOKEN: Final = "bootstrap.kubernetes.io/token"
-#: What an object needs comes first. Workloads follow, so that no pod starts without its policies. Then come custom
-#: objects, so that their webhooks can start, and no operator makes anew what is about to come back. A quota could
-#: refuse what was there before it. A tenant gets its rights only after its limits.
+#: The order of creation. The objects that others need come first. Workloads follow, so that no pod starts without its
+#: policies. Then come custom objects, so that their webhooks can start, and no operator makes anew what is about to
+#: come back. Quotas come late, because they could refuse older objects. A tenant gets its rights only after its limits.
 _FIRST: Final = (
     (kinds.CUSTOM_RESOURCE_DEFINITIONS, kinds.NAMESPACES),
     (kinds.STORAGE_CLASSES, kinds.PRIORITY_CLASSES, kinds.RUNTIME_CLASSES, kinds.INGRESS_CLASSES, kinds.DEVICE_CLASSES),
@@ -46,7 +46,7 @@ _MADE_BY_THE_CLUSTER: Final = (
     kinds.VOLUME_ATTACHMENTS,
 )
 _HOLDING_DATA: Final = (kinds.PERSISTENT_VOLUME_CLAIMS, kinds.PERSISTENT_VOLUMES, kinds.SECRETS, kinds.CONFIG_MAPS)
-#: The history does not keep the deletions of these for long, if they had an owner.
+#: The history does not keep the deletions of these kinds for long, if they had an owner.
 _SHORT_LIVED: Final = (kinds.PODS, kinds.REPLICA_SETS, kinds.CONTROLLER_REVISIONS, kinds.ENDPOINT_SLICES)
 _AUTOMANAGED_LABEL: Final = "kube-aggregator.kubernetes.io/automanaged"
 _OWNERS_WITHOUT_CONTROLLER: Final = ("ConfigMap", "Namespace", "Secret", "ServiceAccount")
@@ -64,7 +64,7 @@ _JOB_ENDS: Final = ("Complete", "Failed", "SuccessCriteriaMet", "FailureTarget")
 
 
 def rank(key: Key) -> int:
-    """The rank of an object's kind. Objects are created in this order, and deleted in the opposite one."""
+    """The rank of an object's kind. Objects are created in this order, and deleted in reverse order."""
     default = len(_FIRST) + (2 if key.is_a(*_LAST) else key.is_custom)
     return _RANKS.get((key.group, key.plural), default)
 
@@ -79,8 +79,10 @@ def is_automatic(key: Key, item: Object) -> bool:
 
 
 def is_made_anew(key: Key, item: Object) -> bool:
-    """Whether a controller is sure to make a new one. An operator is not: it may have recorded that its work is done,
-    and cannot make a record of the past again."""
+    """Whether a controller is sure to recreate an object.
+
+    An operator is not: it may have recorded that its work is done, and it cannot recreate a record of the past.
+    """
     owner = find_controller(owners_of(item)) or {}
     is_built_in = owner.get("apiVersion", "").rpartition("/")[0] in BUILT_IN_GROUPS
     return is_derived(key, item) and (is_built_in or key.is_a(*_SHORT_LIVED))
@@ -92,7 +94,10 @@ def is_replaceable(key: Key, item: Object) -> bool:
 
 
 def is_derived(key: Key, item: Object) -> bool:
-    """Whether a controller has made it from its owner. That does not hold for the data of a claim or a Secret."""
+    """Whether a controller has derived an object from its owner.
+
+    That does not hold for the data of a claim or a Secret.
+    """
     owner = find_controller(owners_of(item))
     if owner is None or (owner.get("apiVersion") == "v1" and owner.get("kind") in _OWNERS_WITHOUT_CONTROLLER):
         return False
@@ -107,7 +112,7 @@ def is_own_record(key: Key) -> bool:
 
 
 def is_default_account(key: Key) -> bool:
-    """A controller makes it anew at once, but without its user's settings."""
+    """Whether this is a default ServiceAccount. A controller recreates it at once, but without its user's settings."""
     return key.is_a(kinds.SERVICE_ACCOUNTS) and key.name == "default"
 
 
@@ -156,7 +161,9 @@ def new_body(key: Key, item: Object) -> tuple[Object, Note | None]:
 
 
 def without_taken_ports(key: Key, body: Object, causes: Iterable[Object]) -> tuple[Object, Note] | None:
-    """A Service without the address or the node ports that the server has refused; None if it has refused more."""
+    """A Service without the address or the node ports that the server has refused; None if the server has refused
+    anything else.
+    """
     spec = copy.deepcopy(body["spec"])
     lost: list[str] = []
     for cause in causes:
@@ -177,7 +184,10 @@ def without_taken_ports(key: Key, body: Object, causes: Iterable[Object]) -> tup
 
 
 def _drop_addresses(spec: Object, message: str) -> list[str]:
-    """Drop the second address if it is the refused one. It cannot be requested without the first."""
+    """Drop the second address if the server has refused it.
+
+    The second address cannot be requested without the first.
+    """
     first, *others = spec.get("clusterIPs") or [spec["clusterIP"]]
     if others and f"allocate IP {others[0]}:" in message:
         spec["clusterIPs"] = [first]

@@ -43,12 +43,12 @@ async def _live_records(client: HttpClient, release: Release, resource: Resource
 
 
 def _guard(plan: UndoPlan, release: Release, steps: Mapping[Record, Step], live: Sequence[Record] | None) -> None:
-    """The records of a release change together or not at all."""
+    """Guard the steps of one release. The records of a release change together or not at all."""
     hint = command("`helm history {} -n {}` lists the revisions for `helm rollback`", release.name, release.namespace)
     keys = [step.key for step in steps.values()]
     refused = {each.key for each in plan.refusals}
     results = {each.version: each for each in live or ()}
-    for record, step in steps.items():  # A deletion comes before the creation of its namesake.
+    for record, step in steps.items():  # A record is deleted before one of the same name is created.
         if step.action == "delete":
             results.pop(record.version, None)
         else:
@@ -74,7 +74,7 @@ def _guard(plan: UndoPlan, release: Release, steps: Mapping[Record, Step], live:
 
 
 def _problem(steps: Mapping[Record, Step], live: Sequence[Record] | None, results: Sequence[Record]) -> str:
-    """Why the records must stay as they are, or "". results: what they would be afterwards."""
+    """Why the records must stay as they are, or "". results: the records as they would be afterwards."""
     if live is None:
         return "you may not list its other records"
     newest = max(results, key=lambda each: each.version, default=None)

@@ -14,7 +14,7 @@ from knarr.undo.facts import Facts
 from knarr.undo.former_state import former_volume, known_keys
 from knarr.undo.objects import Key
 
-_CLOCK_SKEW_SECONDS: Final = 2  # More would confuse two deletions in a row.
+_CLOCK_SKEW_SECONDS: Final = 2  # A larger margin would confuse two deletions in a row.
 
 
 def restored_sources(facts: Facts, volume: str) -> list[Object]:
@@ -30,7 +30,10 @@ def restored_sources(facts: Facts, volume: str) -> list[Object]:
 
 
 def data_in_successor(facts: Facts, key: Key, former: Object) -> str:
-    """Words for what the live claim has of the former one's data. "" for other data, or if better data can be had."""
+    """Describe which of the former claim's data the live claim has.
+
+    "" for other data, or if better data can be restored.
+    """
     live = facts.live.get(key) or {}
     name, former_name = volumes.volume_key(live).name, volumes.volume_key(former).name
     volume, deleted = (facts.volumes or {}).get(name), former_volume(facts, former_name)
@@ -50,7 +53,8 @@ def data_in_successor(facts: Facts, key: Key, former: Object) -> str:
 def _is_from_deletion(facts: Facts, key: Key, former: Object, source: Object) -> bool:
     """Whether a restore's source is the former claim's data.
 
-    A task does not record which volume an entry of the bin was. It is that of the claim's last deletion before.
+    A task does not record which volume an entry of the bin was. So assume that it came from the claim's last deletion
+    before that time.
     """
     if (source.get("kind"), source.get("note"), source.get("claim")) != ("bin", "deleted", key.full_name):
         return False

@@ -23,7 +23,7 @@ LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 COUNTERS: Final = ("deployment.kubernetes.io/revision", "deprecated.daemonset.template.generation")
 _EDITABLE_METADATA: Final = ("labels", "annotations", "finalizers", "ownerReferences")
 #: The fields that identify the items of a list, by the list's name. Other lists of objects are merged by `name`.
-#: No fields means that the list is a set.
+#: An empty tuple means that the list is a set.
 _MERGE_KEYS: Final[dict[str, tuple[tuple[str, ...], ...]]] = {
     "finalizers": ((),),
     "hostAliases": (("ip",),),
@@ -107,7 +107,7 @@ def value_at(item: Any, path: Path) -> Any:
 
 
 def path_text(path: Path) -> str:
-    """Such as `spec.containers[web].image`."""
+    """A path as text, such as `spec.containers[web].image`."""
     parts = []
     for step in path:
         if isinstance(step, Item):
@@ -118,15 +118,20 @@ def path_text(path: Path) -> str:
 
 
 def _gate_for(template: Object | None, before: Object, live: Object) -> str | None:
-    """A gate belongs to one template, and its controller removes it. So it is no edit, and never a conflict."""
+    """The gate that belongs to a template, if any.
+
+    A gate belongs to one template, and its controller removes it. So it is no edit, and never a conflict.
+    """
     if template == at(live, "spec", "template"):
         return annotations_of(live).get(GATE)
     return current_gate(annotations_of(before), template)
 
 
 def _reverse_last_applied(before: str | None, after: str | None, live: str | None) -> str | None:
-    """The next client-side apply compares with this copy of the manifest, so the edit leaves it too. If a later apply
-    is in the way, that one's copy stays."""
+    """Take the edit out of the last applied configuration too, because the next client-side apply compares with it.
+
+    If a later apply conflicts, the annotation stays as that apply wrote it.
+    """
     if live == after:
         return before
     if before in (after, live) or before is None or after is None or live is None:
@@ -184,7 +189,10 @@ def _merge_objects(path: Path, before: Object, after: Object, live: Object, conf
 def _merge_lists(
     path: Path, before: list[Any], after: list[Any], live: list[Any], conflicts: list[Path]
 ) -> list[Any] | None:
-    """Merge lists item by item. Returns None if the items have no identity, or were put in another order twice."""
+    """Merge lists item by item.
+
+    Returns None if the items have no identity, or if both the edit and a later change reordered them.
+    """
     for fields in _MERGE_KEYS.get(str(path[-1]) if path else "", (("name",),)):
         old, new, current = (_by_identity(each, fields) for each in (before, after, live))
         if old is None or new is None or current is None:
@@ -211,7 +219,7 @@ def _by_identity(items: Sequence[Any], fields: tuple[str, ...]) -> dict[str, Any
 
 
 def _merge_order(before: list[str], after: list[str], live: list[str]) -> list[str] | None:
-    """The order of all items. One that comes back follows the item that it followed before."""
+    """The order of all items. An item that comes back follows the item that it followed before."""
     common = set(before) & set(after) & set(live)
     old, new, current = ([name for name in each if name in common] for each in (before, after, live))
     order = list(live)

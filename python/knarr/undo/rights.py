@@ -13,7 +13,7 @@ _ATTRIBUTES: Final = ("verb", "group", "resource", "subresource", "namespace", "
 
 
 class Rights:
-    """Remembers each answer."""
+    """Asks for the user's rights, and caches each answer."""
 
     def __init__(self, client: HttpClient) -> None:
         self._client = client

@@ -35,9 +35,9 @@ _REPLAN_SECONDS: Final = 10.0  # An awaited object may stay, for example because
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Request:
-    entry: str = ""  # by default, the user's own last one
+    entry: str = ""  # by default, the user's own last entry
     only: Key | None = None  # the one object to undo
-    namespace: str = ""  # in which the user's last entry has changed something
+    namespace: str = ""  # the namespace in which the user's last entry has changed something
     is_dry_run: bool = False
     is_partial: bool = False
     seconds: float  # the limit of each wait
@@ -108,8 +108,11 @@ def _is_only_shown(plan: UndoPlan, request: Request) -> bool:
 
 
 async def _confirmed_plan(client: HttpClient, history: History, only: Key | None, request: Request) -> _Checked:
-    """A person may take long to answer. So this plans again after each answer, until the plan is the one that was
-    shown. The entry is read again too, because its command may still have been running."""
+    """The plan that the user has confirmed.
+
+    A person may take long to answer, so this plans again after each answer, until the plan equals the one shown. The
+    entry is read again too, because its command may still have been running.
+    """
     checked = await _checked_plan(client, history, only, request)
     while checked.plan.steps and not _is_only_shown(checked.plan, request) and request.confirm is not None:
         request.confirm(checked.plan)

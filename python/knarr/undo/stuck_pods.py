@@ -41,7 +41,7 @@ async def free_stateful_sets(client: HttpClient, plan: UndoPlan) -> list[Note]:
 
 
 async def _await_observed(client: HttpClient, name: str, namespace: str) -> Object:
-    """Wait until a StatefulSet's spec is observed. Before that, its controller could create the same pod again."""
+    """Wait until a StatefulSet's spec is observed. Until then, its controller could create the same pod again."""
     client = client._patient()
     end = time.monotonic() + _OBSERVED_SECONDS_MAX
     while is_outdated(live := await client.get(kinds.STATEFUL_SETS, name, namespace)) and time.monotonic() < end:
@@ -68,7 +68,7 @@ async def delete_stuck_pods(client: HttpClient, stateful_set: Object) -> None:
 
 
 async def _holds_doomed_claim(client: HttpClient, pod: Object) -> bool:
-    """A claim that is being deleted goes with its last pod."""
+    """Whether a pod uses a claim that is being deleted. Such a claim would be lost with its last pod."""
     for volume in pod["spec"].get("volumes") or ():
         if name := at(volume, "persistentVolumeClaim", "claimName"):
             with suppress(NotFound):

@@ -49,7 +49,7 @@ async def list_by_key(client: HttpClient, resource: Resource, namespace: str, se
 
 
 async def read_surroundings(client: HttpClient, facts: Facts) -> list[Note]:
-    """Returns what the user may not check. Raises ApiError and UndoFailed."""
+    """Read the claims, limits and erasures. Returns what the user may not check. Raises ApiError and UndoFailed."""
     reader = _Reader(client, facts)
     effects = facts.effects()
     await reader.read_erasures(effects)
@@ -156,7 +156,7 @@ class _Reader:
             self._facts.add_changes(changes)
 
     async def read_claims(self, effects: Sequence[Effect]) -> list[Note]:
-        """The claims and the workloads beside each object that may start pods on a claim."""
+        """Read the claims and the workloads in the namespace of each object that may start pods on a claim."""
         facts = self._facts
         users = list(filter(may_need_data, effects))
         unchecked = []
@@ -171,7 +171,7 @@ class _Reader:
         for namespace in sorted(operated | (doomed if users else set())):
             for resource in WORKLOADS:
                 await self._read_kind(resource, namespace)
-        # An operator's writes to what it owns count as a controller's, which the lasting changes leave out.
+        # An operator's writes to what it owns count as controller writes, which the filter `lasting` leaves out.
         for key in (key for owned in operated_workloads(facts, users).values() for key in owned):
             place: Filters = {"group": key.group, "resource": key.plural, "namespace": key.namespace, "name": key.name}
             facts.add_changes(await self._changes(**place | {"include": "all"}))

@@ -1,7 +1,7 @@
 """Plans for claims and their data. Pure.
 
-A claim comes back with the name of its former volume. So nothing provisions an empty one, and its pods wait until a
-volume of that name exists: a retained one, one from the bin, or one from a backup.
+A claim comes back with the name of its former volume. So nothing provisions an empty volume, and the claim's pods wait
+until a volume of that name exists: retained, from the bin, or from a backup.
 """
 
 from __future__ import annotations
@@ -47,7 +47,10 @@ def goes_with_claim(volume: Object) -> bool:
 
 
 def plan_data(facts: Facts, plan: UndoPlan, claim: Effect) -> bool:
-    """Add what a deleted claim needs to get its data. Returns False if there is none, and it may have a new volume."""
+    """Add what a deleted claim needs to get its data.
+
+    Returns False if there is none, so that the claim may get a new volume.
+    """
     key, wanted = claim.key, volume_key(claim.before or {})
     live = facts.live.get(key)
     if not wanted.name or (live is not None and volume_key(live) != wanted):
@@ -81,7 +84,10 @@ def _was_used(volume: Object) -> bool:
 
 
 def _was_bound(facts: Facts, claim: Object) -> bool:
-    """Whether the deleted volume that a claim names was its own. It could name one of the namespace's last owner."""
+    """Whether the deleted volume that a claim names was its own.
+
+    A claim could name a volume of the namespace's previous owner.
+    """
     if at(claim, "status", "phase") not in ("Pending", "Lost"):
         return True
     owner = at(last_state(facts, volume_key(claim)), "spec", "claimRef", "uid")
@@ -144,7 +150,7 @@ def _plan_deleted_volume(facts: Facts, plan: UndoPlan, claim: Key, key: Key) -> 
 
 
 def _restore_entry(claim: Key, entry: str) -> str:
-    """entry: ID@NODE."""
+    """The command that restores an entry of the bin. entry: ID@NODE."""
     name, _, node = entry.partition("@")
     return command("knarr volume restore {} -n {} --from {}@{}", claim.name, claim.namespace, name, node)
 

@@ -11,7 +11,7 @@ from knarr.client.errors import ApiError
 from knarr.client.protocol import Resource
 from knarr.undo.plan import Step
 
-#: Kubernetes gives these failures no reason of their own, so only its words identify them.
+#: Kubernetes gives these failures no reason of their own, so only their messages identify them.
 _FAILURE: Final = re.compile(r"failed calling webhook|conversion webhook for")
 _SERVICE_URL: Final = re.compile(r"https://[^./]+\.(?P<namespace>[^./]+)\.svc\b")
 _SERVERS: Final = (kinds.DEPLOYMENTS, kinds.STATEFUL_SETS, kinds.DAEMON_SETS, kinds.REPLICA_SETS, kinds.PODS)
@@ -29,8 +29,9 @@ def is_webhook_starting(error: ApiError, steps: Sequence[Step], step: Step) -> b
 
 
 def with_webhook_first(error: ApiError, steps: list[Step], step: Step) -> list[Step]:
-    """The steps in an order in which the namespace of the failed webhook comes back before this step. In each
-    namespace the order stays, so that no pod starts without its claims and policies."""
+    """Reorder the steps so that the failed webhook's namespace comes back before this step. In each
+    namespace the order stays, so that no pod starts without its claims and policies.
+    """
     namespace = _webhook_namespace(error)
     position = _position(steps, step)
     rest = steps[position:]

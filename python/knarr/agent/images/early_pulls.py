@@ -43,8 +43,11 @@ class EarlyPulls:
         self._pulls: dict[tuple[str, str], _Pull] = {}
 
     async def report(self, namespace: str, body: bytes) -> list[dict[str, Any]]:
-        """A report for each of the body's `containers`. It also has the pod's pull `secrets`, and an `attempt` that
-        is the same in each repetition. Raises ValueError, LookupError."""
+        """A report for each of the body's `containers`.
+
+        The body also has the pod's pull `secrets`, and an `attempt` that is the same in each repetition of the request.
+        Raises ValueError, LookupError.
+        """
         request = json.loads(body)
         TENANT.set(namespace)
         tasks = [self._join(namespace, request["attempt"], each, request["secrets"]) for each in request["containers"]]

@@ -90,7 +90,7 @@ def _apply_whiteout(root: Path, parents: list[str], name: str) -> None:
 
 
 def _make_parents(root: Path, parts: list[str]) -> None:
-    """Create directories. One that is only implied replaces a file or link too, as in overlayfs."""
+    """Create directories. Even a directory that is only implied replaces a file or link too, as in overlayfs."""
     try:
         tree.make_directories(root, parts, DIRECTORY_MODE)
     except NotADirectoryError:

@@ -1,4 +1,4 @@
-"""Opens the runtime's image store. Its clients take memory, and many nodes never need them."""
+"""Opens the runtime's image store. The store's clients take memory, and many nodes never need them."""
 
 from __future__ import annotations
 

@@ -252,7 +252,8 @@ class Registries:
     def load(self, registry: str = "") -> None:
         """Read the file if it has changed, and write what the runtime needs. Raises AgentError.
 
-        registry: that of the next pull. Not every containerd has a default for registries, so each gets a copy of `*`.
+        registry: the registry of the next pull. Not every containerd has a default for registries, so each gets a copy
+        of `*`.
         """
         with self._loading:
             if registry not in self._others and k3s_registries.HOST.fullmatch(registry):

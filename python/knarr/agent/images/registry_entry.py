@@ -11,7 +11,7 @@ from .rewrites import Rewrite
 
 FILE_FIELDS = ("ca", "key", "cert")
 OTHERS = "*"
-"""The name of the entry for all registries that have none. It never has a login."""
+"""The name of the entry for all registries without their own. That entry never has a login."""
 
 
 @dataclass(frozen=True)
@@ -27,7 +27,7 @@ class Registry:
     insecure_skip_verify: bool = False
     identity_token: str = ""
     rewrites: tuple[Rewrite, ...] = ()  # rules that rename the repositories that the registry's mirrors are asked for
-    is_k3s: bool = False  # Then a mirror's path replaces /v2.
+    is_k3s: bool = False  # With k3s' format, a mirror's path replaces /v2.
 
     @property
     def files(self) -> dict[str, Path]:
@@ -52,7 +52,10 @@ def path_error(field: str, path: str, may_be_relative: bool = False) -> str:
 
 
 def client_certificate_error(cert: str, key: str, suffix: str = "") -> str:
-    """suffix: what follows `cert` and `key` in the names of the fields."""
+    """Why a client certificate and its key cannot be used.
+
+    suffix: what follows `cert` and `key` in the names of the fields.
+    """
     if not cert or not key:
         return (
             f"cert{suffix} and key{suffix} must be given together; they may name the same file" if cert or key else ""

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 NAME_SECONDS = (0.0, 0.01, 0.05, 0.2, 0.5, 1.0, 2.0, 4.0, 8.0, 16.0)
-"""The delays between looks for a new name, which the CRI learns from an event of containerd."""
+"""The delays between checks for a new name, which the CRI learns from an event of containerd."""
 
 
 class RewrittenPulls:

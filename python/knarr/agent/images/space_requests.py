@@ -38,13 +38,18 @@ REPEAT_SECONDS = 120.0
 """How often the node asks again during one shortage."""
 SHORTAGE_END_SECONDS = 30.0
 WAIT_FRACTION_MIN = 0.75
-"""Waiting ends when the free space falls below this part of what it was, because something is filling the disk."""
+"""Waiting ends when the free space falls below this fraction of its earlier value, because something is filling the
+disk.
+"""
 REQUEST_FRACTION_MIN = 0.01
 """The smallest request, as a fraction of the disk. A shortage of inodes does not say how many bytes have to go."""
 
 
 class SpaceRequests:
-    """measure(): the space on the images' disk. remove_garbage(): frees what can be pulled again."""
+    """Asks for space on the images' disk.
+
+    measure(): the space on the images' disk. remove_garbage(): frees what can be pulled again.
+    """
 
     def __init__(
         self,
@@ -73,7 +78,9 @@ class SpaceRequests:
         await self._tasks.close()
 
     def describe_unused(self) -> str:
-        """The size of the unused images that the masters have kept, or "" if there are none or it is outdated."""
+        """The size of the unused images that the masters have kept, or "" if there are none or the figure is
+        outdated.
+        """
         is_current = self._response.revision == self._images.revision
         return format_bytes(self._response.size) if is_current and self._response.size else ""
 
@@ -104,7 +111,10 @@ class SpaceRequests:
             self._ended_revision = self._images.revision
 
     async def _request_removal(self) -> bool:
-        """Ask for loaded images to be removed. Returns whether the list has changed, once this node has followed it."""
+        """Ask for loaded images to be removed.
+
+        Returns whether the list has changed, after this node has applied the change.
+        """
         disk = self._measure()
         size = max(bytes_above_low_mark(disk), math.ceil(disk.capacity * REQUEST_FRACTION_MIN))
         request = SpaceRequest(size, self._images.revision)

@@ -5,8 +5,9 @@
     freeze the pods, read what has changed, thaw them. In time?  yes                    frozen
     read them once more while the pods run                                              live
 
-Each pass makes a snapshot whose tag says what it hopes to be. The master keeps them in memory, and stores only those
-that the result names. So a repository never has a snapshot with a wrong tag, and a crash leaves none behind.
+Each pass makes a snapshot whose tag names the consistency that the pass aims for. The master keeps the snapshots in
+memory, and stores only those that the result names. So a repository never has a snapshot with a wrong tag, and a crash
+leaves none behind.
 """
 
 from __future__ import annotations
@@ -87,7 +88,7 @@ class VolumeBackup:
         limit = min(map(pod_options.freeze_limit, users), default=0.0)
         if hooked := list(filter(pod_options.has_hook, users)):
             self._job.report("running the hook")
-            self._as_of = time.time()  # A dump has the state of its start.
+            self._as_of = time.time()  # A dump has the data as of its start.
             for worker in hooked:
                 await pod_options.run_hook(self._node.runtime, worker)
             return self._result("hook", (await self._read_live("hook"))[0])
@@ -153,7 +154,7 @@ class VolumeBackup:
     async def _read_frozen(self, limit: float) -> dict[str, str]:
         """Start restic for all volumes, and freeze the pods only when each is about to read."""
         if not limit:
-            raise _NotFrozen("")  # The pod has asked for that.
+            raise _NotFrozen("")  # The pod has asked not to be frozen.
         all_ready = asyncio.Barrier(len(self._sources) + 1)
         may_read = asyncio.Event()
 

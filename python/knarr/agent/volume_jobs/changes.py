@@ -1,8 +1,8 @@
 """Finds out whether a volume has changed while it was read, and makes sure that the next pass reads those files again.
 
 restic and rsync skip a file whose times are as they last saw them. But a write through mmap changes the times only if
-its page was clean, and a write in the same clock tick as the last one does not change them either. So a copy begins
-with a sync, which cleans all pages, and treats every file that was written after that as changed.
+its page was clean, and a write in the same clock tick as the previous write does not change them either. So a copy
+begins with a sync, which cleans all pages, and treats every file that was written after that as changed.
 
 A pod may change the tree meanwhile. Everything here blocks, and raises OSError.
 """
@@ -92,7 +92,10 @@ def _change_hash(status: os.stat_result) -> int:
 
 
 def _set_access_time(entry: tree.Entry) -> None:
-    """This renews the change time. Python's `utime` would also write the modification time, in a race with the pod."""
+    """Set the access time, which renews the change time.
+
+    Python's `utime` would also write the modification time, in a race with the pod.
+    """
     times = (ctypes.c_long * 4)(0, _UTIME_NOW, 0, _UTIME_OMIT)
     with suppress(FileNotFoundError), tree.open_nofollow(entry.name, entry.parent) as descriptor:
         if stat.S_ISREG(os.fstat(descriptor).st_mode):

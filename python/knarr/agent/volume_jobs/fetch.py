@@ -79,7 +79,8 @@ async def _run_restic(node: Node, job: Job[messages.FetchRequest], target: Path,
     try:
         async with job.local_port("repository") as port:
             program = restic.Restic(port, request["token"], request["password"], node.restic_cache)
-            # Without a lock, a full or read-only target can be restored from. The cache could hide or keep damage.
+            # Without a lock, the restore also works from a full or read-only target. The cache could hide or keep
+            # damage.
             arguments = ["restore", "--no-lock", "--no-cache", *(["--sparse"] if sparse else []), f"--target={target}"]
             ended = await program.run([*arguments, request["snapshot"]], on_error=on_error)
     finally:

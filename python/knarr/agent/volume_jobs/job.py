@@ -25,7 +25,7 @@ _ACCEPTED: Final = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\n
 
 Request = TypeVar("Request", covariant=True)
 Gate = Callable[[bytes], Awaitable[None]]
-"""Gets each piece that a local program sends, and may delay it."""
+"""Gets each chunk of data that a local program sends, and may delay it."""
 
 
 class JobError(Exception):
@@ -48,7 +48,7 @@ class Job(Generic[Request]):
             self.messages.put_nowait({"progress": progress})
 
     async def open_channel(self, key: str) -> socket.socket:
-        """Ask the master for a connection to what it calls `key`."""
+        """Ask the master for a connection to the endpoint `key`."""
         loop, secret = asyncio.get_running_loop(), secrets.token_hex(16)
         with _listen() as listener:
             self._channel_urls[secret] = f"http://127.0.0.1:{listener.getsockname()[1]}/{secret}"

@@ -113,7 +113,7 @@ class VolumeJobs:
 def _for_terminal(message: str) -> str:
     """A message that is safe to print.
 
-    A message may have a pod's output or file names. A long one loses its middle, because the reason is last.
+    A message may have a pod's output or file names. A long message loses its middle, because the reason is last.
     """
     if len(message) > MESSAGE_CHARACTERS_MAX:
         message = f"{message[: MESSAGE_CHARACTERS_MAX // 2]} ... {message[-MESSAGE_CHARACTERS_MAX // 2 :]}"

@@ -58,7 +58,7 @@ class Disks(TypedDict):
 
 
 class Message(TypedDict, total=False):
-    """A line of a job's response. An empty one only shows that the job still runs."""
+    """A line of a job's response. An empty line only shows that the job still runs."""
 
     progress: str
     connect: str  # the secret of a channel
@@ -127,7 +127,7 @@ class BackdatedRequest(TypedDict):
 
 class BackdatedTimes(TypedDict, total=False):
     times: list[int]
-    earliest: int  # in place of too many `times`
+    earliest: int  # replaces `times` if those are too many
 
 
 class SendRequest(TypedDict):

@@ -55,7 +55,10 @@ class Node:
 
     @asynccontextmanager
     async def renewing(self, names: Iterable[str], purpose: str) -> AsyncIterator[None]:
-        """Hold volumes or entries of the bin for as long as a job runs. The holds then lapse, unless it ends them."""
+        """Hold volumes or entries of the bin for as long as a job runs.
+
+        The holds then lapse, unless the job ends them.
+        """
         held = list(names)
 
         def renew() -> None:
@@ -85,8 +88,8 @@ class Node:
     def require_room(self, directory: Path, needed: int, claim: str, is_checked: bool) -> None:
         """Raises JobError unless this many more bytes fit. Blocks.
 
-        is_checked: whether the master knows what the bin would lose. One of release 0.5 does not, so its copy may cost
-        nothing: no entry, and not the data that it replaces.
+        is_checked: whether the master knows what the bin would lose. A master of release 0.5 does not, so its copy must
+        not push out any entry, or the data that it replaces.
         """
         disk = self.measure(directory)
         space = disk["space"]

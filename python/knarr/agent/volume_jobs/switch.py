@@ -75,7 +75,10 @@ async def install(node: Node, job: Job[messages.InstallRequest]) -> messages.Ins
 
 
 async def purge(node: Node, job: Job[messages.PurgeRequest]) -> messages.PurgeResult:
-    """Delete `entries` of the bin. With `own`, they are the caller's copies, which its holds do not protect."""
+    """Delete `entries` of the bin.
+
+    With `own`, they are the caller's copies, which the caller's holds do not protect.
+    """
     volumes = node.volumes
     purged = []
     for entry_id in job.request["entries"]:

@@ -1,7 +1,7 @@
 """Copies a volume, or an entry of the bin, from one node into the bin of another, with rsync.
 
 The sending node runs rsync's daemon on a channel, read-only and confined to that directory. The master joins that
-channel to one of the receiving node.
+channel to a channel of the receiving node.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ _AS_ROOT: Final = "use chroot = yes\nuid = 0\ngid = 0\n"
 
 
 async def prepare(node: Node, job: Job[messages.PrepareRequest]) -> messages.Measurement:
-    """Measure the `source` of a transfer. Files that are written after the returned `since` need a second look."""
+    """Measure the `source` of a transfer. Files that are written after the returned `since` must be compared again."""
     _require_rsync(node)
     directory = await node.directory_of(job.request["source"])
     since = await in_disk_thread(partial(changes.sync, directory))
@@ -59,8 +59,10 @@ async def prepare(node: Node, job: Job[messages.PrepareRequest]) -> messages.Mea
 
 
 async def find_backdated(node: Node, job: Job[messages.BackdatedRequest]) -> messages.BackdatedTimes:
-    """The `times` by which a copy's files may pass for current ones although `source` has changed after `since`. If
-    there are too many to list, all from the `earliest` on count."""
+    """Find the files that changed in `source` after `since`, but whose modification times are older.
+
+    Returns those `times`. If there are too many to list, every time from `earliest` on is suspect.
+    """
     request = job.request
     directory = await node.directory_of(request["source"])
     async with node.renewing(request["held"], "moved"):

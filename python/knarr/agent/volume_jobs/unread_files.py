@@ -31,7 +31,7 @@ class UnreadFiles:
         self.count = 0
 
     def add(self, line: str) -> None:
-        """Takes each line of standard error."""
+        """Add a line of restic's standard error."""
         try:
             report = json.loads(line)
             if report["message_type"] != "error":

@@ -1,8 +1,8 @@
 """`Access`: which part of the history one user may read.
 
 Reading needs two rights: `get` on history.knarr.dev, and the right to read the object. If either comes only from a
-namespace, it reaches back only to the creation of that Namespace, because an earlier one of the same name may have had
-another owner. In a tenant's namespace, it reaches back only to the hand-over.
+namespace, it reaches back only to the creation of that Namespace, because an earlier Namespace of the same name may
+have had another owner. In a tenant's namespace, it reaches back only to the hand-over.
 """
 
 from __future__ import annotations
@@ -61,7 +61,10 @@ class Access:
         self.is_allowed = functools.cache(sources.is_allowed)
 
     def first_revision(self, home: str, *rights: Right) -> int | None:
-        """The oldest revision of a namespace's history that is open to these rights. None if the user lacks one."""
+        """The oldest revision of a namespace's history that is open to these rights.
+
+        None if the user lacks one of the rights.
+        """
         rights = (READ_HISTORY, *rights)
         if all(self.is_allowed(right, "") for right in rights):
             return 0
@@ -97,7 +100,7 @@ class Access:
         return self._reaches(change)
 
     def visible_gaps(self, gaps: Iterable[Object], home: str | None) -> list[Object]:
-        """The gaps that concern a namespace, or with None any that the user may read."""
+        """The gaps that concern a namespace, or for None, all gaps that the user may read."""
         visible = []
         for gap in gaps:
             if None not in (home, gap["namespace"]) and gap["namespace"] != home:

@@ -1,9 +1,9 @@
 """`Filler`: copies what a master's history lacks from the other masters.
 
-It lacks its gaps, and the time before it began. A round asks each other master for all of that. The next round comes
-when more is missing or the masters change, and, with a growing delay, as long as a master has not answered or a gap
-remains. Asking again helps, because the other master may still be copying. Also, its history ends at its last recorded
-change, so it covers a range of mere heartbeats only after the next change.
+A history lacks its gaps, and the time before it began. A round asks each other master for all of that. The next round
+comes when more is missing or the masters change, and, with a growing delay, as long as a master has not answered or a
+gap remains. Asking again helps, because the other master may still be copying. Also, its history ends at its last
+recorded change, so it covers a range of mere heartbeats only after the next change.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ if TYPE_CHECKING:
 
 log = logging.getLogger("knarr.apiserver")
 
-# The time between two looks for gaps doubles from the first to the second. Most gaps appear right after the start.
+# The time between two checks for gaps doubles from this minimum up to the maximum. Most gaps appear right after the
+# start.
 LOOK_SECONDS_MIN: Final = 0.25
 LOOK_SECONDS_MAX: Final = 10.0
 RETRY_SECONDS_MIN: Final = 1.0
@@ -32,7 +33,7 @@ WARNING_SECONDS: Final = 60.0  # A master that fails for about this long is logg
 
 class Retry(NamedTuple):
     due: float = 0.0
-    delay: float = RETRY_SECONDS_MIN  # After the next failure.
+    delay: float = RETRY_SECONDS_MIN  # The delay after the next failure.
 
     def postponed(self, now: float) -> Retry:
         return Retry(now + self.delay, min(2 * self.delay, RETRY_SECONDS_MAX))
@@ -50,7 +51,10 @@ Fetch = Callable[[str, Range], bytes]
 
 
 def gaps_of(state: Object) -> list[Range]:
-    """The gaps, newest first. Those of one namespace are left out: they were made to stay within the size limit."""
+    """The gaps, newest first.
+
+    The gaps of a single namespace are left out: they were made to stay within the size limit.
+    """
     return sorted((Range(gap["after"], gap["upto"]) for gap in state["gaps"] if gap["namespace"] is None), reverse=True)
 
 
@@ -78,7 +82,7 @@ class Filler:
         self._known_peers: set[str] = set()
         self._known_gaps: set[int] = set()  # The last revision of each missing range.
         self._unanswered: dict[str, Retry] = {}
-        self._next_round = Retry()  # For the gaps that remain.
+        self._next_round = Retry()  # The retry for the gaps that remain.
         self._filling = threading.Lock()
         self._stopped = threading.Event()
         self.is_copying = False

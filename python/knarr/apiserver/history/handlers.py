@@ -52,7 +52,7 @@ def read_past(context: RouteContext, request: Request, target: past.Target) -> R
         if moment.revision < first:
             raise _too_early(target.home, access.start(target.home))
         response = _read_objects(history, request, target, moment)
-    state = history.state()  # After the read, which may have found damage.
+    state = history.state()  # Read the state last, because the read may have found damage.
     warnings = inexactness(state, access.visible_gaps(state["gaps"], target.home or None), moment.revision, is_stale)
     if (target.group, target.resource) == SECRETS:
         warnings.append("the values of Secrets are blank in the past")
@@ -111,7 +111,10 @@ def erase(context: RouteContext, request: Request) -> Response:
 
 
 def _require_known(history: _core.History, group: str, resource: str, namespace: str, name: str) -> None:
-    """Raises StatusError (404), so that a mistyped name does not count as erased. In a gap, another master may know."""
+    """Raises StatusError (404) for an unknown object, so that a mistyped name does not count as erased.
+
+    If this history has a gap, another master may know the object.
+    """
     before = 0
     while True:
         found, before = history.changes(
@@ -165,7 +168,10 @@ def _start(context: RouteContext, history: _core.History, user: User, namespace:
 
 
 def _versions(history: _core.History, live: Object, creation: Start) -> list[tuple[Start, Object]]:
-    """The known versions of a Namespace, oldest first. One whose write is not recorded has the time of the creation."""
+    """The known versions of a Namespace, oldest first.
+
+    A version whose write is not recorded gets the time of the creation.
+    """
     versions = {resource_version_of(live): live}
     times: dict[int, float] = {}
     before = 0

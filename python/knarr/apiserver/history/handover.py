@@ -1,7 +1,7 @@
 """Finds when a namespace was handed to a tenant, from the versions of its Namespace. No I/O.
 
-The limit is not stored, so it also holds for a tenant that came from a manifest or from an undo. If the history lacks
-the hand-over itself, the oldest known version that names the tenant counts, which is never earlier.
+The time is derived and not stored, so this also works for a tenant that came from a manifest or from an undo. If the
+history lacks the hand-over itself, the oldest known version that names the tenant counts, which is never earlier.
 """
 
 from __future__ import annotations
@@ -17,13 +17,16 @@ from knarr.kits.objects import Object, annotations_of
 Subject = tuple[str, str]  # `users` or `groups`, and a name
 
 _ANYBODY: Final = ("", "")  # Every tenant's Namespace has this subject, also when it names nobody.
-# A later tenant can act as any ServiceAccount, so these get no earlier start.
+# A later tenant can act as any ServiceAccount, so a ServiceAccount gets no earlier start than the latest tenant.
 _ACCOUNTS: Final = "system:serviceaccount"
 
 
 def find_handover(versions: Iterable[tuple[Start, Object]], user: str, groups: Iterable[str]) -> Start | None:
-    """The last time that this user became a tenant. For anybody else, whom a tenant may have given a role, it is the
-    last time that somebody did. None if the namespace never had a tenant. versions: oldest first."""
+    """When this user last became a tenant of the namespace; None if it never had a tenant.
+
+    Any other user may have got a role from a tenant, and gets the last time that anybody became one.
+    versions: oldest first.
+    """
     added: dict[Subject, Start] = {}
     latest = None
     for start, namespace in versions:

@@ -87,7 +87,7 @@ class HistoryKeeper:
         return history
 
     def look(self) -> None:
-        """Once there are other masters, begin to copy from them what this one lacks. Call this every few seconds."""
+        """Once there are other masters, begin to copy from them what this master lacks. Call this every few seconds."""
         if self._history is None or self._filler is not None or not self._peers():
             return
         from knarr.apiserver.history.filling import Filler

@@ -48,7 +48,7 @@ def read_page(
 
 
 def _narrowed(access: Access, query: Query) -> Query:
-    """The query without what the user cannot see anyway. Raises StatusError (403) if that is everything."""
+    """The query without what the user cannot see anyway. Raises StatusError (403) if nothing is left."""
     if query.home is not None:
         return replace(query, after=max(query.after, access.require(query.home) - 1))
     if access.is_allowed(READ_HISTORY, ""):
@@ -61,7 +61,7 @@ def _narrowed(access: Access, query: Query) -> Query:
 
 
 def _scan(history: _core.History, access: Access, query: Query, clock: Callable[[], float]) -> Page:
-    """Skip what the user may not read, so that `next` does not tell whether there is any."""
+    """Scan the changes. Those that the user may not read are skipped, so that `next` does not reveal them."""
     page, size, before = Page(), 0, query.before
     deadline = clock() + SCAN_SECONDS_MAX
     while True:

@@ -20,7 +20,7 @@ _NAMESPACE_SUBRESOURCES: Final = ("status", "finalize")
 
 
 class Target(NamedTuple):
-    """An object, or without a name a list."""
+    """An object, or a list if there is no name."""
 
     group: str
     version: str
@@ -85,7 +85,10 @@ def check_kind(target: Target, kinds: Iterable[Object]) -> None:
 
 
 def find_moment(history: _core.History, when: str, now: float, is_stale: bool) -> Moment:
-    """when: a time or a revision. Raises StatusError (400, 503)."""
+    """Find the revision for `when`.
+
+    when: a time or a revision. Raises StatusError (400, 503).
+    """
     state = history.state()
     begins = state["begins"]
     too_early = f"the history begins at {format_time(begins['time'] + 1)}"  # Rounded up, so that this time works.

@@ -13,7 +13,7 @@ from knarr.kits import clock
 
 SECONDS_MAX: Final = 120.0  # A piece has a few megabytes, and the link may be slow.
 _ERROR_LENGTH_MAX: Final = 300
-_CREDENTIALS: Final = ("ca.crt", "admin.crt", "admin.key")  # As for all requests between masters.
+_CREDENTIALS: Final = ("ca.crt", "admin.crt", "admin.key")  # The same as for all requests between masters.
 
 
 def fetch_piece(store: _core.Store, pki_dir: str, keep_seconds: int, address: str, missing: tuple[int, int]) -> bytes:

@@ -19,7 +19,10 @@ def hide_values(before: Object | None, after: Object | None) -> None:
 
 
 def blank_values(document: Object) -> None:
-    """Empty the values in a Secret, a list or a Table. Unlike a mark, that is valid base64, which clients decode."""
+    """Empty the values in a Secret, a list or a Table.
+
+    Unlike a mark, an empty value is valid base64, which clients decode.
+    """
     rows = (row.get("object") for row in document.get("rows") or ())
     for secret in (document, *(document.get("items") or ()), *rows):
         data, annotations = _value_maps(secret)

@@ -19,7 +19,7 @@ WAIT_SECONDS_MAX: Final = 30.0
 
 
 class Turns:
-    """Each user reads one at a time, so nobody can take all turns. Administrators never wait."""
+    """Each user gets one turn at a time, so nobody can take all turns. Administrators never wait."""
 
     def __init__(self, wait_seconds: float = WAIT_SECONDS_MAX) -> None:
         self._wait_seconds = wait_seconds

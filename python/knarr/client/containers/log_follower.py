@@ -32,7 +32,7 @@ from knarr.kits.objects import at, has_ended
 _STATUS_SECONDS: Final = 5.0
 #: Any other reason for waiting is a failure, such as a missing image.
 _STARTING: Final = (None, "ContainerCreating", "PodInitializing")
-#: Stands for a run that the node has replaced, although the status does not say so yet.
+#: A marker for a run that the node has replaced, although the status does not say so yet.
 _REPLACED: Final = "replaced"
 _STATUS_LISTS: Final = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
 
@@ -113,13 +113,16 @@ class LogFollower:
             yield self._format([self._unfinished])
 
     def _may_recover(self, error: ApiError) -> bool:
-        """A node rejects requests while it restarts, while it rotates the log, and until a container can start."""
+        """Whether a retry may work.
+
+        A node rejects requests while it restarts, while it rotates the log, and until a container can start.
+        """
         if isinstance(error, NotFound | BadRequest):
             return bool(self._run) or not self._has_run_ended()
         return is_outage(error)
 
     def _with_cause(self, error: ApiError) -> ApiError:
-        """The node only says that a container is waiting to start. The pod's status says why."""
+        """Add the cause from the pod's status to an error. The node only says that a container is waiting to start."""
         if not isinstance(error, BadRequest) or self._run or self._request.previous:
             return error
         cause = at(self._status(), "state", "waiting", "message")
@@ -146,7 +149,10 @@ class LogFollower:
             yield chunk
 
     async def _catch_up(self) -> AsyncGenerator[bytes, None]:
-        """Read from the position to the present end. The status can be late, so the line decides which run it is."""
+        """Read from the position to the present end.
+
+        The status can be late, so the last line read identifies the run.
+        """
         expected = self._is_previous()
         has_newer = False
         for previous in (expected, not expected):
@@ -188,7 +194,7 @@ class LogFollower:
                     self._unfinished = b""
                     yield self._format([*new, b""])
                 if follow and self._position.is_ahead and self._position.has_newer:
-                    return  # This is another file. `_catch_up` looks for the right one.
+                    return  # The response is from another log file. `_catch_up` looks for the right one.
         self._was_closed |= follow
         if not self._position.is_ahead and stamp_of(bytes(unfinished[:40])):
             self._unfinished = bytes(unfinished)
@@ -237,7 +243,7 @@ class LogFollower:
         return at(self._status(), "lastState", "terminated", "containerID") or ""
 
     def _current_run(self) -> str:
-        """The container whose log the node serves. During a back-off, that is the one that has exited."""
+        """The container whose log the node serves. During a back-off, that is the container that has exited."""
         status = self._status()
         if at(status, "state", "running") is not None:
             return status.get("containerID") or ""

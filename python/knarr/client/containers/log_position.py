@@ -17,7 +17,10 @@ _DISORDER_NANOSECONDS: Final = 2 * 10**9
 
 
 def stamp_of(line: bytes) -> bytes:
-    """A line's timestamp, or b"". kubelet has none for its own errors, and for the rest of a line cut by `since`."""
+    """A line's timestamp, or b"".
+
+    kubelet adds no timestamp to its own errors, or to the rest of a line cut by `since`.
+    """
     stamp = line[: line.find(b" ", 0, 40) + 1][:-1]
     return stamp if stamp[10:11] == b"T" and stamp[:4].isdigit() else b""
 
@@ -61,7 +64,10 @@ class LogPosition:
         return format_time((_time_of(self._stamp) - _DISORDER_NANOSECONDS) // 10**9) if self._stamp else ""
 
     def forget_line(self) -> None:
-        """Forget the last line, which the log no longer has. Continue with the first one that has a later timestamp."""
+        """Forget the last line, which the log no longer has.
+
+        Continue with the first line that has a later timestamp.
+        """
         self._line = b""
         self._counts.clear()
 

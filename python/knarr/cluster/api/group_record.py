@@ -1,7 +1,7 @@
 """What a host knows about its group of masters, kept outside of the store
 (docs/maintainers/decisions/0028-group-record.md).
 
-Every recovery and restore starts a new group under the same CA. The record names the latest one that this host has
+Every recovery and restore starts a new group under the same CA. The record names the latest group that this host has
 belonged to, and on a master its store's applied index. The store's directory has a label with its own group, so that
 either of the two can be lost or rolled back.
 
@@ -95,7 +95,7 @@ def read(config: Config) -> GroupRecord | None:
 
 
 def _with_progress(config: Config, record: GroupRecord) -> GroupRecord:
-    """Add the noted progress, unless it is missing, damaged, or that of another member or group."""
+    """Add the noted progress, unless it is missing, damaged, or from another member or group."""
     try:
         line = config.paths.progress.read_bytes()
         later = dataclasses.replace(record, applied=int(line.partition(b" ")[0]))
@@ -129,7 +129,7 @@ def write(config: Config, record: GroupRecord) -> None:
 
 
 def write_progress(config: Config, record: GroupRecord) -> None:
-    """Save only the applied index. That survives the process, but not always a power cut. Raises OSError."""
+    """Save only the applied index. The write survives the process, but not always a power cut. Raises OSError."""
     with open(os.open(config.paths.progress, os.O_WRONLY | os.O_CREAT, 0o600), "wb") as file:
         file.write(_progress_line(record))
 

@@ -53,7 +53,8 @@ def _probe(config: Config, address: str) -> State:
 def describe_loss(others: Mapping[str, State]) -> str:
     """Describe the loss of this master's vote.
 
-    others: the other masters that vote. "" if they are a majority, or if there is none even with this one.
+    others: the other masters that vote. Returns "" if they are a majority, or if there is no majority even with this
+    master.
     """
     needed = (len(others) + 1) // 2 + 1
     states = list(others.values())

@@ -121,8 +121,11 @@ class Bucket:
                 self._put(url.key, content)
 
     def _put(self, key: str, content: bytes | Path, **options: Any) -> None:
-        """A bucket with Object Lock refuses an upload without a checksum. Some servers do not know checksums, so one
-        is sent only after such a refusal."""
+        """Upload content.
+
+        A bucket with Object Lock refuses an upload without a checksum. Some servers do not know checksums, so a
+        checksum is sent only after such a refusal.
+        """
         from obstore.exceptions import BaseError
 
         if not self._needs_checksum:
@@ -164,8 +167,10 @@ class Bucket:
 
 
 def summarize_error(text: str) -> str:
-    """One line from an error of the library. Of a response it takes only the status and the error code, because servers
-    repeat the request's headers there."""
+    """One line from an error of the library.
+
+    From a response it takes only the status and the error code, because servers repeat the request's headers there.
+    """
     summary, _, details = text.partition("\n\nDebug source:")
     if status := re.search(r"status code: (\d{3}[A-Za-z ]*)", summary):
         code = re.search(r"<Code>(\w+)</Code>", summary)

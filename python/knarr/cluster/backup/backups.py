@@ -68,7 +68,7 @@ def _save_fallback(config: Config) -> Backup | None:
 
 
 def _expire_fallbacks(config: Config) -> None:
-    """Delete the fallbacks that `snapshot-retention` later backups have followed. Raises OSError."""
+    """Delete each fallback that has `snapshot-retention` newer backups. Raises OSError."""
     if not config.paths.fallback_state.exists():
         return
     fallbacks = _resolve_pending_backup(backup_state.read(config, fallback=True)).backups
@@ -171,6 +171,6 @@ def _unused_backup_path(
 
 
 def cluster_id_in_name(path: str) -> str:
-    """The cluster's id in the name of a backup; "" for other files, and those of releases up to 0.4."""
+    """The cluster's id in the name of a backup; "" for other files, and for backups of releases up to 0.4."""
     found = re.search(rf"[0-9]Z-({identity.PATTERN})(_[0-9]+)?\.tar(\.age)?$", path)
     return found[1] if found else ""

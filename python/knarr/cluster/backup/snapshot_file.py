@@ -41,7 +41,7 @@ class About(TypedDict):
     masters: NotRequired[list[str]]
     settings: dict[str, Any]
     noLeader: NotRequired[bool]  # The snapshot may lack recent writes.
-    checksums: NotRequired[bool]  # only in the file
+    checksums: NotRequired[bool]  # This key is only in the file.
     bytes: NotRequired[int]  # the size of the store's data; only after reading
 
 
@@ -52,7 +52,7 @@ class SnapshotContents:
 
     @property
     def cluster_id(self) -> str:
-        """The id of the saved cluster. The description's `cluster` is only that of its group of masters."""
+        """The id of the saved cluster. The description's `cluster` identifies only its group of masters."""
         return self.about["settings"].get("cluster_id") or identity.id_of_authority(self.files["pki/ca.crt"])
 
 

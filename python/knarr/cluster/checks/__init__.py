@@ -1,7 +1,7 @@
 """`knarr check`: probes this host, and names each problem with its fix. No check changes a setting of the host.
 
-A check is a function of the settings and the host that yields results. `select_checks` has those of what a host needs
-to start. The command takes these and the others from the list of sources (cluster/status/sources.py).
+A check is a function of the settings and the host that yields results. `select_checks` has the checks that a host needs
+to start. The command takes all checks from the list of sources (cluster/status/sources.py).
 """
 
 from __future__ import annotations
@@ -34,8 +34,11 @@ def check_root(_config: Config, _host: Host) -> Iterable[Result]:
 
 
 def select_checks(config: Config, starting: bool) -> dict[str, Check]:
-    """The checks for these settings, by name. `starting` omits those that the agent is about to make itself,
-    and those of programs that the settings do not need."""
+    """The checks for these settings, by name.
+
+    `starting` omits the checks that the agent is about to make itself, and the checks of programs that the settings do
+    not need.
+    """
     always: dict[str, Check] = {
         "system": kernel.check_system,
         "address": network.check_node_address,
@@ -79,8 +82,10 @@ def select_checks(config: Config, starting: bool) -> dict[str, Check]:
 
 
 def run(config: Config, selected: Mapping[str, Check], starting: bool = False) -> list[tuple[str, Result]]:
-    """The results of the checks, each with its check's name. A check that cannot be made is an error, but stops no
-    start."""
+    """The results of the checks, each with its check's name.
+
+    A check that cannot be made is an error, but does not prevent a start.
+    """
     results: list[tuple[str, Result]] = []
     for name, check in selected.items():
         try:
@@ -105,10 +110,10 @@ def _run_for_start(config: Config) -> list[tuple[str, Result]]:
 
 
 def require_checks_pass(config: Config, say: Callable[[str], None]) -> None:
-    """Report the problems before a start. Raises one Refusal with all that stop it.
+    """Report the problems before a start. Raises one Refusal with all problems that prevent it.
 
-    A host that has run before is stopped only by fatal errors, and by those that changed settings cause: a cluster that
-    partly works is better than none.
+    A host that has run before is stopped only by fatal errors, and by errors that changed settings cause: a cluster
+    that partly works is better than none.
     """
     results = _run_for_start(config)
     tolerated = []

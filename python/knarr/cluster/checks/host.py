@@ -44,7 +44,10 @@ class Host:
         return user_namespace.is_in_user_namespace(self.path(user_namespace.ID_MAP))
 
     def release(self, key: str) -> str:
-        """A value of os-release(5); "" if it is unknown. It only words messages, so it fails no check."""
+        """A value of os-release(5); "" if it is unknown.
+
+        The value is only used in messages, so no check fails without it.
+        """
         try:
             text = self.read("/etc/os-release") or self.read("/usr/lib/os-release")
         except OSError:

@@ -30,7 +30,7 @@ def check_settings(config: Config, _host: Host) -> Iterator[Result]:
 
 
 def check_cluster(config: Config, _host: Host) -> Iterator[Result]:
-    """Check the ranges of the running cluster, or else those of the settings. Raises ApiError, Refusal."""
+    """Check the ranges of the running cluster, or else the configured ranges. Raises ApiError, Refusal."""
     stored = read_ranges(load(config.data_dir)) if role_process(config, "agent") else Ipv6Ranges()
     ranges = stored if stored.pods else configured_ranges(config)
     yield from check_ranges(config, ranges)
@@ -96,7 +96,7 @@ def check_table(ranges: Ipv6Ranges, table: str, rules: str) -> Iterator[Result]:
 
 
 def _unmentioned(ranges: Ipv6Ranges, rules: str) -> list[IPv6Network]:
-    """The pod ranges that the rules name neither by a network nor by the bridge."""
+    """The pod ranges that the rules do not mention, either as a network or through the bridge."""
     if AgentConfig.bridge in rules:
         return []
     named = list(networks(re.findall(r"[0-9a-f]*:[0-9a-f:]+/\d+", rules)))

@@ -19,7 +19,7 @@ def check_running_node(config: Config, _host: Host) -> Iterator[Result]:
     """Raises OSError if the Node cannot be read."""
     if not role_process(config, "agent"):
         return
-    running = load(config.data_dir)  # The settings under test may have another name or port.
+    running = load(config.data_dir)  # The settings being checked may have another name or port.
     body, failure = admin_client.probe(running, NODES.path("", running.node_name))
     if body is None:
         raise OSError(failure)

@@ -20,7 +20,7 @@ def ok(message: str) -> Result:
 
 
 def warning(message: str, fix: str) -> Result:
-    """A problem that may break a feature, but stops no start."""
+    """A problem that may break a feature, but does not prevent a start."""
     return Result("warning", message, fix)
 
 

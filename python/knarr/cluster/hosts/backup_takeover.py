@@ -21,8 +21,12 @@ from knarr.kits.text.wording import command, format_names, printable
 
 
 def settings_for(config: Config, lost: str, entries: Mapping[str, str], given: Mapping[str, Any]) -> Config:
-    """This master's settings with the given flags. With a new place, it also gets the lost master's schedule and
-    retention: a lower retention would delete backups. entries: see `masters.read_entries`. Raises Refusal."""
+    """This master's settings with the given flags applied. Raises Refusal.
+
+    With a new backup location, this master also gets the lost master's schedule and retention, because a lower
+    retention would delete backups.
+    entries: see `masters.read_entries`.
+    """
     if not given:
         return config
     if not (config.volume_backup_dir or given.get("volume_backup_dir")):
@@ -55,7 +59,7 @@ def _overriding_file(before: Config, wanted: Config) -> Config:
 
 
 def warnings(before: Config, wanted: Config, lost: str, entries: Mapping[str, str]) -> Iterator[str]:
-    """wanted: from `settings_for`."""
+    """The warnings about the new settings. wanted: the result of `settings_for`."""
     if lost not in entries or not wanted.volume_backup_dir:
         return
     location = masters.location_of(entries[lost])
@@ -88,7 +92,7 @@ def no_backups_error(config: Config, lost: str, entries: Mapping[str, str]) -> R
 
 
 async def take_over(client: Client, config: Config, lost: str) -> None:
-    """Save the settings, and act in place of the lost master. It can be repeated. Raises OSError, ApiError."""
+    """Save the settings, and act in place of the lost master. The call can be repeated. Raises OSError, ApiError."""
     with lock_directory(config.paths.data_dir):
         saved = saved_settings(config.data_dir)
         if any(saved.get(name, DEFAULTS[name]) != getattr(config, name) for name in FIELDS):

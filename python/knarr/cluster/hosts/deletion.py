@@ -241,7 +241,10 @@ def delete_data(config: Config, keeps_backups: bool = False, spares_volumes: boo
 
 
 def _move_volumes_to_bin(data_dir: Path) -> list[Path]:
-    """Put the data directory's volumes into its bin. Returns the paths that must stay for it, if it has entries."""
+    """Put the data directory's volumes into its bin.
+
+    Returns the paths that must stay for the bin, if the bin has entries.
+    """
     local = LocalVolumes(data_dir)
     for each in volumes_in(data_dir):
         if each.is_inside and each.path.is_dir():

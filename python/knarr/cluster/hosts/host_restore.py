@@ -42,7 +42,7 @@ from knarr.kits.text.wording import format_names
 if TYPE_CHECKING:
     from knarr.cluster.volumes.documents import Options
 
-PODS_SECONDS_MAX: Final = 180.0  # without another pod that becomes ready
+PODS_SECONDS_MAX: Final = 180.0  # how long to wait while no further pod becomes ready
 REMINDER_SECONDS: Final = 20.0
 POLL_SECONDS: Final = 0.25
 _AGAIN: Final = "run the same command again, which continues"
@@ -50,7 +50,7 @@ _AGAIN: Final = "run the same command again, which continues"
 
 @dataclass(frozen=True, slots=True)
 class Removal:
-    """backup_settings: the flags for backups that were given, by field."""
+    """What the user has asked for. backup_settings: the flags for backups that were given, by field."""
 
     name: str
     to: str = ""
@@ -60,7 +60,10 @@ class Removal:
 
 
 def remove_and_restore(config: Config, removal: Removal, say: Say, confirm: Callable[[str], None]) -> None:
-    """confirm(question): raises if the user declines. Raises Refusal, OSError."""
+    """Remove a lost host, and restore its claims.
+
+    confirm(question): raises if the user declines. Raises Refusal, OSError.
+    """
 
     async def run() -> None:
         async with HttpClient(admin_connection(config), user_agent="knarr-volume") as client:
@@ -147,7 +150,7 @@ class HostRestore:
             await binding.require_volume_node(self._client, self._removal.to)
 
     async def _stranded_claims(self, host: LostHost, volumes: Sequence[Object]) -> list[str]:
-        """The claims to restore. It warns of the others."""
+        """The claims to restore. Warns about the host's other claims."""
         own = {objects.claim_of(each): each for each in volumes if objects.host_of(each) == host.label}
         own.pop("", None)
         for name in self._removal.skipped:
@@ -157,7 +160,7 @@ class HostRestore:
         for name, volume in sorted(own.items()):
             claim = await objects.find_claim(self._client, name)
             if claim is not None and objects.is_ephemeral(claim):
-                continue  # The successor of the claim's pod gets a new claim.
+                continue  # The replacement pod gets a new claim.
             if claim is None or is_terminating(claim):
                 self._say(f"warning: {name} is not restored, because it is being deleted")
             elif not is_local_path(volume):
@@ -207,10 +210,11 @@ class HostRestore:
         self._confirm(f"Remove {host.name}{', and restore these claims' if plan.restores else ''}?")
 
     async def _remove(self, host: LostHost) -> set[str]:
-        """Returns the claims of the pods that are to be replaced."""
+        """Remove the host. Returns the claims of the pods that are to be replaced."""
         await asyncio.to_thread(membership.expel, self._config, host.name, self._say)
         self._say(f"host {host.name} removed")
-        # The garbage collector would take a minute. A Job's pod is left to it, because it records the disruption.
+        # Delete the pods now, because the garbage collector would take a minute. A Job's pod is left to the collector,
+        # which records the disruption.
         replaced: set[str] = set()
         for pod in await lost_host.pods_on(self._client, host.name):
             if (kind := controller_of(pod).get("kind")) != "Job":

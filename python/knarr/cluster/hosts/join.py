@@ -104,7 +104,7 @@ def join(
 
 
 def _move_to_vpn(known: Config, url: str, given: Mapping[str, Any]) -> dict[str, Any]:
-    """The new address of a node that had an ordinary one detected, and now joins through a VPN."""
+    """The new address of a node that had detected an ordinary address, and now joins through a VPN."""
     if known.master or not known.node_ip_detected or known.node_ip_on_vpn or given.get("node_ip") not in (None, "auto"):
         return {}
     source = routed_address([urlsplit(url).hostname or ""])

@@ -20,12 +20,13 @@ if TYPE_CHECKING:
 
 def check_ipv6(own: Config, inherited: Config, cluster: JoinReply, say: Say) -> None:
     """`own` has only this host's flags. A host without IPv6 may join, and is warned. Raises Refusal."""
-    if "settings" not in cluster:  # The request to join reports why.
+    if "settings" not in cluster:  # The request to join will report the reason.
         return
     listed = cluster.get("ipv6", {})
     pods, services = (tuple(ipv6.networks(each)) for each in (listed.get("pods", ()), listed.get("services", ())))
     stored = Ipv6Ranges(pods, services, listed.get("nodePrefix", ipv6.NODE_PREFIX_DEFAULT))
-    awaited = configured_ranges(inherited) if "ipv6" in cluster else Ipv6Ranges()  # An earlier release has none.
+    # A master of an earlier release sends no ranges.
+    awaited = configured_ranges(inherited) if "ipv6" in cluster else Ipv6Ranges()
     _check_flags(own, stored if pods else awaited)
     if not pods or not own.real:
         return

@@ -65,7 +65,7 @@ class LostHost(NamedTuple):
 
     @property
     def dead_by(self) -> float:
-        """When the host's next heartbeat would have come at the latest; 0 if that is unknown."""
+        """The latest time at which the host's next heartbeat was due; 0 if that is unknown."""
         return self.heartbeat and self.heartbeat + node_leases.renewal_seconds_max(self.interval)
 
 
@@ -120,7 +120,10 @@ class SilenceCheck:
                 raise Refusal(message, hint)
 
     async def await_missed_heartbeat(self, say: Say) -> None:
-        """A host behind a firewall answers nobody, but still reaches the API. This trusts no other host's clock."""
+        """Wait until the host misses a heartbeat, without trusting any other host's clock.
+
+        A host behind a firewall answers no connection, but still reaches the API.
+        """
         node = await objects.find(self._client, NODES, self._host.name)
         end = self._began + node_leases.renewal_seconds_max(self._host.interval)
         if node is not None and is_reporting(node) and time.monotonic() < end:

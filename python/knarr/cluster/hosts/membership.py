@@ -98,7 +98,10 @@ def _require_known(config: Config, name: str, force: bool) -> Member | None:
 
 
 def expel(config: Config, name: str, say: Say) -> str:
-    """The removal itself, which can be repeated. Returns the host name by which volumes name it. Raises Refusal."""
+    """The removal itself, which can be repeated.
+
+    Returns the host name by which volumes refer to the host. Raises Refusal.
+    """
     member_names = [each["name"] for each in get_members(config)["members"]]
     is_member = name in member_names
     with translate_api_errors(f"{name} cannot be removed"):
@@ -119,7 +122,10 @@ def expel(config: Config, name: str, say: Say) -> str:
 
 
 def _note_on_volumes(config: Config, name: str, node: Object) -> None:
-    """Keep what a later restore needs of the Node. Without it, that only says less, so the removal goes on."""
+    """Copy the Node's facts that a later restore needs onto its volumes.
+
+    A failure only makes that restore's report shorter, so the removal goes on.
+    """
     label = labels_of(node).get(objects.HOSTNAME, name)
     with suppress(ApiError):
         own = [each for each in call(config, "GET", VOLUMES)["items"] if objects.host_of(each) == label]
@@ -171,7 +177,8 @@ def key_rotation_advice(config: Config, name: str) -> str:
 
 def leave(config: Config, say: Say, confirm: Callable[[], None] = lambda: None, spares_volumes: bool = False) -> None:
     """Drain this host, remove it from the cluster, and delete its data, except for volumes that are to be retained.
-    confirm: called once those are listed, before anything changes. Raises Refusal."""
+    confirm: called once the volumes are listed, before anything changes. Raises Refusal.
+    """
     if original := duplicate_host_address(config):
         raise store_guard.duplicate_master_error(config.node_name, original)
     if config.master:

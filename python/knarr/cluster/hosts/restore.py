@@ -46,7 +46,7 @@ from knarr.errors import StatusError
 from knarr.kits.system.paths import make_directory
 from knarr.kits.text.timestamps import parse_time
 
-# A restore skips this many revisions, so that it reuses none of the lost store's.
+# A restore skips this many revisions, so that it reuses none of the lost store's revisions.
 SKIPPED_REVISIONS = 10**9
 SKIPPED_REVISIONS_PER_SECOND = 100_000
 
@@ -161,7 +161,8 @@ def is_same_cluster(host: Config, contents: SnapshotContents) -> bool:
 
 def require_saving_host(config: Config, contents: SnapshotContents, responding: Sequence[peers.Peer]) -> None:
     """Without a flag, only the host that saved the snapshot takes over, known by its name and its address. An
-    address alone is no proof, because a spare host in another network may have the same."""
+    address alone is no proof, because a spare host in another network may have the same address.
+    """
     if config.node_name != contents.about.get("by") or not replaces_saved_master(config, contents, responding):
         message = f"this host is not a master of cluster {contents.cluster_id}, which may still be in use"
         hint = (
@@ -222,7 +223,10 @@ def inspect_objects(config: Config, store: Path, is_copy: bool, say: Say) -> dic
 
 
 def report_other_hosts(config: Config, former: list[str], known: list[str], last_address: str, say: Say) -> None:
-    """former: the masters that must stop. known: those in the snapshot. last_address: where this host has served."""
+    """Report on the other hosts.
+
+    former: the masters that must stop. known: the masters in the snapshot. last_address: where this host has served.
+    """
     own = masters.own_address(config)
     if others := sorted(set(former) - {own}):
         say(f"the old masters at {', '.join(others)} stop when they meet this one")

@@ -1,4 +1,6 @@
-"""Brings back a cluster's settings after its store was moved back from `replaced`, where a restore had kept both."""
+"""Brings back a cluster's settings after its store was moved back from `replaced`, where a restore had saved the store
+and the settings.
+"""
 
 from __future__ import annotations
 

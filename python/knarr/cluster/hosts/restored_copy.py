@@ -20,11 +20,11 @@ from knarr.cluster.settings.setting import describe_value, flag_of
 from knarr.cluster.waiting import Say
 from knarr.errors import NotFound
 
-# With these settings, a copy would take the original's addresses, send its own clients there, or mix its logs with
-# theirs.
+# With these settings, a copy would take the original's addresses, send its own clients there, or mix its logs with the
+# original's.
 ORIGINALS_FIELDS: Final = ("api_address", "load_balancer_pool", "control_plane_endpoint", "logs_store", "logs_forward")
-# A snapshot lacks these settings, but the original's configuration file has them. A copy would write to its bucket,
-# report to its receivers, and keep its heartbeat alive.
+# A snapshot lacks these settings, but the original's configuration file has them. A copy would write to the original's
+# bucket, report to its receivers, and keep its heartbeat alive.
 FILE_FIELDS: Final = ("snapshot_dir", "notify_url", "notify_command", "heartbeat_url")
 # These objects name the original's masters. The copy's own master writes them anew.
 MASTER_LISTS: Final = (
@@ -48,7 +48,8 @@ def settings_of_copy(config: Config, saved: Mapping[str, Any], given: Mapping[st
         say(f"the copy does not use the {flag_of(name)[2:]} in its configuration file until you change that value")
     values["volume_backup_schedule_cron"] = NEVER
     say("the copy makes no backups of volumes; give it a --volume-backup-dir and a --volume-backup-schedule-cron")
-    # The file may be the original's. A synced setting in it counts only when it is edited, and so must the others.
+    # The file may be the original's. A synced setting in it counts only when it is edited, and the same must hold for
+    # the other settings.
     overridden = [name for name in values if name in config.file_fields and name not in FOLLOWED]
     values["file_fields"] = tuple(name for name in config.file_fields if name not in overridden)
     values["overridden"] = (*config.overridden, *(f"{name}={json.dumps(given[name])}" for name in overridden))
@@ -57,7 +58,8 @@ def settings_of_copy(config: Config, saved: Mapping[str, Any], given: Mapping[st
 
 def separate_objects(objects: Local, say: Say) -> None:
     """Delete the Nodes, so that `exec` and routes do not lead to the original's pods. Switch ACME off, because the
-    original gets the challenges, and failed ones count against its account. Raises StatusError."""
+    original gets the challenges, and failed challenges count against its account. Raises StatusError.
+    """
     for node in objects.list("", "v1", "nodes"):
         name, no_finalizers = node["metadata"]["name"], {"metadata": {"finalizers": None}}
         if node["metadata"].get("finalizers"):

@@ -16,7 +16,10 @@ from knarr.kits.text.wording import format_count, format_names
 
 
 def put_back(config: Config, directories: Sequence[Directory], is_copy: bool, say: Say) -> Config:
-    """Returns the settings with the manifests directory. This host's own setting comes first. Raises Refusal."""
+    """Restore the directories' files. Returns the settings with the manifests directory. Raises Refusal.
+
+    This host's own setting wins over the snapshot's.
+    """
     for saved in directories:
         path = saved.path
         if not saved.is_admission:
@@ -38,8 +41,8 @@ def _put_back(config: Config, saved: Directory, root: Path, is_copy: bool, say: 
     added = sorted(present.keys() - saved.files.keys())
     missing = [name for name in saved.files if not os.path.lexists(root / name)]
     changed = [name for name, content in saved.files.items() if name not in missing and present.get(name) != content]
-    # A copy may share the directory with its original. And a policy that has moved to another file would be defined
-    # twice, with which no master starts.
+    # A copied cluster may share the directory with its original. A policy that has moved to another file would be
+    # defined twice, and no master starts with such a duplicate.
     is_left_alone = bool(present) if is_copy else saved.is_admission and bool(added or changed)
     if not saved.omitted or saved.files:  # An empty directory would lift the policies that could not be saved.
         _make_directories(root)
@@ -68,7 +71,7 @@ def _is_broken_link(path: Path) -> bool:
 
 
 def _make_directories(path: Path) -> None:
-    """Whatever the umask is, no other user may be able to write to a parent."""
+    """Create a directory and its parents. Whatever the umask is, no other user may be able to write to a parent."""
     for each in (*reversed(path.parents), path):
         if not each.is_dir():
             make_directory(each, 0o755)

@@ -29,7 +29,10 @@ NONCE_ATTEMPTS_MAX: Final = 20
 
 
 class _Network(client.ClientNetwork):
-    """A server may reject any nonce, and expects the request again (RFC 8555, 6.5). The library repeats it once."""
+    """The network client.
+
+    A server may reject any nonce, and expects the request again (RFC 8555, 6.5). The library repeats it once.
+    """
 
     def post(self, *args: Any, **kwargs: Any) -> Any:
         for _ in range(NONCE_ATTEMPTS_MAX - 1):

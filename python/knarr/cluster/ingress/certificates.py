@@ -23,8 +23,11 @@ LIFETIME_USED: Final = 2 / 3  # A certificate is renewed after this share of its
 
 
 def requested_hosts(route: Object) -> dict[str, set[str]]:
-    """The host names that an Ingress, a Gateway or a ListenerSet wants in each Secret. Anything over a limit is cut
-    just above it. If it names no class, the caller must check that Traefik serves it."""
+    """The host names that an Ingress, a Gateway or a ListenerSet wants in each Secret.
+
+    A list that is too long is cut just above its limit. If the route names no class, the caller must check that Traefik
+    serves it.
+    """
     spec = route.get("spec") or {}
     if not wants_certificate(route) or class_of(route) not in ("", NAME):
         return {}
@@ -57,7 +60,7 @@ def why_impossible(secret: str, hosts: Collection[str]) -> str:
 
 
 def failure_lines(by_namespace: Iterable[list[str]]) -> list[str]:
-    """One line for each failure, up to a limit. The namespaces take turns, so that none hides those of another."""
+    """One line for each failure, up to a limit. The namespaces take turns, so that none hides another's failures."""
     failures = [each for turn in zip_longest(*by_namespace) for each in turn if each]
     lines = [" ".join(each.split()) for each in failures[:FAILURES_LISTED_MAX]]
     return lines if len(lines) == len(failures) else [*lines, f"failures not shown: {len(failures) - len(lines)}"]

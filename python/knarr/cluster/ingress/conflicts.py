@@ -28,10 +28,11 @@ class Claim(NamedTuple):
 
 
 class Conflicts:
-    """Call `add` for all routes, and then `faults_of` for each."""
+    """Collects the routes' claims. Call `add` for all routes, and then `faults_of` for each."""
 
     def __init__(self) -> None:
-        self._claims: dict[Hashable, dict[Hashable, tuple[str, str]]] = {}  # two meanings suffice
+        # At most two meanings per key, which is enough for a conflict.
+        self._claims: dict[Hashable, dict[Hashable, tuple[str, str]]] = {}
 
     def add(self, route: Object, claims: Iterable[Claim]) -> None:
         owner = f"{route['kind']} {namespace_of(route)}/{name_of(route)}"

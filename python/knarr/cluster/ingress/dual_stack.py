@@ -1,4 +1,4 @@
-"""Lets Traefik serve on IPv6 once the cluster has it. It runs on the leading master.
+"""Lets Traefik serve on IPv6 once the cluster has IPv6. It runs on the leading master.
 
 A Service keeps its families, and a pod its addresses. So the Service gets the second family, and the pods are replaced
 by a rolling update. The load balancer lists a node's IPv6 address only when its pod has one too.
@@ -26,12 +26,12 @@ from knarr.kits.system.paths import short_id
 from knarr.kits.tasks import Latch, TaskSet
 from knarr.network.family import IPV4, IPV6
 
-SETTLE_SECONDS: Final = 5.0  # so that all nodes get their ranges before the one update
+SETTLE_SECONDS: Final = 5.0  # so that all nodes get their ranges, and one update is enough
 RECHECK_SECONDS: Final = 30.0  # while a pod has no IPv6, because its node may get a range later
 REPLACED: Final = "knarr.dev/replaced-for-ipv6"
 """An annotation on the pods: a hash of the nodes for which they were last replaced.
 
-The same nodes cause no second update.
+So the same set of nodes never causes a second update.
 """
 _DUAL_STACK: Final = {"spec": {"ipFamilyPolicy": "PreferDualStack", "ipFamilies": [IPV4.name, IPV6.name]}}
 log = logging.getLogger(__name__)

@@ -1,6 +1,6 @@
 """Keeps one Event for each fault of a route, where the users of its namespace can read it.
 
-Unlike other Events, such a one states what is true now. It is deleted when the fault is gone, and created again when
+Unlike other Events, such an Event states what is true now. It is deleted when the fault is gone, and created again when
 it expires.
 """
 
@@ -59,7 +59,10 @@ class FaultEvents:
                 await asyncio.sleep(PAUSE_SECONDS)
 
     async def _write_differences(self, wanted: dict[tuple[str, str], tuple[Object, Fault]]) -> bool:
-        """Returns whether there were any. The namespaces take turns, so that none delays another."""
+        """Write the Events that differ, and return whether there were any.
+
+        Namespaces take turns, so that none delays another.
+        """
         self._retry_at = {name: at for name, at in self._retry_at.items() if at > time.monotonic()}
         due = sorted(key for key in wanted.keys() ^ self._stored.versions.keys() if key[0] not in self._retry_at)
         groups = [list(keys)[:WRITES_PER_ROUND] for _, keys in groupby(due, lambda key: key[0])]

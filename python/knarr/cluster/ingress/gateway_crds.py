@@ -41,7 +41,10 @@ _MEMBER: Final = re.compile(rf"{MODULE}@{VERSION}/config/crd/standard/{GROUP}_[a
 
 
 async def crds_to_install(client: HttpClient, settings: IngressSettings, source: Path | None) -> list[Manifest]:
-    """The CRDs in `source`. Without it, those that Traefik lacks, and newer ones for knarr's own. Raises Refusal."""
+    """The CRDs in `source`, if it is given.
+
+    Otherwise the CRDs that Traefik lacks, and upgrades of those that knarr has installed. Raises Refusal.
+    """
     plurals = {each.plural for each in (await served_resources(client)).values() if each.group == GROUP}
     found = [await find(client, CUSTOM_RESOURCE_DEFINITIONS, f"{plural}.{GROUP}") for plural in sorted(plurals)]
     installed = {_kind_of(crd): crd for crd in found if crd}

@@ -66,7 +66,7 @@ async def load_settings(client: Client) -> IngressSettings:
 
 
 async def inspect_leftovers(client: Client) -> IngressStatus:
-    """The problem of an installation whose settings are gone without a copy; empty if there is no such one."""
+    """The problem of an installation whose settings are gone without a copy; empty if there is no such installation."""
     own_class = await find(client, INGRESS_CLASSES, NAME)
     if not own_class or not is_own(own_class) or await find(client, CONFIG_MAPS, SETTINGS):
         return {}
@@ -189,7 +189,10 @@ async def _only_unready_node(client: Client, daemon_set: Object) -> str:
 
 
 async def _count_ready_pods(client: Client, daemon_set: Object) -> int:
-    """A DaemonSet's status leaves out the pods on nodes that take no new ones, although they may serve."""
+    """Count Traefik's ready pods.
+
+    A DaemonSet's status leaves out the pods on nodes that take no new pods, although they may serve.
+    """
     status = daemon_set.get("status", {})
     if not status.get("numberMisscheduled"):
         return int(status.get("numberReady", 0))

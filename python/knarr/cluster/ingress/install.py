@@ -94,7 +94,10 @@ async def _check_addresses(client: HttpClient, config: Config, addresses: list[s
 
 
 async def _check_listeners(client: HttpClient) -> None:
-    """Refuse an upgrade from Traefik 3.7, whose listeners hid no Ingress, if one would lose its requests."""
+    """Refuse an upgrade from Traefik 3.7 if an Ingress would lose its requests to a listener.
+
+    In 3.7, listeners hid no Ingress.
+    """
     gateways: list[Object] = []
     with suppress(NotFound):
         gateways = [each async for each in list_objects(client, names.GATEWAYS)]

@@ -54,7 +54,7 @@ log = logging.getLogger(__name__)
 @dataclass(slots=True)
 class _Certificate:
     hosts: set[str]
-    check_at: float = 0.0  # monotonic, like order_at
+    check_at: float = 0.0  # a monotonic time, like order_at
     order_at: float = 0.0
     backoff: Backoff = field(default_factory=lambda: Backoff(RETRY_SECONDS_FIRST, HOUR))
     unsaved: dict[str, str] | None = None  # a certificate that was issued, but whose Secret has not been written yet
@@ -81,7 +81,7 @@ class _Request(NamedTuple):
 
 
 class _TraefikNotReady(Exception):
-    """An order would fail, or has failed for this reason."""
+    """Traefik is not ready, so an order would fail, or has failed."""
 
 
 @dataclass(slots=True)
@@ -214,7 +214,7 @@ class Issuer:
         return owners
 
     async def _check(self, space: _Namespace, name: str, certificate: _Certificate, route: Object) -> None:
-        certificate.check_at = time.monotonic() + HOUR  # at the latest, because the wall clock may jump
+        certificate.check_at = time.monotonic() + HOUR  # Check at the latest then, because the wall clock may jump.
         try:
             if await self._renew_if_due(space, name, certificate):
                 text = f"Secret {name} has a new certificate for {', '.join(sorted(certificate.hosts))}"
@@ -270,7 +270,7 @@ class Issuer:
                 data = await run_order(self._settings, account, sorted(certificate.hosts))
         except Refusal:
             self._require_traefik(needed)
-            if certificate.order_at:  # This order came at its time.
+            if certificate.order_at:  # This order was not an early retry.
                 certificate.is_retried_early = False
             certificate.order_at = time.monotonic() + certificate.backoff.next()
             raise

@@ -36,7 +36,10 @@ def key_pair_problem(secret: Object) -> str:
 
 
 def _der_of(encoded_pem: str) -> bytes:
-    """Raises ValueError, also for other algorithms: Go rejects them, and loading one can take minutes."""
+    """The DER bytes of a key.
+
+    Raises ValueError, also for other algorithms: Go rejects them, and loading such a key can take minutes.
+    """
     block = _KEY_BLOCK.search(base64.b64decode(encoded_pem))
     der = base64.b64decode(block[1]) if block else b""
     if not der or (_PKCS8_START in der[:8] and not any(each in der[:24] for each in _ALGORITHMS)):

@@ -1,7 +1,7 @@
 """Finds Ingresses whose requests go to a Gateway's listener instead, which answers them with 404.
 
 Traefik makes one router of each listener's host name, and the longest rule wins. The rule of a wildcard lists all
-narrower listeners as exceptions, so it can grow longer than that of an Ingress. Source: its buildListenerRule.
+narrower listeners as exceptions, so it can grow longer than an Ingress's rule. Source: Traefik's buildListenerRule.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _Listener = tuple[int, str]  # a port, and a host name or ""
 class Listeners:
     def __init__(self, gateways: Iterable[Object]) -> None:
         """gateways: the Gateways and ListenerSets that Traefik serves."""
-        self._owners: dict[_Listener, str] = {}  # "" without routes, because such a one has no router
+        self._owners: dict[_Listener, str] = {}  # "" for a listener without routes, which has no router
         for gateway in gateways:
             used = [
                 each.get("name") for each in entries_at(gateway, "status", "listeners") if each.get("attachedRoutes")
@@ -60,7 +60,7 @@ def _wider_names(host: str) -> list[str]:
 
 
 def _length(host: str) -> int:
-    """Traefik writes a wildcard with two stars, and does not count them."""
+    """A host's length in Traefik's rule. Traefik writes a wildcard with two stars, and does not count them."""
     return len('Host("")') + len(host.removeprefix("*") or "*")
 
 

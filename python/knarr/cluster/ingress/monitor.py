@@ -32,8 +32,9 @@ from knarr.kits.objects import at, namespace_of
 from knarr.kits.tasks import Latch, TaskSet
 from knarr.kits.text.wording import printable
 
-PAUSE_SECONDS: Final = 0.5  # after a check, at least
-PAUSE_FACTOR: Final = 10  # times the check's processor time, so that a busy cluster loses at most a tenth of a core
+PAUSE_SECONDS: Final = 0.5  # the shortest pause after a check
+# The pause is this many times the check's CPU time, so that checks take at most a tenth of a core.
+PAUSE_FACTOR: Final = 10
 _ROUTE_KINDS: Final = ("HTTPRoute", "GRPCRoute", "TLSRoute")
 _GATEWAY_RESOURCES: Final = (
     GATEWAYS,
@@ -79,7 +80,7 @@ class Monitor:
                 self._informer(INGRESSES, partial(_essentials, INGRESSES)),
                 self._informer(INGRESS_CLASSES, lambda each: at(each, "spec", "controller") or ""),
                 self._informer(SERVICES, _service_essentials),
-                self._informer(SECRETS, key_pair_problem, "owner!=helm"),  # Traefik does not see Helm's either.
+                self._informer(SECRETS, key_pair_problem, "owner!=helm"),  # Traefik ignores Helm's Secrets too.
             ]
             if self._settings.gateway_api:
                 informers.append(self._informer(GATEWAY_CLASSES, lambda each: str(at(each, "spec", "controllerName"))))
@@ -123,7 +124,7 @@ class Monitor:
             await self._changed.wait()
 
     def _facts(self) -> Facts:
-        """A copy, because the checks run in a thread."""
+        """A copy of the facts, because the checks run in a thread."""
         summaries, traefik = self._summaries, self._traefik
         daemon_set, config_map = traefik.find(DAEMON_SETS), traefik.find(CONFIG_MAPS)
         return Facts(

@@ -40,7 +40,10 @@ async def choose_scope(client: Client, config: Config, settings: IngressSettings
 
 
 async def _other_traefik(client: Client) -> str:
-    """A class of another installation of Traefik, or "". GatewayClasses that this one already serves do not count."""
+    """A class of another installation of Traefik, or "".
+
+    GatewayClasses that the built-in Traefik already serves do not count.
+    """
     daemon_set = await find(client, DAEMON_SETS, NAME) if await find(client, GATEWAY_CLASSES, NAME) else None
     arguments = daemon_set["spec"]["template"]["spec"]["containers"][0].get("args") if daemon_set else None
     serves_all = arguments and {OWN_GATEWAY_CLASS, OWN_GATEWAY_CLASS_BY_LABEL}.isdisjoint(arguments)

@@ -27,10 +27,10 @@ NODE_ADDRESSES: Final = "knarr.dev/node-addresses"
 WITHOUT_ACME: Final = "knarr.dev/without-acme"  # on pods whose plugin answers no challenge
 OWN_GATEWAY_CLASS: Final = f"--providers.kubernetesgateway.gatewayclass={NAME}"
 OWN_GATEWAY_CLASS_BY_LABEL: Final = f"--providers.kubernetesgateway.labelselector={MANAGED_BY}={MANAGER}"
-"""Traefik 3.7 knows only this one, which 3.8 deprecates."""
+"""Traefik 3.7 knows only this option, which 3.8 deprecates."""
 ENTRY_POINTS: Final = ("web", "websecure")
-BODY_PAUSE_MAX: Final = "5m"  # for which a client may send nothing of a request's body
-_PRIORITY_MAX: Final = 2**63 - 1001  # the highest that Traefik allows a router
+BODY_PAUSE_MAX: Final = "5m"  # the longest that a client may pause while it sends a request's body
+_PRIORITY_MAX: Final = 2**63 - 1001  # the highest priority that Traefik allows for a router
 
 
 @dataclass(frozen=True, slots=True)

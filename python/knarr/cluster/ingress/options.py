@@ -32,11 +32,11 @@ _RESERVED_ARGUMENTS: Final = {
     r"(configfile|ping|entrypoints\.health|providers\.file|experimental\.localplugins)(\..*)?": _NEEDED,
     r"providers\.(precedence|kubernetesingress)": _NEEDED,
 }
-"""The hint for each name. With one of these, Traefik could pass its probes and still serve no site."""
+"""The hint for each name. With one of these arguments, Traefik could pass its probes and still serve no site."""
 
 
 def parse_options(flags: Mapping[str, str | None]) -> dict[str, Any]:
-    """The settings that these flags change. `none` resets one. Raises Refusal."""
+    """The settings that these flags change. `none` resets a setting. Raises Refusal."""
     return {name: _parse(name, "" if text == OFF else text) for name, text in flags.items() if text is not None}
 
 

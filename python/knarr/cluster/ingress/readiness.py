@@ -35,8 +35,9 @@ class Orders(IntEnum):
 class ChallengeGate:
     """Allows orders once a rollout has ended, because the ACME server may ask any node.
 
-    One stuck pod must not stop them, so it waits only for a limited time. If only pods with earlier files are ready
-    then, they may not know the account. They have answered for the existing certificates, so those may be renewed.
+    One stuck pod must not stop all orders, so the wait has a time limit. After that, the only ready pods may have older
+    files, without the present account. They did answer the challenges of the existing certificates, so those may still
+    be renewed.
     """
 
     def __init__(self) -> None:

@@ -3,8 +3,8 @@
 The Secret kube-system/knarr-ingress has a copy of each, which outlasts their namespace and a restart. So they come back
 as they were, with the options, the ACME account and the address, and no upgrade of knarr changes them.
 
-Every master does this. `knarr ingress disable` changes the settings before it deletes anything, and they are read last
-here. So nothing that it has deleted comes back.
+Every master does this. `knarr ingress disable` changes the settings before it deletes anything, and this module reads
+the settings last. So nothing that the command has deleted comes back.
 """
 
 from __future__ import annotations
@@ -131,7 +131,7 @@ def _copy_of(found: Object, before: Object | None) -> Object:
 
 
 def _preferred_addresses(service: Object, earlier: str) -> str:
-    """A Service's present address of each family, or else the earlier one."""
+    """A Service's present address of each family, or else its earlier address."""
     return ",".join(filter(None, (parse_assignment(service, each)[0] or each.ranges(earlier) for each in FAMILIES)))
 
 
@@ -157,7 +157,7 @@ async def _save(client: HttpClient, secret: Object | None, copies: dict[str, Obj
 
 
 async def _create(client: HttpClient, resource: Resource, copy: Object) -> None:
-    """Apply a saved object as `knarr ingress enable` does, which can then remove its fields."""
+    """Apply a saved object as `knarr ingress enable` does, so that this command can later remove its fields."""
     name = copy["metadata"]["name"]
     where = "/".join(filter(None, (resource.plural, copy["metadata"].get("namespace"), name)))
     try:

@@ -27,7 +27,7 @@ from knarr.kits.text.wording import format_names
 
 T = TypeVar("T")
 Key = tuple[str, str]  # namespace and name
-_CANDIDATES_MAX: Final = 64  # faults of one object that are looked at; many of them may be equal
+_CANDIDATES_MAX: Final = 64  # the most faults per object to examine; many may be equal
 log = logging.getLogger(__name__)
 
 
@@ -36,10 +36,10 @@ class Facts:
     routes: list[Object]  # Ingresses, Gateways, ListenerSets and routes
     options: TraefikOptions | None  # None while Traefik's DaemonSet or ConfigMap is missing
     is_traefik_ready: bool = True
-    addresses: frozenset[str] = frozenset()  # Traefik's
+    addresses: frozenset[str] = frozenset()  # Traefik's addresses
     has_acme: bool = False
     services: Mapping[Key, Object] = field(default_factory=dict)
-    secrets: Mapping[Key, str] = field(default_factory=dict)  # why each is no key pair, or ""
+    secrets: Mapping[Key, str] = field(default_factory=dict)  # why each Secret is not a key pair, or ""
     ingress_classes: Mapping[str, str] = field(default_factory=dict)  # the controller of each class
     gateway_classes: Mapping[str, str] = field(default_factory=dict)
 
@@ -59,7 +59,7 @@ def find_faults(facts: Facts) -> list[tuple[Object, list[Fault]]]:
 def _guarded(route: Object, items: Iterable[T]) -> Iterator[T]:
     """Yield the items until a malformed route raises an error.
 
-    With other CRDs, a route can have any shape. That must cost only this route.
+    With other CRDs, a route can have any shape. The error must affect only this route.
     """
     try:
         yield from items
@@ -125,7 +125,8 @@ class _Checker:
     def _class_faults(self, ingress: Object) -> Iterator[Fault]:
         """The faults of an Ingress's class.
 
-        Traefik leaves its addresses in an Ingress that it no longer serves. Other addresses prove a controller.
+        Traefik leaves its addresses in an Ingress that it no longer serves. Any other address proves that another
+        controller serves it.
         """
         name, addresses = class_of(ingress), set(addresses_of(ingress))
         if name in self._facts.ingress_classes or not addresses <= self._facts.addresses:
@@ -216,7 +217,7 @@ def _service_faults(service: Object, traefik: TraefikOptions | None) -> Iterator
 
 
 def _middleware_faults(names: str, place: str, traefik: TraefikOptions) -> Iterator[Fault]:
-    """traefik_rules reports the names without a provider."""
+    """The faults of the middlewares that a route names. Names without a provider are left to traefik_rules."""
     for name in split_names(names):
         if "@" in name and traefik.lacks("middleware", name):
             yield _reference_fault("middleware", name, place, traefik)

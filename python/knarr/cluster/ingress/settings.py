@@ -1,4 +1,4 @@
-"""The options of `knarr ingress enable`. They are kept in a ConfigMap, so every master has the same."""
+"""The options of `knarr ingress enable`. They are kept in a ConfigMap, so every master has the same options."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ GATEWAY_CLASSES: Final = Resource(GATEWAYS.group, "v1", "gatewayclasses", "Gatew
 PREVIOUS_MINOR: Final = 7  # Traefik 3.7, which release 0.4 installed
 _SHARED_KINDS: Final = ("GatewayClass", "Gateway", "HTTPRoute", "GRPCRoute", "TLSRoute", "BackendTLSPolicy")
 GATEWAY_KINDS: Final = dict.fromkeys((*_SHARED_KINDS, "ListenerSet", "ReferenceGrant", "TCPRoute"), "v1")
-"""Traefik serves no Gateway until it can watch all of these."""
+"""Traefik serves no Gateway until it can watch all of these kinds."""
 _PREVIOUS_GATEWAY_KINDS: Final = dict.fromkeys(_SHARED_KINDS, "v1") | {"ReferenceGrant": "v1beta1"}
 
 

@@ -26,7 +26,7 @@ class TraefikOptions:
         self.entry_points = self._sections("entrypoints")
         self.resolvers = self._sections("certificatesresolvers")
         self.allows_external_names = self._ingress_option("allowexternalnameservices").lower() == "true"
-        # What further providers define is unknown. That for Ingresses defines nothing to refer to.
+        # What further providers define is unknown. The provider for Ingresses defines nothing to refer to.
         self._other_providers = self._sections("providers") - {"file", "kubernetesingress"}
         files = [each for text in (config_map.get("data") or {}).values() for each in _parse(text)]
         self.names = {

@@ -1,4 +1,4 @@
-"""Tries the user's arguments in one pod that gets no requests, before they replace those of a working Traefik.
+"""Tries the user's arguments in one pod that gets no requests, before they are given to a working Traefik.
 
 A rolling update alone would keep the old pods, but only until they or their hosts restart.
 """

@@ -39,7 +39,7 @@ def scan(root: Path) -> dict[str, str]:
             continue
         if _is_protected(root, str(relative)):
             visited.add(real)
-        else:  # Other users' links must neither hide a directory, nor lead through the whole disk.
+        else:  # Links of other users must neither hide a directory, nor lead through the whole disk.
             directories[:] = [each for each in directories if not os.path.islink(os.path.join(parent, each))]
         directories[:] = sorted(each for each in directories if not each.startswith(_IGNORED_PREFIXES))
         for name in names:

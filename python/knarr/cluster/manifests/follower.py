@@ -52,7 +52,7 @@ class _File:
 
 
 def _is_short_lived(manifest: Manifest) -> bool:
-    """Whether the cluster itself deletes such an object when its time is over."""
+    """Whether the cluster itself deletes such an object when it expires."""
     if manifest.kind == "Job":
         return "ttlSecondsAfterFinished" in (manifest.body.get("spec") or {})
     is_token = manifest.body.get("type") == "bootstrap.kubernetes.io/token"
@@ -65,11 +65,11 @@ class DirectoryFollower:
         self._root = root
         self._master = master
         self._state_file = state_file
-        self._known_stamps: dict[str, str] = {}  # also of files that are gone
+        self._known_stamps: dict[str, str] = {}  # including the stamps of files that are gone
         self._last_stamps: dict[str, str] = {}
         self._files: dict[str, _File] = {}
         # The digests of each file's objects, by key. They stay while the file is edited or wrong, so that another
-        # file's definition does not win meanwhile, and remove fields.
+        # file's definition cannot win meanwhile and remove fields.
         self._declared: dict[str, dict[tuple[str, str, str, str], str]] = {}
         self._backoff = Backoff(POLL_SECONDS, RETRY_SECONDS_MAX)
         self._retry_at = 0.0
@@ -181,7 +181,10 @@ class DirectoryFollower:
             file.errors = [errors[each] for each in file.pending]
 
     def _contradictions(self, files: dict[str, _File]) -> dict[Manifest, FileError]:
-        """The pending objects that have another, different definition. Neither one may win by its file's name."""
+        """The pending objects that have another, different definition.
+
+        Neither definition may win just because of its file's name.
+        """
         definitions = defaultdict(list)
         for name, digests in self._declared.items():
             for key, digest in digests.items():

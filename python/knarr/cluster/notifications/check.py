@@ -1,7 +1,7 @@
 """One check: judge the cluster, agree with the other masters on who sends, deliver, and request the heartbeat.
 
 Every master with the settings checks, so each is ready to take over at once. Only the sender changes the ledger. It
-saves and shares the ledger before and after a delivery, so a death in between repeats a message, and loses none.
+saves and shares the ledger before and after a delivery, so a death in between repeats a message, but loses none.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ INTERVAL_SECONDS_MAX: Final = 600.0
 PAUSE_SECONDS_MIN: Final = 5.0
 CPU_SECONDS_MAX: Final = 1.5  # A check that costs more stretches the intervals, so checks take about 3 % of a core.
 HEARTBEAT_SECONDS_MIN: Final = 40.0  # healthchecks.io accepts five pings a minute, and masters may share a URL.
-MESSAGES_PER_CHECK_MAX: Final = 5  # for each receiver, because services limit bursts
+MESSAGES_PER_CHECK_MAX: Final = 5  # per receiver, because services limit bursts
 DELIVERY_SECONDS_MAX: Final = 20.0  # After this time, a receiver gets no further message in this check.
 UNFINISHED: Final = Sighting(lasting=(NOT_CHECKED,), gaps=frozenset({-1}), is_blind=True)  # No verdict has this gap.
 log = logging.getLogger("knarr.notifier")
@@ -37,7 +37,7 @@ log = logging.getLogger("knarr.notifier")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Host:
-    """All that a check does to the outside.
+    """A check's interface to the outside world.
 
     receivers: by setting. heartbeat: raises DeliveryError. save: keeps the state for the next check.
     """
@@ -53,7 +53,7 @@ class Host:
 
 
 class Check:
-    """Updates the state that it is given."""
+    """One check. It updates the state that it is given."""
 
     def __init__(self, state: State, host: Host) -> None:
         self._state = state
@@ -99,7 +99,8 @@ class Check:
     def _handicap(self, is_sound: bool) -> int | None:
         """How unfit this master is to send.
 
-        A master without a working receiver is the last choice. Before it comes a master that sees or is seen badly.
+        A master without a working receiver is the last choice. The next worst has a poor view of the cluster, or is
+        hard to reach.
         """
         if not self._host.receivers:
             return None
@@ -118,7 +119,7 @@ class Check:
             self._host.share(self._peers, self._state.ledger)
 
     def _deliver_or_probe(self, setting: str, receiver: Receiver, is_sender: bool) -> None:
-        """Deliver what a receiver lacks. If that is nothing, find out whether it works."""
+        """Deliver the messages that a receiver has not got yet. If there are none, probe whether it works."""
         state = self._state
         waiting = [each for each in state.ledger.outbox if is_sender and setting not in each.delivered]
         failure = state.report.failures.get(setting)
@@ -129,7 +130,7 @@ class Check:
             self._attempt(setting, partial(receiver.send, notice), self._elapsed, is_message=True)
         else:
             self._attempt(setting, receiver.probe, self._elapsed)
-        if is_sender and state.ledger.outbox:  # The message's last receiver may have been another master's.
+        if is_sender and state.ledger.outbox:  # Another master may have made the message's last delivery.
             state.ledger = ledger.without_delivered(state.ledger, self._host.receivers)
 
     def _deliver(self, setting: str, receiver: Receiver, waiting: Sequence[Message]) -> None:

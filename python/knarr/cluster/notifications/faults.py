@@ -17,7 +17,7 @@ from knarr.kits.text.wording import plain_name
 
 NO_MAJORITY: Final = "NoMajority"
 _PLAIN_KIND: Final = re.compile(r"[A-Za-z][-A-Za-z0-9]{0,62}")
-#: A host is gone, so its other faults cannot be seen.
+#: These faults mean that a host is gone, so that its other faults cannot be seen.
 ABSENCES: Final = planned_stops.ABSENCES | {"ApiNotReady", "MasterStopping", "NotRunning"}
 #: One cause often gives these faults to several hosts, which notice it at different times.
 SHARED_BY_HOSTS: Final = frozenset(
@@ -110,7 +110,10 @@ class Fault:
 
     @property
     def track(self) -> str:
-        """The name under which its duration is counted. A workload's trouble goes on while its reason changes."""
+        """The name under which the fault's duration is counted.
+
+        A workload's trouble goes on while its reason changes.
+        """
         return self.subject if self.is_of_workload else self.key
 
     @classmethod
@@ -188,7 +191,7 @@ def _top_workloads(finding: Finding) -> list[ObjectRef]:
 
 
 def explains(cause: Fault, fault: Fault) -> bool:
-    """Whether a fault is taken for a consequence of another one, however old that is."""
+    """Whether a fault is taken for a consequence of another one, however old the cause is."""
     if _may_follow(fault, cause):
         if cause.kind not in ("Node", CLUSTER.kind):
             return fault.subject == cause.subject or _affects_no_other(fault, cause)
@@ -210,7 +213,7 @@ def continues(fault: Fault, earlier: Fault, *, is_replaced: bool) -> bool:
 
 
 def accompanies(fault: Fault, other: Fault) -> bool:
-    """Whether a fault has the same cause as another one, given that this has begun a moment ago."""
+    """Whether a fault has the same cause as another fault that began a moment ago."""
     reasons = {fault.reason, other.reason}
     if len(reasons) == 1 and (fault.reason in SHARED_BY_HOSTS or fault.subject == other.subject):
         return True

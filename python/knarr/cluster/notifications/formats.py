@@ -19,7 +19,7 @@ SLACK_LENGTH_MAX: Final = 3000
 DISCORD_LENGTH_MAX: Final = 2000
 _DISCORD_SUPPRESS_EMBEDS: Final = 1 << 2
 _JSON: Final = "application/json"
-#: A command may pass plain text on to a chat, which would act on these.
+#: A command may pass plain text on to a chat service, which would interpret this markup.
 _MARKUP: Final = (
     (r"://", "[:]//"),
     (r"(?i)\bwww\.", "www[.]"),
@@ -38,7 +38,7 @@ def encode(message: Message, service: Service) -> Body:
     if service == "slack":
         text = _shorten_to_fit(message, SLACK_LENGTH_MAX, _escape_for_slack)
         section = {"type": "section", "text": {"type": "plain_text", "text": text, "emoji": False}}
-        # Slack parses the outer text, which a phone shows. It gets only the title.
+        # Slack parses the outer text, which a phone shows. So that text is only the title.
         payload = {"text": message.title, "blocks": [section], "unfurl_links": False, "unfurl_media": False}
         return Body(_JSON, json.dumps(payload).encode())
     if service == "discord":

@@ -73,7 +73,10 @@ def _causes_first(fault: Fault) -> tuple[bool, bool, bool, bool, str]:
 
 
 def _lacks_majority(incidents: Sequence[Incident]) -> bool:
-    """Hosts that are absent meanwhile are no news. Those that stay away are reported after the majority's return."""
+    """Whether the loss of the majority is reported.
+
+    Absent hosts are not reported meanwhile. Hosts that stay away are reported when the majority is back.
+    """
     return any(each.reason == NO_MAJORITY for incident in incidents for each in incident.faults)
 
 
@@ -91,7 +94,10 @@ def _find_incident(incidents: Sequence[Incident], fault: Fault, shown: set[str])
 
 
 def _with_fault(incident: Incident, fault: Fault, *, is_named: bool) -> Incident:
-    """Add a fault, or the workloads that it affects by now. Its first hint stays, because a hint may name a pod."""
+    """Add a fault, or the workloads that it affects by now.
+
+    The fault's first hint stays, because a hint may name a pod.
+    """
     faults = {each.key: each for each in incident.faults}
     before = faults.get(fault.key, fault)
     workloads = tuple(dict.fromkeys((*before.workloads, *fault.workloads)))[:WORKLOADS_MAX]
@@ -105,7 +111,10 @@ def _revised(before: Incident, after: Incident) -> Incident:
 
 
 def _explain_gaps(incidents: list[Incident], watch: Watch, sighting: Sighting) -> bool:
-    """Whether failed reads are no news: a host is restarting, or they began with a fault, which this marks."""
+    """Whether failed reads need no message, because a host is restarting or they began together with an incident.
+
+    Such an incident is marked with `explains_gaps`.
+    """
     if any(NOT_CHECKED in each.faults for each in incidents):
         return False
     gap_seconds = watch.tracks[NOT_CHECKED.track].age
@@ -130,7 +139,10 @@ def _ended(incidents: Sequence[Incident], watch: Watch) -> dict[str, Incident]:
 
 
 def _without_ended_faults(incident: Incident, watch: Watch) -> Incident:
-    """A fault that is over must explain no later ones. The last faults stay until the incident ends."""
+    """Remove the faults that are over, so that they explain no later ones.
+
+    The last faults stay until the incident ends.
+    """
     remaining = tuple(each for each in incident.faults if watch.tracks[each.track].seconds_to_end > 0)
     return _revised(incident, replace(incident, faults=remaining or incident.faults))
 

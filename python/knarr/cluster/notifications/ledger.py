@@ -22,7 +22,7 @@ class Incident:
     named: the keys of the faults that its first message named.
     faults: those that are not over yet.
     age, reminded_at: seconds since the first message.
-    explains_gaps: what cannot be read at present is taken for its consequence.
+    explains_gaps: whether failed reads count as its consequence.
     revision: counts the changes of `faults` and `explains_gaps`.
     """
 
@@ -124,7 +124,7 @@ def aged(ledger: Ledger, seconds: float) -> Ledger:
 
 
 def enqueue(ledger: Ledger, message: Message, author: str) -> Ledger:
-    """Add a message to the outbox. If that is full, the oldest one gives way, and the next one says so."""
+    """Add a message to the outbox. A full outbox drops its oldest message, and the next message says so."""
     ledger, message_id = new_id(ledger, author)
     outbox = [*ledger.outbox, replace(message, id=message_id)]
     while len(outbox) > MESSAGES_MAX:

@@ -30,7 +30,7 @@ class Peer(NamedTuple):
 class Exchange(NamedTuple):
     """What this master has fetched from the others.
 
-    is_reachable: whether they can read this master's state, which needs its server.
+    is_reachable: whether the others can read this master's state, which requires its server to run.
     """
 
     peers: Sequence[Peer] = ()
@@ -60,7 +60,7 @@ class Masters:
         return Exchange(peers, ledgers, is_reachable=bool(responses[own]))
 
     def share(self, peers: Sequence[Peer], ledger: Ledger) -> None:
-        """Send the ledger to the others. One that misses it fetches it at its next check."""
+        """Send the ledger to the other masters. A master that misses it fetches it at its next check."""
         body = asdict(ledger)
         with ThreadPoolExecutor(len(peers) or 1) as pool:
             list(pool.map(lambda peer: self._call(peer.address, "PUT", body), peers))

@@ -13,7 +13,8 @@ from knarr.cluster.notifications.transport import DeliveryError, Response
 from knarr.cluster.settings import notify_settings
 from knarr.cluster.status.delivery_status import COMMAND, URL
 
-#: These responses to OPTIONS hold for a POST too. Others do not: many servers have 404 for an unexpected method.
+#: These responses to OPTIONS mean that a POST would fail too. Other codes do not: many servers have 404 for an
+#: unexpected method.
 _DEAD: Final = frozenset({301, 308, 407, 410, 502, 503, 504})
 #: healthchecks.io responds with 200 to pings that it ignores. Source: its "Pinging API".
 _IGNORED_PINGS: Final = {
@@ -26,7 +27,7 @@ class Receiver(Protocol):
     def send(self, message: Message) -> None: ...
 
     def probe(self) -> None:
-        """Try as much as is possible without a message."""
+        """Test the receiver as far as is possible without sending a message."""
 
 
 class UrlReceiver:

@@ -25,7 +25,7 @@ class State:
     """The notifier's state. Times are on this host's monotonic clock.
 
     author: names the ledger's entries that this run of the supervisor makes.
-    handicap: None if this host has no receiver of messages. Of those that have one, the lowest sends.
+    handicap: None if this host has no receiver of messages. The master with the lowest handicap sends.
     """
 
     host: str
@@ -63,7 +63,10 @@ def read_ledger(path: Path) -> Ledger | None:
 
 
 def first_state(host: str, author: str, path: Path) -> State:
-    """The state after a start. If the saved ledger is lost, the owner is told, because some ends will never come."""
+    """The state after a start.
+
+    If the saved ledger is lost, the owner is told, because the end of some faults will never be reported.
+    """
     if (ledger := read_ledger(path)) is None:
         log.warning("the record of reported faults is damaged", extra={"path": str(path)})
         title = f"knarr on {host} has lost its record of reported faults, and reports the open ones again"

@@ -52,7 +52,10 @@ def within(seconds: float, work: Callable[[], T]) -> T:
 
 
 def request(method: str, url: SplitResult, body: Body | None = None) -> Response:
-    """Send one request. A redirect is not followed: it would drop the body, or give it away. Raises DeliveryError."""
+    """Send one request.
+
+    A redirect is not followed: it would drop the body, or send it to another server. Raises DeliveryError.
+    """
     try:
         return within(REQUEST_SECONDS_MAX, lambda: _request(method, url, body))
     except (OSError, HTTPException, ValueError) as error:

@@ -92,7 +92,7 @@ def _with_more_absence(track: Track, seconds: float) -> Track:
 
 
 def _unsettled_tracks(sighting: Sighting, reported: Iterable[Fault]) -> set[str]:
-    """The faults that do not show as lasting, but are not cured either.
+    """The tracks of the faults that do not show as lasting, but are not cured either.
 
     A container that is killed again and again has only a warning while it runs. For a disk, a warning is a cure.
     """

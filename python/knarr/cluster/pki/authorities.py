@@ -47,7 +47,7 @@ class DerivedAuthority:
     ) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
         """Write the file, and return the CA and its key. also_trusted: the CAs (PEM) of a rotation."""
         path, present = folder / f"{self.file}.crt", []
-        with suppress(FileNotFoundError, ValueError):  # a missing or damaged one is created again
+        with suppress(FileNotFoundError, ValueError):  # A missing or damaged CA is created again.
             present = x509.load_pem_x509_certificates(path.read_bytes())
         desired: list[x509.Certificate] = []
         for each in (self.certificate(authority, authority_key), *map(parse_certificate, also_trusted)):

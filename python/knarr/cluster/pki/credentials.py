@@ -108,7 +108,10 @@ def _check_ca_file(config: Config) -> None:
 
 
 def _is_whole_bundle(text: str) -> bool:
-    """Count the entries, because `cryptography` skips a truncated last one, while TLS libraries reject the file."""
+    """Whether a bundle is complete.
+
+    It counts the entries, because `cryptography` skips a truncated last one, while TLS libraries reject the file.
+    """
     try:
         return len(x509.load_pem_x509_certificates(text.encode())) == text.count("-----BEGIN")
     except ValueError:

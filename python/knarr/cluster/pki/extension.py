@@ -1,7 +1,7 @@
 """Extends the dates of the cluster's CA, and brings the extended copy to all hosts and pods.
 
-A master may be stopped when it extends the CA, so it only leaves a mark. Its server then publishes the copy as the next
-rotation state, with the same keys and stage. Hosts and controllers follow that as they follow a rotation.
+A master may be stopped when it extends the CA, so it only leaves a mark. Its server later publishes the copy as the
+next rotation state, with the same keys and stage. Hosts and controllers follow that as they follow a rotation.
 """
 
 from __future__ import annotations
@@ -21,7 +21,10 @@ from knarr.kits.crypto.pem import pem_blocks
 
 
 def extend_authority(pki: Path) -> None:
-    """Make a master's CA valid at the present time, after its end or a start with a wrong clock. Raises Refusal."""
+    """Make a master's CA valid at the present time, after it has expired, or after a start with a wrong clock.
+
+    Raises Refusal.
+    """
     authority, key = credentials.signing_authority(pki)
     if (longer := extend_validity(authority, key)) != authority:
         trusted = x509.load_pem_x509_certificates(credentials.read_ca_bundle(pki).encode())
@@ -31,8 +34,10 @@ def extend_authority(pki: Path) -> None:
 
 
 def unpublished_state(pki: Path) -> Rotation | None:
-    """The successor of this master's state, with its extended CA; None if the state already has that. Raises Refusal,
-    OSError."""
+    """The successor of this master's state, with its extended CA; None if the state already has that CA.
+
+    Raises Refusal, OSError.
+    """
     state, authorities = read_local(pki), pem_blocks(credentials.read_ca_bundle(pki))
     if state is not None:
         successor = replace(state, serial=keyring.serial_after(state), authorities=authorities)

@@ -140,7 +140,7 @@ def ensure(config: Config, anew: bool = False) -> None:
         raft_ca.require_raft_ca(config)
     if not raft_ca.is_migrating(config):
         raft_ca.remove_legacy_certificate(config)
-    if not host_identity(config):  # The first master has no identity yet, nor has a restored or renamed one.
+    if not host_identity(config):  # The first master has no identity yet, and neither has a restored or renamed master.
         write_private(folder / JOINED_FILE, f"{config.node_name}:{0 if is_new else int(time.time())}".encode())
     for spec in master_certificate_specs(config):
         ensure_certificate(folder, spec, authority, authority_key, anew)
@@ -170,8 +170,10 @@ def ensure_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePr
 
 
 def keep_replaced_admin(folder: Path) -> None:
-    """Keep the present admin.crt, so that `knarr status` can say when copies of admin.conf end. One that was kept
-    before stays until it has expired."""
+    """Keep the present admin.crt, so that `knarr status` can say when copies of admin.conf end.
+
+    A certificate that was kept before stays until it has expired.
+    """
     with suppress(Refusal):
         if read_certificate(folder / REPLACED_ADMIN_FILE).not_valid_after_utc > datetime.datetime.now(datetime.UTC):
             return

@@ -1,6 +1,6 @@
-"""The cryptography of a key rotation: makes its stages, and brings a host's keys and CA files in line with one.
+"""The cryptography of a key rotation: makes its stages, and brings a host's keys and CA files in line with a stage.
 
-Only the holder of a trusted CA's key can write a state that hosts follow. The old CA also signs the new one's key, and
+Only the holder of a trusted CA's key can write a state that hosts follow. The old CA also signs the new CA's key, and
 servers show that certificate behind their own. So a client that read the old CA once, as client-go does, still trusts
 them. Nothing leads from the new CA to the old one.
 """
@@ -188,7 +188,10 @@ def _has_signed(authority: x509.Certificate, signed: SignedRotation) -> bool:
 
 
 def save_state_if_newer(pki: Path, document: str, is_master: bool) -> None:
-    """Save a document if it is newer than this host's. Raises ValueError if it is invalid, MissedKeyError, OSError."""
+    """Save a document if it is newer than this host's state.
+
+    Raises ValueError if it is invalid, MissedKeyError, OSError.
+    """
     state = verify_state(pki, document)
     before = read_local(pki)
     if before is not None and before.serial >= state.serial:

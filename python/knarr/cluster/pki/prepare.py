@@ -179,7 +179,7 @@ def certificates_current(config: Config) -> bool:
 
 
 def may_need_renewal(config: Config) -> bool:
-    """False if `prepare` has found that this node's certificates are not due. That spares its start a process."""
+    """False if `prepare` has found that this node's certificates are not due. That saves a process at its start."""
     try:
         stamp: CertificateStamp = json.loads((config.paths.pki / STAMP).read_bytes())
         return stamp["due"]

@@ -37,7 +37,7 @@ class Certificate:
 
 
 def list_certificates(config: Config) -> list[Certificate]:
-    """All certificates, those that expire first at the top. Raises Refusal for a damaged one."""
+    """All certificates, ordered by expiry. Raises Refusal for a damaged certificate."""
     paths = sorted(config.paths.pki.glob("*.crt"))
     certificates = [Certificate(path.stem, read_certificate(path).not_valid_after_utc) for path in paths]
     return sorted(certificates, key=lambda each: each.expires)
@@ -46,7 +46,8 @@ def list_certificates(config: Config) -> list[Certificate]:
 def renew(config: Config, due: bool) -> list[str]:
     """Renew all certificates or, with `due`, only those that need it. Returns their names. Raises Refusal."""
     with lock_directory(config.paths.data_dir):
-        if not due:  # Repair ca.crt only on request: the owner may have just copied another one here, to join again.
+        # Repair ca.crt only on request: the owner may have just copied another CA file here, to join again.
+        if not due:
             keyring.apply_local_state(config.paths.pki, config.master)
         before = {path: path.read_bytes() for path in config.paths.pki.glob("*.crt")}
         if config.master:

@@ -42,7 +42,7 @@ class Rotation:
     keys: list[str]  # Which of KEYS are being replaced; empty if the CA has only ever been extended.
     authorities: list[str]
     token_keys: list[str]
-    raft_authorities: list[str]  # In the order of `authorities`; empty if there is only the signer's.
+    raft_authorities: list[str]  # In the order of `authorities`; empty if only the signer's Raft CA exists.
     front_proxy_authorities: list[str]  # Ordered like `raft_authorities`.
     chain: list[str]  # Each CA, signed by its predecessor, the newest first.
     retired: list[str]  # Other servers must stop trusting these CAs.

@@ -50,7 +50,7 @@ class ApiAddress:
             self._held.wait(START_SECONDS_MAX)
 
     def follow(self) -> None:
-        """Apply a changed setting, first to the certificate and the file of `kubeconfig`."""
+        """Apply a changed setting, beginning with the certificate and the file of `kubeconfig`."""
         if self._server.settings.get("api_address", "") == self._config.api_address:
             return
         try:

@@ -212,7 +212,7 @@ class GroupWatch:
                 self._announce_group()
 
     def _notify_stale_master(self, address: str) -> None:
-        """Announce this group to a master of an earlier one, which may not know this address."""
+        """Announce this group to a master of an earlier group, which may not know this address."""
         from knarr.client.errors import ApiError
         from knarr.cluster.api.admin_client import call_at
 

@@ -17,7 +17,10 @@ log = logging.getLogger(__name__)
 
 
 class Ipv6Listener:
-    """The address may come late, or change with the network's prefix. Neither affects IPv4."""
+    """Listens on the host's IPv6 address.
+
+    The address may come late, or change with the network's prefix. Neither affects IPv4.
+    """
 
     def __init__(self, config: Config, server: ApiServer) -> None:
         self._config = config

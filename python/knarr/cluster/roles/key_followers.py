@@ -3,7 +3,7 @@
     master:  server (writes the files) --> controllers --> agent --> annotation of the Node
     node:                                  agent (writes the files) --> annotation of the Node
 
-On a master, each process leaves the serial that it has loaded in `run`, for the next one. The agent's part is in
+On a master, each process leaves the serial that it has loaded in `run`, for the next process. The agent's part is in
 `node_key_follower.py`.
 """
 
@@ -29,7 +29,7 @@ if TYPE_CHECKING:
     from knarr.apiserver.local import Local
 
 POLL_SECONDS = 1.0
-STOP_SECONDS_MAX = 1.0  # How long to wait for the thread's write. Stopping the server aborts a longer one.
+STOP_SECONDS_MAX = 1.0  # How long to wait for the thread's write. Stopping the server aborts a longer write.
 log = logging.getLogger(__name__)
 
 

@@ -1,6 +1,6 @@
 """Creates the objects in which knarr keeps state again, with their last content, as soon as they are deleted.
 
-Every master does this for the deletions that it sees. The first one to write wins.
+Every master does this for the deletions that it sees. The first master to write wins.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class RecordKeeper:
             self._changed.set()
 
     async def run(self) -> None:
-        """Runs until cancelled. Raises ApiError; the next call goes on where this one has failed."""
+        """Runs until cancelled. Raises ApiError; the next call goes on where this call has failed."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._informer.run())
             while True:
@@ -53,7 +53,7 @@ class RecordKeeper:
         body = {"apiVersion": "v1", "kind": self._resource.kind, "metadata": {"name": self._name}, "data": lost}
         try:
             await self._client.create(self._resource, body, NAMESPACE)
-        except AlreadyExists:  # The record's new writer may know only a part of it.
+        except AlreadyExists:  # Whoever recreated the record may know only a part of it.
             current = await self._client.get(self._resource, self._name, NAMESPACE)
             data = lost | (current.get("data") or {})
             if data == current.get("data"):

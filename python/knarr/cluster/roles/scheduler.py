@@ -42,7 +42,7 @@ async def _serve(kubeconfig: str | None, configuration: str | None, lease: str) 
             while True:
                 scheduler.lead_for(election.seconds_left())
                 await asyncio.sleep(_LEASE_POLL_SECONDS)
-        finally:  # before the Lease is released
+        finally:  # This runs before the Lease is released.
             await asyncio.to_thread(scheduler.stop)
 
     notify.report_ready()

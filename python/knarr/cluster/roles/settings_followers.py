@@ -39,7 +39,10 @@ RECHECK_SECONDS: Final = 30.0
 
 
 def with_changes(config: Config, changes: synced.Changes) -> Config:
-    """The settings after those changes that are later than their own. Raises Refusal for an invalid value."""
+    """The settings with those changes applied that are newer than the settings' own values.
+
+    Raises Refusal for an invalid value.
+    """
     fields = synced.as_fields(synced.merge(synced.changes_in(config.shared()), changes))
     values: dict[str, Any] = {name: tuple(each) if isinstance(each, list) else each for name, each in fields.items()}
     changed = dataclasses.replace(config, **values)

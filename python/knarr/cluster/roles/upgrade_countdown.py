@@ -3,9 +3,9 @@
 The leader adds up the time by its monotonic clock, so no wrong date can shorten it, and a cluster that was switched off
 has not used it up. It saves the sum in steps. A restart or a change of leader loses only the step that has begun.
 
-The time begins anew after a master went back. Other masters see that happen. If none of them did, the master notices it
-when it returns: the older release has dropped the installation's id from its group record. Release 0.3 and earlier ones
-have no such record, but each start of a single master uses up a term.
+The countdown restarts after a master is downgraded. Other masters see that happen. If none of them did, the master
+notices it when it returns: the older release has dropped the installation's id from its group record. Release 0.3 and
+earlier ones have no such record, but each start of a single master uses up a term.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ log = logging.getLogger(__name__)
 
 
 class UpgradeCountdown:
-    """One master's part in the countdown. `installation` is that of its group record."""
+    """One master's part in the countdown. `installation` is the id in its group record."""
 
     def __init__(self, store: _core.Store, local: Local, name: str, installation: str) -> None:
         self._store = store
@@ -71,7 +71,7 @@ class UpgradeCountdown:
             log.info("three days have passed: the upgrade is finished", extra={"featureLevel": countdown.level})
 
     def _end_step(self, now: float) -> bool:
-        """Whether a whole step has passed. A clock that leaps still ends only one."""
+        """Whether a whole step has passed. A clock that leaps still ends only one step."""
         if self._step_began is None:
             self._step_began = now
         if now - self._step_began < STEP_SECONDS:

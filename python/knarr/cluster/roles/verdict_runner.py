@@ -15,7 +15,7 @@ from knarr.errors import StatusError
 from knarr.kits.objects import Object
 
 SECONDS_MAX: Final = 120
-# The most requests per scope. Each request holds one of the threads that the child's own requests need.
+# The most requests per scope. Each holds a server thread, and the child needs those threads for its own requests.
 REQUESTS_MAX: Final = 3
 
 

@@ -167,7 +167,10 @@ def with_reserved_names(configuration: bytes) -> bytes:
 
 
 def issuers_with_open_names(configuration: bytes) -> list[str]:
-    """The providers whose users may rely on a name that `with_reserved_names` rejects. No email address is one."""
+    """The providers whose users may rely on a name that `with_reserved_names` rejects.
+
+    An email address is never such a name.
+    """
     return [
         provider["issuer"]["url"]
         for provider in json.loads(configuration).get("jwt") or ()
@@ -176,7 +179,10 @@ def issuers_with_open_names(configuration: bytes) -> list[str]:
 
 
 def _parts_chosen_by_token(provider: Object) -> Iterator[str]:
-    """The mappings by which a token can choose a reserved name. One that spells out `system:` is meant to give it."""
+    """The mappings by which a token can choose a reserved name.
+
+    A mapping that spells out `system:` does so on purpose.
+    """
     for part in _RESERVED_NAME_RULES:
         mapping = provider["claimMappings"].get(part, {})
         prefix = mapping.get("prefix", "")

@@ -27,8 +27,10 @@ def check(config: Config) -> None:
 
 
 def check_changes(config: Config, saved: Mapping[str, Any]) -> None:
-    """Raises Refusal if new settings of S3 lack the library or keys. With unchanged ones the cluster must start, and
-    `knarr status` reports what is missing."""
+    """Raises Refusal if new settings of S3 lack the library or keys.
+
+    With unchanged settings the cluster must start, and `knarr status` reports what is missing.
+    """
     before = as_config(saved)
     if bucket_prefix(config) and (
         config.snapshot_dir != before.snapshot_dir or backup_s3_settings.differ(config, before)

@@ -502,7 +502,7 @@ class Config(RecordedFields):
 
     @property
     def server_url(self) -> str:
-        """The URL of this host's server; on a node, of the one that it joined through."""
+        """The URL of this host's server; on a node, of the server that it joined through."""
         return f"https://{bracket_ipv6(self.node_ip)}:{self.port}" if self.master else f"https://{self.join}"
 
     @property

@@ -1,7 +1,7 @@
 """The IPv6 halves of --cluster-cidr, --service-cidr and --node-ip.
 
-Each half has a field of its own, so the first one holds IPv4 alone, which earlier releases can read. The ranges only
-seed the store (apiserver/bootstrap/ipv6.py): a cluster can have IPv6 although no host has these settings.
+Each half has a field of its own, so the original field holds IPv4 alone, which earlier releases can read. The ranges
+only seed the store (apiserver/bootstrap/ipv6.py): a cluster can have IPv6 although no host has these settings.
 """
 
 from __future__ import annotations
@@ -61,7 +61,9 @@ def _split_pair(name: str, text: str) -> tuple[str, str]:
 
 
 def resolve_masks(values: dict[str, Any], given: Mapping[str, Any]) -> None:
-    """Update the saved and given `values`: the IPv4 prefix length has two names, and IPv6's goes with its range."""
+    """Update the saved and given `values`: the IPv4 prefix length has two names, and the IPv6 prefix length belongs to
+    its range.
+    """
     plain, ipv4 = given.get("node_cidr_mask_size"), given.get("node_cidr_mask_size_ipv4")
     if ipv4 is not None and plain not in (None, ipv4):
         message = f"--node-cidr-mask-size-ipv4 {ipv4} and --node-cidr-mask-size {plain} differ"
@@ -145,7 +147,10 @@ def check_node_prefix(prefix: int) -> None:
 
 
 def parse_pod_range(what: str, text: str, node_prefix: int) -> IPv6Network:
-    """Parse a range whose nodes each get a part with this prefix length. `what` names it. Raises Refusal."""
+    """Parse a range whose nodes each get a part with this prefix length.
+
+    `what` names the range in messages. Raises Refusal.
+    """
     check_node_prefix(node_prefix)
     network = _parse_range(what, text, POD_EXAMPLE)
     shortest = node_prefix - NODES_BITS_MAX
@@ -157,7 +162,7 @@ def parse_pod_range(what: str, text: str, node_prefix: int) -> IPv6Network:
 
 
 def parse_service_range(what: str, text: str) -> IPv6Network:
-    """`what` names it in messages. Raises Refusal."""
+    """Parse a range of Services. `what` names it in messages. Raises Refusal."""
     network = _parse_range(what, text, SERVICE_EXAMPLE)
     if not _SERVICE_PREFIX_MIN <= network.prefixlen <= _PREFIX_MAX:
         size = "large" if network.prefixlen < _SERVICE_PREFIX_MIN else "small"

@@ -29,8 +29,9 @@ def check(path: Path) -> None:
 
 
 def updated(present: bytes, wanted: bytes) -> bytes | None:
-    """The file's next content: knarr's cluster and user from `wanted`, and all else as it is `present`. None if the
-    file is someone else's."""
+    """The file's next content: knarr's cluster and user from `wanted`, and everything else from `present`. None if the
+    file is someone else's.
+    """
     if not present.strip() or present == wanted:
         return wanted
     if (document := _parse_own(present)) is None:
@@ -65,8 +66,10 @@ def _authorities(content: bytes) -> set[str]:
 
 
 def _parse_own(content: bytes) -> dict[str, Any] | None:
-    """The kubeconfig, if it has knarr's cluster and user. Other tools name their user alike, so a context must join
-    the two, unless there is none."""
+    """The kubeconfig, if it has knarr's cluster and user.
+
+    Other tools name their user alike, so if the file has contexts, one must join that cluster and user.
+    """
     try:
         (document,) = documents(content)
         has_entries = all(name in [each["name"] for each in document[key]] for key, name in _OWN_NAMES.items())

@@ -10,7 +10,7 @@ from knarr.cluster.settings.setting import FileField
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class RecordedFields:
-    ipv6_cluster_cidr: str = ""  # These three fields are the flags' second halves (dual_stack.py).
+    ipv6_cluster_cidr: str = ""  # These three fields hold the IPv6 halves of the flags (dual_stack.py).
     ipv6_service_cidr: str = ""
     ipv6_node_ip: str = ""
     role: str = "master"  # Either "master" or "node".
@@ -25,10 +25,10 @@ class RecordedFields:
     overridden: tuple[str, ...] = field(default=(), compare=False, repr=False)
     # When each synced setting was changed, as FIELD=MILLISECONDS.
     changed_at: tuple[str, ...] = field(default=(), compare=False, repr=False)
-    # The synced settings that this host was last given, as FIELD=JSON. Repeating one changes nothing.
+    # The synced settings that this host was last given, as FIELD=JSON. Giving the same value again changes nothing.
     last_given: tuple[str, ...] = field(default=(), compare=False, repr=False)
     node_ip_detected: bool = field(default=False, compare=False, repr=False)
-    # Whether this host has joined with an address on a VPN. Then it waits for that link, and takes no other.
+    # Whether this host has joined with an address on a VPN. If so, it waits for that link, and uses no other address.
     node_ip_on_vpn: bool = field(default=False, compare=False, repr=False)
     # Set until the server has confirmed a new service_cidr (service_range.py). It is "" if the old value was lost.
     previous_service_cidr: str | None = field(default=None, compare=False, repr=False)

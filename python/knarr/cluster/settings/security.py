@@ -53,7 +53,7 @@ def saved_file_contents(config: Config) -> dict[FileField, str]:
 
 
 def changed_files(config: Config) -> list[str]:
-    """A warning for each file whose content is no longer that of the last start."""
+    """A warning for each file whose content has changed since the last start."""
     warnings = []
     for (field, path), content in config.file_contents().items():
         try:
@@ -86,7 +86,7 @@ def fingerprints(values: Mapping[str, Any]) -> dict[str, str]:
     own_paths = {each.key for each in SECURITY if each.type == "path" and each.field not in READERS}
 
     def digest(key: str, value: Any) -> str:
-        if key == "service-account-issuer":  # The first one is special.
+        if key == "service-account-issuer":  # The first issuer is special, because new tokens name it.
             value = ",".join(value)
         unordered = sorted(set(value)) if isinstance(value, list | tuple) else value
         return hashlib.sha256(json.dumps(unordered).encode()).hexdigest()
@@ -107,7 +107,9 @@ def differing_keys(ours: Mapping[str, str], theirs: Mapping[str, str]) -> list[s
 
 def inherit(config: Config, cluster: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, bytes]]:
     """The values (by field) and the files (by relative path) that a joining master inherits from the cluster's
-    `shared_settings`. Raises Refusal if the host was given other settings, or does not know one."""
+    `shared_settings`. Raises Refusal if the host was given other settings, or does not know one of the cluster's
+    settings.
+    """
     own = shared_settings(config)
     known = {each.key: each for each in SECURITY}
     values: dict[str, Any] = {}

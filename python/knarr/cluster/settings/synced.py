@@ -22,7 +22,9 @@ LABEL: Final = "knarr.dev/settings"
 """A Node's label with the `fingerprint` of the values that its agent runs with."""
 _POOL: Final = "load_balancer_pool"
 _POOL_WITH_IPV6: Final = "load_balancer_pool_with_ipv6"
-"""A host of release 0.4 would not start with IPv6 in its pool, so a document has that under a name that it skips."""
+"""A host of release 0.4 would not start with IPv6 in its pool, so a document has such a pool under a name that 0.4
+skips.
+"""
 
 
 class Change(NamedTuple):
@@ -72,7 +74,7 @@ def decode(document: str | bytes) -> Changes:
     except (ValueError, TypeError, KeyError, AttributeError, OverflowError):
         return {}
     whole = changes.pop(_POOL_WITH_IPV6, None)
-    # Else release 0.4 has changed the pool since.
+    # Otherwise release 0.4 has changed the pool since.
     if whole and _POOL in changes and whole.time_ms == changes[_POOL].time_ms:
         changes[_POOL] = whole
     return changes

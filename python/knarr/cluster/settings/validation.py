@@ -100,7 +100,10 @@ def check_login_and_admission(config: Config) -> None:
 
 
 def check_volumes_dir(config: Config) -> None:
-    """Raises Refusal for an unusable new value. A saved one passes, so that a host works while that disk is absent."""
+    """Raises Refusal for an unusable new value.
+
+    A saved value passes, so that a host works while that disk is absent.
+    """
     if config.volumes_dir is None or config.volumes_dir == saved_volumes_dir(config):
         return
     directory, flag = Path(config.volumes_dir), f"--volumes-dir {config.volumes_dir}"

@@ -31,7 +31,10 @@ def with_saved_values(config: Config, saved: Mapping[str, Any]) -> Config:
 
 
 def check_changes(config: Config, saved: Mapping[str, Any]) -> None:
-    """Raises Refusal for new values that cannot work. Unchanged ones pass, so a master starts without that disk."""
+    """Raises Refusal for new values that cannot work.
+
+    Unchanged values pass, so that a master can start without the backups' disk.
+    """
     before = as_config(saved)
     location = config.volume_backup_dir
     password_file = config.volume_backup_password_file

@@ -50,7 +50,7 @@ def _service_entries(service: dict[str, Any]) -> Iterator[VirtualAddress]:
         if condition := find_condition(service.get("status", {}).get("conditions"), name):
             address, nodes = parse_assignment(service, family)
             entry = _entry(address, "Service {namespace}/{name}".format_map(service["metadata"]), list(nodes))
-            # What a tenant can cause is no fault of the cluster.
+            # A state that a tenant can cause does not count as a fault of the cluster.
             if not nodes:
                 entry["waiting"] = condition["message"]
             yield entry
@@ -85,9 +85,9 @@ def _find_holders(config: Config, entries: list[VirtualAddress]) -> None:
 
 
 def _is_current(config: Config, address: str, name: str, candidates: dict[str, Record]) -> bool:
-    """Whether to believe a Lease that has not changed. That of a dead host still has its claims."""
+    """Whether to believe a Lease that has not changed. A dead host's Lease still has its claims."""
     record = candidates[name]
-    if not record.beacon:  # An earlier release keeps writing.
+    if not record.beacon:  # An earlier release has no beacon, and keeps writing its Lease.
         return False
     if name == config.node_name:
         return record.holds(address) == (address in virtual_addresses())

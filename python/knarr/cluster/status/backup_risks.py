@@ -74,8 +74,9 @@ def unscheduled(survey: Survey) -> list[Finding]:
 
 
 def unusable_backups(survey: Survey) -> list[Finding]:
-    """What keeps the recorded backups from being restored, and would show only at the next backup.
-    Raises ApiError, Refusal."""
+    """The faults that keep the recorded backups from being restored. They would otherwise show only at the next backup.
+    Raises ApiError, Refusal.
+    """
     if not survey.is_ready_master or not survey.config.volume_backup_dir:
         return []
     return _look_into_target(survey.config, partial(_find_unusable_backups, volumes=survey.volumes.volumes))
@@ -108,7 +109,10 @@ def exposed_password(config: Config) -> list[Finding]:
 
 
 def _look_into_target(config: Config, find_in: Callable[[Config, str], Iterator[Finding]]) -> list[Finding]:
-    """A target that cannot be read gives nothing, because its backups then fail. A thread looks: a mount may hang."""
+    """Run `find_in` on the backups' target in a thread, because a mount may hang.
+
+    An unreadable target gives no findings here, because its failing backups are reported anyway.
+    """
     found: list[Finding] = []
 
     def look() -> None:
@@ -137,7 +141,7 @@ def _password_findings(config: Config, location: str) -> Iterator[Finding]:
         return
     note, own = password.read_note(storage), identity.cluster_id(config)
     if own.startswith(identity.COPY_PREFIX) and note.cluster != own:
-        return  # Only the original cluster can move the password, so it reports the finding.
+        return  # Only the original cluster can move the password, so only the original reports this.
     hint = (
         f"on {config.node_name}, print it with `knarr volume password`, save it away from the cluster, and then enter"
         " your copy with `knarr volume password --saved`"
@@ -170,7 +174,8 @@ def _describe(finding: Finding) -> str:
 
 def lines(findings: Sequence[Finding]) -> list[str]:
     shown = [each for each in findings if each.reason in _SHOWN]
-    shown.sort(key=lambda each: _SHOWN.index(each.reason))  # Tenants' many intervals must not hide the others.
+    # Many findings about tenants' intervals must not hide the others.
+    shown.sort(key=lambda each: _SHOWN.index(each.reason))
     texts = list(map(_describe, shown[:_SHOWN_MAX]))
     if len(shown) > _SHOWN_MAX:
         texts.append(f"{len(shown) - _SHOWN_MAX} more about backups: see `knarr status --all`")

@@ -65,7 +65,7 @@ def _other_metrics(config: Config) -> str:
 
 
 FINDERS: Final[dict[str, Callable[[Config], str]]] = {
-    # Each describes the part's replacement, or returns "". It runs on masters, and only while the part is on.
+    # Each function describes the part's replacement, or returns "". It runs on masters, and only while the part is on.
     "load-balancer": _other_load_balancer,
     "local-path": _other_local_path,
     "metrics": _other_metrics,

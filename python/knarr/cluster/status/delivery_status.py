@@ -29,7 +29,7 @@ class Failure(NamedTuple):
 
     error: never has a part of the setting's value.
     seconds: the time from the first failed attempt to the last.
-    has_rejected: a real message has failed. Only another one, and no probe, can show that this is over.
+    has_rejected: a real message has failed. Only a delivered message clears this, and a probe does not.
     """
 
     error: str
@@ -64,7 +64,10 @@ def delivery_findings(config: Config) -> list[Finding]:
 
 
 def current_state(config: Config) -> bytes:
-    """The notifier's state for the other masters. It is empty if its checks have stalled, so that they take over."""
+    """The notifier's state for the other masters.
+
+    It is empty if this master's checks have stalled, so that the others take over.
+    """
     content = notifier_memory.read_of_host(config)
     is_current = content and not DeliveryReport.from_dict(json.loads(content)["report"]).is_late(time.monotonic())
     return content if is_current else b""

@@ -1,4 +1,7 @@
-"""For `knarr status`: what expires soon. Each thing first gets a warning, and makes the command fail near its end."""
+"""For `knarr status`: what expires soon.
+
+Each item first gets a warning, and makes the command fail just before it expires.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +33,7 @@ if TYPE_CHECKING:
     from knarr.cluster.status.document import Count, Expiring
 
 SAFE_PAUSE: Final = timedelta(days=LEAF_DAYS // 3)  # A running node's certificates have at least this much left.
-WARNING_TIME: Final = timedelta(days=60)  # for what a person has to replace
+WARNING_TIME: Final = timedelta(days=60)  # the notice for items that a person has to replace
 FAILURE_TIME: Final = timedelta(days=14)
 SHOWN_MAX: Final = 5
 RESTART_PODS: Final = "restart pods that read the CA only at their start, and replace copies of admin.conf"
@@ -40,10 +43,10 @@ EXPIRING: Final = FaultType("Expiring")
 
 @dataclass(frozen=True, slots=True)
 class Notice:
-    """How long before an end the status warns, and fails."""
+    """How long before an expiry the status warns, and how long before it fails."""
 
     warning: timedelta
-    failure: timedelta | None  # None if knarr cannot see the cure. Then the warning stops at the end.
+    failure: timedelta | None  # None if knarr cannot see a renewal. The warning then stops at the expiry.
 
 
 CA: Final = Notice(timedelta(days=180), timedelta(days=90))
@@ -62,7 +65,7 @@ class Expiry:
 
 
 def of_host(config: Config) -> list[Expiring]:
-    """The things on this host that are due, the earliest first. Unreadable files are left to other checks."""
+    """The items on this host that expire soon, the earliest first. Unreadable files are left to other checks."""
     expiries = [
         *_authorities(config, datetime.now(UTC)),
         *_host_certificates(config),
@@ -76,7 +79,10 @@ def of_host(config: Config) -> list[Expiring]:
 
 
 def of_cluster(config: Config, nodes: Count | None, failed_secrets: Sequence[str]) -> list[Expiring]:
-    """Like `of_host`. nodes: their `counts`. failed_secrets: those that ACME could not renew, as NAMESPACE/NAME."""
+    """Like `of_host`.
+
+    nodes: their `counts`. failed_secrets: the Secrets that ACME could not renew, as NAMESPACE/NAME.
+    """
     may_have_silent_nodes = nodes is not None and nodes.get("ready") != nodes["total"]
     silent = _silent_nodes(config) if may_have_silent_nodes else ()
     return _describe_due([*_acme_certificates(config, failed_secrets), *silent])
@@ -114,14 +120,17 @@ def _describe(expiry: Expiry, now: datetime) -> Expiring:
 
 
 def _expiry_of_foreign_certificate(subject: str, certificate: x509.Certificate, hint: str) -> Expiry:
-    """A certificate of any lifetime. A short-lived one is usually renewed with a third left, so it is due later."""
+    """The expiry of a certificate of any lifetime.
+
+    A short-lived certificate is usually renewed with a third of its life left, so its warning comes later.
+    """
     end = certificate.not_valid_after_utc
     lifetime = end - certificate.not_valid_before_utc
     return Expiry(subject, end, Notice(min(WARNING_TIME, lifetime / 4), min(FAILURE_TIME, lifetime / 10)), hint)
 
 
 def _authorities(config: Config, now: datetime) -> Iterator[Expiry]:
-    """The CAs for the Raft port and the front proxy have the dates of the cluster's CA, and follow it."""
+    """The expiry of the cluster's CA. The CAs for the Raft port and the front proxy always have the same dates."""
     pki = config.paths.pki
     state = None
     with suppress(OSError):
@@ -192,7 +201,10 @@ def _acme_certificates(config: Config, failed_secrets: Sequence[str]) -> Iterato
 
 
 def _silent_nodes(config: Config) -> Iterator[Expiry]:
-    """A node that is off cannot renew its certificates. A master signs its own when it starts."""
+    """The expiries of nodes that are off, and so cannot renew their certificates.
+
+    A master signs its own when it starts.
+    """
     for node in list_all(config, "/api/v1/nodes", labelSelector=f"!{CONTROL_PLANE}"):
         name = node["metadata"]["name"]
         hint = f"start it; if it is rejected, {JOIN_AGAIN}. If it is gone for good, run `knarr host remove {name}`"

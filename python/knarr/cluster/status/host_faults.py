@@ -111,7 +111,7 @@ def _saved_refusals(config: Config, is_running: bool) -> Iterator[Refusal]:
         elif str(config.paths.pki) not in message:  # The files in `pki` have a check of their own, which sees a repair.
             cure = f"{hint}; then, if it does not run yet, {START_HINT}" if hint else START_HINT
             yield Refusal(f"the last start failed: {message}", cure)
-            return  # The roles' refusals only repeat that of `up`.
+            return  # The roles' errors would only repeat the error of `up`.
 
 
 def processes(survey: Survey) -> Iterator[Finding]:
@@ -135,7 +135,10 @@ def processes(survey: Survey) -> Iterator[Finding]:
 
 
 def stuck_controllers(config: Config, role: Role | None) -> Iterator[Finding]:
-    """A process that runs may still do no work. One that starts or has ended has no socket, and is reported as such."""
+    """Report controllers that run but do not respond.
+
+    A process that is starting or has ended has no socket, and is reported elsewhere.
+    """
     if role is None or not role["running"] or "starting" in role:
         return
     try:
@@ -144,7 +147,7 @@ def stuck_controllers(config: Config, role: Role | None) -> Iterator[Finding]:
             connection.connect(path)
             connection.sendall(b"GET /healthz HTTP/1.0\r\n\r\n")
             connection.recv(1024)
-    except (TimeoutError, BlockingIOError):  # The second means that the queue of connections is full.
+    except (TimeoutError, BlockingIOError):  # BlockingIOError: the queue of connections is full.
         message = "the controllers on this master do not respond, so rollouts and backups of volumes may stand still"
         log = config.paths.log("controllers")
         hint = f"see {log}, and this host's load. If it lasts, run `kill -9 {role['pid']}`; knarr starts them again"

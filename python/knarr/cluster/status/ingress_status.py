@@ -105,7 +105,7 @@ def faults(ingress: IngressStatus) -> Iterator[Finding]:
 def outdated_faults(ingress: IngressStatus, is_upgrade_held: bool) -> Iterator[Finding]:
     """The fault of an outdated Traefik.
 
-    An old Traefik is only a warning if its image was chosen, or while the cluster keeps its way back.
+    An old Traefik is only a warning if its image was chosen, or while the upgrade can still be rolled back.
     """
     if outdated := ingress.get("outdated"):
         fault = INGRESS_WARNING if outdated["isPinned"] or is_upgrade_held else INGRESS_OUTDATED

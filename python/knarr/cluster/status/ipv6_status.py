@@ -59,7 +59,7 @@ def status(config: Config, own: Object) -> Ipv6 | None:
 
 
 def find_problem(wanted: Ipv6Ranges, stored: Ipv6Ranges, nodes: Sequence[Object]) -> Refusal | None:
-    """`wanted` are the ranges of this master's settings."""
+    """Find what is wrong with the IPv6 ranges. `wanted` are the ranges of this master's settings."""
     if other := ipv6.difference(wanted, stored):
         hint = "give --cluster-cidr and --service-cidr only their IPv4 ranges; the cluster keeps its IPv6"
         return Refusal(f"this master's IPv6 settings have no effect: {other}", hint)

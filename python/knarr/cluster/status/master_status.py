@@ -35,7 +35,7 @@ SET_CLOCK: Final = "set the clock that is wrong, preferably with NTP on all host
 MASTER_DOWN: Final = FaultType("MasterDown")
 MASTER_STOPPING: Final = FaultType("MasterStopping", "progressing")
 MASTER_SILENT: Final = FaultType("MasterSilent", explained_by=("MasterDown", "MasterStopping"))
-TOO_FEW_MASTERS: Final = FaultType("TooFewMasters", grace_seconds=120)  # A third one may be about to join.
+TOO_FEW_MASTERS: Final = FaultType("TooFewMasters", grace_seconds=120)  # A third master may be about to join.
 TWO_MASTERS: Final = "with two masters, the API stops if either of them does"
 ADD_MASTER: Final = "add a third, with the command that `knarr token create --master --print-join-command` prints"
 
@@ -121,8 +121,10 @@ def group_problem(config: Config) -> Refusal | None:
 
 
 def clock_problem(config: Config) -> Refusal | None:
-    """Reports a clock that differs from those of all other masters that respond. If one agrees, the wrong clock is
-    another host's."""
+    """Reports a clock that differs from those of all other masters that respond.
+
+    If any master agrees, another host has the wrong clock.
+    """
     others = [
         each for each in masters.known_addresses(config) if not config.master or f"https://{each}" != config.server_url
     ]

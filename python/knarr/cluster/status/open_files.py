@@ -17,7 +17,10 @@ _SECONDS_MAX: Final = 1.0  # the timeout for each master
 
 
 def require_no_last_copies(config: Config) -> None:
-    """Raises Refusal. A host must also stop without the API, so a failed read lets it."""
+    """Raises Refusal if a pod holds such a last copy.
+
+    A failed read is ignored, because a host must be able to stop without the API.
+    """
     if not config.real or role_process(config, "agent") is None:
         return
     try:

@@ -19,7 +19,7 @@ _SECONDS_MAX: Final = 40.0  # The master that is asked starts a process, which m
 
 
 def faults(survey: Survey) -> Iterator[Finding]:
-    """A master that is down is not asked: that is a fault of its own."""
+    """The other masters' faults. A master that is down is not asked, because that is a fault of its own."""
     others = {each["name"]: each for each in survey.masters if each["name"] != survey.host.name and not each["problem"]}
     with ThreadPoolExecutor(len(others) or 1) as pool:
         path = f"{VERDICT_PATH}?scope=host"
@@ -44,5 +44,5 @@ def faults(survey: Survey) -> Iterator[Finding]:
 
 
 def _with_host_name(finding: Finding, name: str) -> Finding:
-    """A host's messages say "this host" and "here", and its hints are to be followed there."""
+    """Put the host's name before its finding, because the message and the hint only say "this host" and "here"."""
     return replace(finding, message=f"on {name}: {finding.message}") if finding.object == host_ref(name) else finding

@@ -87,7 +87,7 @@ def _node_conflicts(nodes: list[Object]) -> dict[str, str]:
 
 
 def _pod_traffic(nodes: list[Object], own_name: str) -> Problem:
-    """The report of this node, or else of the first one, that its pods cannot reach those of others."""
+    """The report that a node's pods cannot reach other nodes' pods: this node's report, or else the first one."""
     reports = {node["metadata"]["name"]: report for node in nodes if (report := pod_traffic_problem(node))}
     if not reports:
         return {}

@@ -16,7 +16,8 @@ from knarr.conventions.node_readiness import NO_POD_NETWORK
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.process import Process
 
-STALL_SECONDS_MAX = 120.0  # For each step. It exceeds the supervisor's limit, so that its error arrives first.
+# The limit for each step. It exceeds the supervisor's, so that the supervisor's error arrives first.
+STALL_SECONDS_MAX = 120.0
 REJECTION_CHECK_SECONDS = 3.0
 
 
@@ -26,7 +27,8 @@ def await_ready(
     """Wait for /readyz, the default ServiceAccount and the Ready node, and report the progress. Raises Refusal.
 
     announced: whether the supervisor says that all roles serve; raises Refusal if it has ended. Roles that survived
-    another supervisor may already serve, and their Node may be Ready, but only this one knows whether it adopts them.
+    another supervisor may already serve, and their Node may be Ready, but only the present supervisor knows whether it
+    adopts them.
     """
 
     checked_at, needs_add_on = time.monotonic(), False
@@ -70,8 +72,10 @@ def await_ready(
 
 
 def _check_access(config: Config) -> None:
-    """Raises Refusal if this host's clock or certificates keep it from the masters. Its roles go on trying, and so
-    recover when the clock is set."""
+    """Raises Refusal if this host's clock or certificates keep it from the masters.
+
+    The host's roles go on trying, and so recover when the clock is set.
+    """
     if not (why := why_unavailable(config, "/readyz")):
         return
     from knarr.cluster.pki import credentials  # Imported late, because most starts need no cryptography.

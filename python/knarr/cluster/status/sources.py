@@ -63,10 +63,11 @@ Find = Callable[[Survey], Iterable[Finding]]
 
 
 class Source(NamedTuple):
-    """subject: for "not checked".
+    """A source of faults.
 
-    checks: its form for `knarr check`, by name. That command has settings, but perhaps no running host to survey.
-    covered_by: for a source that the whole verdict does not ask, the sources that report its faults there.
+    subject: its name in the list of what was "not checked".
+    checks: its checks for `knarr check`, by name. That command has settings, but perhaps no running host to survey.
+    covered_by: if the whole verdict does not ask this source, the sources that report its faults there.
     """
 
     subject: str
@@ -123,7 +124,7 @@ _HOST: Final = Scope.STATUS | Scope.ALL | Scope.PEER
 _CLUSTER: Final = Scope.STATUS | Scope.ALL
 #: Causes come before their effects. Where two sources report the same fault, the first counts.
 SOURCES: Final = (
-    Source(  # These checks read settings, to predict. A start that fails and the node's own probes show the outcome.
+    Source(  # These checks predict from the settings. A failed start and the node's probes show the real outcome.
         "what this host needs to start",
         Scope.CHECK,
         checks=lambda config: select_checks(config, starting=False),

@@ -34,8 +34,11 @@ class _Source(NamedTuple):
 
 
 def supplied_certificates(config: Config) -> Iterator[Supplied]:
-    """The certificate that decides how long each file works. A chain ends with its first member to expire. A bundle
-    of CAs often keeps expired ones beside their successors, so it ends with its last."""
+    """The certificate that decides how long each file works.
+
+    A chain expires with its earliest certificate. A bundle of CAs expires with its latest, because it often keeps
+    expired CAs beside their successors.
+    """
     for source in (*_files(config), *_registry_files(config), *_security_files(config)):
         if source.certificates:
             decisive = (max if source.is_ca else min)(source.certificates, key=lambda each: each.not_valid_after_utc)
@@ -86,7 +89,10 @@ def _registry_files(config: Config) -> Iterator[_Source]:
 
 
 def _security_files(config: Config) -> Iterator[_Source]:
-    """The contents that the server has loaded count, and not the files: it reads them only at its start."""
+    """The certificates of the security settings, as the server has loaded them.
+
+    It reads the files only at its start.
+    """
     for (field, path), content in config.file_contents().items():
         found = [(content.encode(), True)] if field == "oidc_ca_file" else _embedded(json.loads(content))
         for pem, is_ca in found:

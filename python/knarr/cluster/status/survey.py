@@ -51,7 +51,7 @@ VOLUMES: Final = "the volumes"
 class Survey:
     """A part that cannot be read is empty, and is named in `unchecked`.
 
-    While the API is not ready, it is spared the requests that need the store.
+    While the API is not ready, requests that need the store are not sent.
     """
 
     def __init__(self, config: Config) -> None:
@@ -154,7 +154,7 @@ class Survey:
         what = "the security settings"
         compared = self._from_own_server(what, lambda: security_status.status(self.config, self.members), unknown)
         if compared["notCompared"] and self.is_ready:
-            # The other masters are reported as faults.
+            # Masters that do not serve are reported as faults instead.
             serving = {each["name"] for each in self.masters if not each["problem"]}
             self.unchecked += (f"{what} of master {name}" for name in compared["notCompared"] if name in serving)
         return compared

@@ -65,7 +65,10 @@ def _list_findings(source: Source, survey: Survey) -> list[Finding]:
 
 
 def _without_consequences(findings: Sequence[Finding]) -> list[Finding]:
-    """Leave out what another fault of the same host or of the cluster explains. Its cure would not work."""
+    """Leave out the findings that another fault of the same host or of the cluster explains.
+
+    Their hints would not help.
+    """
     present = {(each.reason, each.object) for each in findings}
 
     def is_explained(finding: Finding) -> bool:
@@ -94,7 +97,7 @@ def _stopped_hosts(survey: Survey, findings: Sequence[Finding]) -> set[ObjectRef
 def excuse_planned_stops(findings: Sequence[Finding], stopped: Collection[ObjectRef]) -> list[Finding]:
     """Count the absence of the stopped hosts as a change in progress.
 
-    The faults that it explains count so too, unless another host is absent.
+    So do the faults that this absence explains, unless another host is absent.
     """
     absences = [each for each in findings if each.reason in planned_stops.ABSENCES]
     is_only_absence = bool(stopped) and all(each.object in stopped for each in absences if is_lasting(each))

@@ -42,8 +42,9 @@ _COUNTED_AS: Final = {
 
 
 def status(config: Config, masters: Sequence[Master], survey: VolumeSurvey) -> VolumeBackups:
-    """Counts by verdict, and the most urgent volumes; empty without any. masters: as from `master_status`.
-    Raises ApiError, Refusal."""
+    """Counts by verdict, and the most urgent volumes; empty if there are no volumes. masters: as from `master_status`.
+    Raises ApiError, Refusal.
+    """
     now = time.time()
     states = sorted(_states(survey, now), key=VolumeBackupState.urgency)
     if not states:
@@ -69,7 +70,7 @@ def status(config: Config, masters: Sequence[Master], survey: VolumeSurvey) -> V
 
 
 def stopped_backups(config: Config, survey: VolumeSurvey) -> list[Finding]:
-    """The fault that every master which made the backups has left. Raises ApiError, Refusal."""
+    """The fault for when all masters that made backups have left the cluster. Raises ApiError, Refusal."""
     if config.volume_backup_dir or not _expects_backups(config, _states(survey, time.time())):
         return []
     owners = _masters_that_back_up(config)

@@ -37,7 +37,10 @@ def request_handover(server: Process, marker: Path) -> None:
 
 @contextmanager
 def showing_progress(marker: Path, say: Callable[[str], None]) -> Iterator[None]:
-    """Pass on the server's lines while the block stops it. The open file still has them after it is deleted."""
+    """Pass on the server's lines while the block stops the server.
+
+    The open file keeps the lines even after it is deleted.
+    """
     import threading
 
     try:

@@ -45,7 +45,7 @@ class NotifierTimer:
             self.interrupt()
 
     def interrupt(self) -> None:
-        """End a running check, and put off the next one."""
+        """End a running check, and put off the next check."""
         child, self.child = self.child, None
         self.due_at = time.monotonic() + RETRY_SECONDS
         if child is None:

@@ -27,7 +27,7 @@ def announce(config: Config) -> None:
 
 
 def _annotate_node(config: Config) -> None:
-    """The node writes, so that the history shows no edit by an administrator."""
+    """Write the annotation with the node's credentials, so that the history shows no edit by an administrator."""
     from knarr.client.resources import NODES  # Only the child needs a client.
     from knarr.cluster.api.admin_client import send_to_master, translate_api_errors
     from knarr.conventions.planned_stops import STOPPED_AT

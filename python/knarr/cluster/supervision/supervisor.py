@@ -529,7 +529,7 @@ class Supervisor:
             self.renewal = None
 
     def stop_notifier(self) -> None:
-        """End a running check, which would take the stop of the roles for a fault."""
+        """End a running check, which would mistake the stop of the roles for a fault."""
         if self.notifier is not None:
             self.notifier.interrupt()
 

@@ -37,7 +37,10 @@ def enforces_hosts(client: HttpClient, namespace: str) -> bool:
 
 
 def missing_pod_guard(client: HttpClient, tenant: Tenant) -> str:
-    """A guard that does not refuse a pod which breaks it; "" if all do. A master's settings can switch each one off."""
+    """The name of a guard that lets a violating pod through; "" if all guards work.
+
+    A master's settings can switch each one off.
+    """
     security = {
         "runAsNonRoot": True,
         "allowPrivilegeEscalation": False,
@@ -60,7 +63,10 @@ def missing_pod_guard(client: HttpClient, tenant: Tenant) -> str:
 
 
 def broken_rules(client: HttpClient, resource: Resource, existing: list[Object]) -> Iterator[str]:
-    """The guards check only what changes, so each existing object is offered as a new one."""
+    """The rules that existing objects break.
+
+    The guards check only changes, so each object is submitted as if it were new.
+    """
     for each in existing:
         refusal = _refusal(client, resource, each["metadata"]["namespace"], _as_new(resource, each))
         if refusal and _OVER_QUOTA not in refusal:  # The object would count twice.
@@ -81,7 +87,7 @@ def _as_new(resource: Resource, existing: Object) -> Object:
 def _new_pod_spec(existing: Object) -> Object:
     """The spec of a new pod like an existing one.
 
-    A new pod has no node yet, and cannot have ephemeral containers, so these are checked as ordinary ones.
+    A new pod has no node yet, and cannot have ephemeral containers, so these are checked as ordinary containers.
     """
     spec = {key: value for key, value in existing.items() if key not in ("nodeName", "ephemeralContainers")}
     debuggers = [dict(each) for each in existing.get("ephemeralContainers") or ()]

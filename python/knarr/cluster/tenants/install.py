@@ -41,8 +41,10 @@ _RESOURCES: Final = {
 
 
 def install(client: HttpClient, name: str, changes: Mapping[str, Any]) -> tuple[Tenant, list[str]]:
-    """Returns the tenant, and what makes its namespace unsafe. If there is anything, nobody has gained access, and
-    a namespace that was no tenant's before has no guards. They would reject its own pods and certificates.
+    """Install a tenant. Returns the tenant, and the problems that make its namespace unsafe.
+
+    If there are problems, nobody has gained access. A namespace that had no tenant before then gets no guards either,
+    because they would reject its own pods and certificates.
 
     Options that are not in `changes` keep their values. The client must be a blocking one. Raises Refusal, ApiError.
     """
@@ -151,7 +153,10 @@ def _remove_guards(client: HttpClient, tenant: Tenant, before: Object) -> None:
 
 
 def _without_new_people(client: HttpClient, tenant: Tenant, stored: Tenant) -> Tenant:
-    """The history opens to people when the Namespace names them, so that must wait until they get access."""
+    """The tenant without its new users and groups.
+
+    Naming them in the Namespace opens the history to them, so that must wait until they get access.
+    """
     binding = _find(client, ROLE_BINDINGS, NAME, tenant.namespace) or {}
     bound = {(each["kind"], each["name"]) for each in binding.get("subjects") or ()}
     users = [name for name in tenant.users if name in stored.users and ("User", name) in bound]

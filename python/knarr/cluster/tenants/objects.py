@@ -31,11 +31,14 @@ from knarr.kits.text.quantity import quantity
 RBAC: Final = ROLES.group
 ROUTES_ROLE: Final = f"{NAME}-routes"
 ROUTE_RESOURCES: Final = ("httproutes",)
-"""What a tenant may write of the Gateway API. Among listeners, and between routes of different kinds, Traefik switches
-off the younger of two that conflict, in whichever namespace. And one TLSRoute changes the handshakes of all hosts."""
+"""What a tenant may write of the Gateway API.
+
+If two listeners, or two routes of different kinds, conflict, Traefik switches off the younger one, in any namespace.
+And one TLSRoute changes the handshakes of all hosts.
+"""
 _VERBS: Final = ("create", "delete", "deletecollection", "get", "list", "patch", "update", "watch")
 _MIB: Final = 1 << 20
-_CONTAINERS_MIN: Final = 8  # So many containers with the default limits fit into any quota.
+_CONTAINERS_MIN: Final = 8  # This many containers with the default limits fit into any quota.
 _OBJECTS_MIN, _OBJECTS_PER_POD, _REVISIONS_FACTOR = 100, 4, 3
 _ROUTES_MIN: Final = 25
 _COUNTED: Final = {
@@ -103,7 +106,7 @@ def namespace(tenant: Tenant) -> Object:
 
 
 def policies(tenant: Tenant) -> list[Object]:
-    """Policies and their bindings, for what Pod Security allows although it harms the pods of others."""
+    """Policies and their bindings, against settings that Pod Security allows but that harm other users' pods."""
     name = f"{NAME}-{tenant.namespace}"
     of_pods, binding = _policy(name, tenant, PODS, _POD_RULES)
     of_pods["spec"]["paramKind"] = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass"}
@@ -162,7 +165,10 @@ def _policy(name: str, tenant: Tenant, resource: Resource, rules: Mapping[str, s
 
 
 def quotas(tenant: Tenant, local_classes: Iterable[str] = ()) -> list[Object]:
-    """local_classes: the StorageClasses beside `local-path` whose volumes are directories of unlimited size."""
+    """A tenant's quotas.
+
+    local_classes: the StorageClasses beside `local-path` whose volumes are directories of unlimited size.
+    """
     count = max(_OBJECTS_MIN, _OBJECTS_PER_POD * tenant.pods)
     hard: dict[str, str | int] = {
         "requests.cpu": tenant.cpu,

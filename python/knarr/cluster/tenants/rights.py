@@ -23,7 +23,11 @@ _PROTECTED: Final = {
 
 
 def excessive_rights(tenant: Tenant, bindings: Iterable[Object], roles: Iterable[Object]) -> Iterator[str]:
-    """bindings: all of the cluster, of both kinds. roles: the ClusterRoles, and the Roles of the tenant's namespace."""
+    """The bindings that give a tenant too many rights.
+
+    bindings: all RoleBindings and ClusterRoleBindings. roles: the ClusterRoles, and the Roles of the tenant's
+    namespace.
+    """
     rules = {(role["kind"], role["metadata"]["name"]): role.get("rules") or () for role in roles}
     for binding in bindings:
         metadata, role = binding["metadata"], binding["roleRef"]
@@ -41,7 +45,10 @@ def excessive_rights(tenant: Tenant, bindings: Iterable[Object], roles: Iterable
 
 
 def _is_account(tenant: Tenant, subject: Object, binding_namespace: str) -> bool:
-    """Whether this is a ServiceAccount of the namespace. The tenant can act as any, and create a missing one."""
+    """Whether this is a ServiceAccount of the namespace.
+
+    The tenant can act as any of those, even one that it must create first.
+    """
     if subject["kind"] == "ServiceAccount":
         return bool((subject.get("namespace") or binding_namespace) == tenant.namespace)
     if subject["kind"] == "Group":

@@ -18,7 +18,7 @@ from knarr.kits.text.quantity import quantity
 
 NAME: Final = "knarr-tenant"  # the name of the objects in the namespace, and of their field manager
 HOSTS: Final = "knarr.dev/hosts"  # The server enforces this annotation.
-OPTIONS: Final = TENANT_OPTIONS  # has the other options
+OPTIONS: Final = TENANT_OPTIONS  # the annotation with the other options
 POD_SECURITY: Final = "pod-security.kubernetes.io/"
 LEVELS: Final = ("baseline", "restricted")
 _QUANTITIES_MIN: Final = {"cpu": "100m", "memory": "128Mi", "ephemeral_storage": "128Mi", "storage": "0"}

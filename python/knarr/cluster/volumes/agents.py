@@ -18,7 +18,8 @@ from knarr.kits.objects import name_of
 if TYPE_CHECKING:
     from knarr.agent.volume_jobs import messages
 
-SILENCE_SECONDS_MAX: Final = 120.0  # A job sends a line every five seconds. After this, it is started again.
+# A job sends a line every five seconds. After this much silence, it is started again.
+SILENCE_SECONDS_MAX: Final = 120.0
 BUFFER_BYTES: Final = 1 << 20
 
 
@@ -41,7 +42,7 @@ ChannelHandler = Callable[[str, Channel], Awaitable[None]]
 
 
 class Agent:
-    """Each public method runs the job of agent/volume_jobs with its name, and raises Refusal and NodeUnreachable."""
+    """Each public method runs the job of the same name in agent/volume_jobs, and raises Refusal and NodeUnreachable."""
 
     def __init__(self, config: Config, node: Object) -> None:
         self.name = name_of(node)

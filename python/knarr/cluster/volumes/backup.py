@@ -44,12 +44,14 @@ LIVE_HINT = (
     " with the limit 0s, such backups are accepted"
 )
 CHECK_SECONDS: Final = 3000
-"""A check and a prune walk through every snapshot, and cost far more than a small backup. Scheduled backups do them
-only after this long, which an hourly schedule always reaches."""
+"""A check and a prune walk through every snapshot, and cost far more than a small backup.
+
+Scheduled backups do them at most this often, which means every time on an hourly schedule.
+"""
 
 
 async def back_up(context: Context) -> None:
-    """Claims that share a pod are backed up together. One group's failure does not stop the others."""
+    """Run the task. Claims that share a pod are backed up together. One group's failure does not stop the others."""
     claims = context.task.request.claims
     if unreachable := await unreachable_backups(context.client, context.config):
         raise unreachable
@@ -69,7 +71,10 @@ async def back_up(context: Context) -> None:
 
 
 def _require_own_location(config: Config) -> None:
-    """A restored copy with its original's configuration file may read the backups, to try them."""
+    """Refuse to back up into the original cluster's location.
+
+    A restored copy may only read those backups, to try them.
+    """
     is_inherited = "volume_backup_dir" in config.file_fields and config.volume_backup_schedule_cron == NEVER
     if is_inherited and identity.cluster_id(config).startswith(identity.COPY_PREFIX):
         message = f"this cluster is a restored copy, and {config.volume_backup_dir} may be its original's"
@@ -147,7 +152,10 @@ class _GroupBackup:
             await self._apply_retention(target, {claim: snapshots[claim] for claim in sorted(old)})
 
     def _was_checked_recently(self, target: Target) -> bool:
-        """One answer for the whole group, so that its claims lose the backups of a moment at the same time."""
+        """Whether the repositories were checked recently.
+
+        The whole group gets one answer, so that the backups of one moment expire together.
+        """
         results = (BackupResult.of(self._volumes[claim]) for claim in self._repositories)
         return all(
             0 <= self._began - seconds_or_zero(each.checked) < CHECK_SECONDS
@@ -210,7 +218,10 @@ class _GroupBackup:
         return outcome, {names[name]: snapshot for name, snapshot in stored.items()}
 
     async def _tags(self, claim: str) -> list[str]:
-        """What a new cluster needs to create the claim again, and to find its group. A comma would split a tag."""
+        """The tags that a new cluster needs to create the claim again, and to find its group.
+
+        A comma would split a tag.
+        """
         spec = self._volumes[claim]["spec"]
         tags: dict[Tag, str] = {
             "cluster": identity.cluster_id(self._context.config),
@@ -230,7 +241,7 @@ class _GroupBackup:
         if claim not in self._new_repositories:
             self._context.show(f"{claim}: checking its repository")
             try:
-                # A new backup may share the data in which an earlier check or a restore has found damage.
+                # Read all data if damage was found earlier, because a new backup may share the damaged data.
                 await self._repositories[claim].check(all_data=BackupResult.of(self._volumes[claim]).is_damaged)
             except Refusal as refusal:
                 self._failures[claim] = refusal
@@ -261,7 +272,7 @@ class _GroupBackup:
                     snapshots[claim] = await self._repositories[claim].snapshots()
         partners = {claim for own in snapshots.values() for each in own for claim in each.claims}
         for claim in sorted(partners - snapshots.keys()):
-            with suppress(Refusal):  # Then the backups that were made together with its own stay.
+            with suppress(Refusal):  # If this claim cannot be read, the backups of its partners stay.
                 repository = Repository(config, target, claim)
                 snapshots[claim] = await repository.snapshots() if await repository.exists() else []
         periods = retention.periods_of(config.volume_backup_schedule_cron)
@@ -278,7 +289,8 @@ class _GroupBackup:
             yield
         except Refusal as refusal:
             message = f"old backups were not deleted: {refusal.message}"
-            if "already locked" in refusal.message:  # by another restic, or by a killed one for half an hour
+            # Another restic has the lock. A killed one keeps it for half an hour.
+            if "already locked" in refusal.message:
                 self._context.say(f"{claim}: old backups are deleted next time, because its repository is locked")
             else:
                 kind = RepositoryDamaged if isinstance(refusal, RepositoryDamaged) else Refusal

@@ -1,7 +1,7 @@
 """Finds the newest backup of data that came back from the bin, for `knarr volume list` and `knarr host remove`.
 
 The bin must work while the backups cannot be read. So a volume keeps an annotation with the source of its data until
-the lookup has succeeded, and the scheduler repeats that with the option `lookup` of the task `list-backups`.
+the lookup has succeeded, and the scheduler repeats the lookup with the option `lookup` of the task `list-backups`.
 """
 
 from __future__ import annotations
@@ -41,7 +41,10 @@ async def look_up_claims(context: Context) -> None:
 
 
 async def look_up(context: Context, name: str) -> None:
-    """The result names no target, so the next backup comes as soon as that of a new volume. Raises ApiError."""
+    """Record the backup of a volume's source on the volume. Raises ApiError.
+
+    The result names no target, so the next backup comes as soon as it would for a new volume.
+    """
     volume = await objects.find(context.client, PERSISTENT_VOLUMES, name)
     if volume is None or LOOKUP_ANNOTATION not in annotations_of(volume):
         return

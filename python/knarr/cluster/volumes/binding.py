@@ -39,8 +39,11 @@ async def require_restorable(client: Client, claim: Object) -> None:
 
 
 async def ensure_claim(client: Client, claim: str, source: Source, volume_name: str) -> Object:
-    """Return the claim, which then names its volume. A missing or unbound claim gets `volume_name`, which also keeps
-    the provisioner from giving it an empty volume. Raises Refusal, ApiError."""
+    """Return the claim, after making it name its volume.
+
+    A missing or unbound claim gets `volume_name`, which also keeps the provisioner from giving it an empty volume.
+    Raises Refusal, ApiError.
+    """
     namespace, name = objects.split_claim(claim)
     # A copy under another name is no part of the original's release.
     metadata = claim_metadata.decode(source.details.get("metadata", "")) if source.claim == claim else {}
@@ -122,8 +125,10 @@ def note_left_behind(placed: Object, old: Object, backup_time: float) -> None:
 
 
 async def unlist_left_behind(client: Client, volume: Object) -> None:
-    """Take a published volume off the lists of the nodes that keep an old directory of it. Their agents then mark that
-    as unconfirmed, and report its last write. Raises ApiError."""
+    """Take a published volume off the lists of the nodes that keep an old directory of it.
+
+    Their agents then mark that directory as unconfirmed, and report its last write. Raises ApiError.
+    """
     for host in left_behind(volume).keys() - {objects.host_of(volume)}:
         while (node := await objects.node_with_host_name(client, host)) is not None:
             listed = listed_volumes(annotations_of(node))
@@ -142,8 +147,9 @@ def record_of(volume: Object, claim: str, task: str, origin: str, series: str = 
 
 
 async def publish(client: Client, wanted: Object) -> None:
-    """Create a PersistentVolume. A node affinity cannot be changed, so one of that name on another node is deleted
-    first, in a way that keeps its directory. The claim is Lost for that moment. Raises ApiError."""
+    """Create a PersistentVolume. A node affinity cannot be changed, so a volume of that name on another node is deleted
+    first, in a way that keeps its directory. The claim is Lost for that moment. Raises ApiError.
+    """
     name = name_of(wanted)
     while True:
         existing = await objects.find(client, PERSISTENT_VOLUMES, name)
@@ -157,7 +163,7 @@ async def publish(client: Client, wanted: Object) -> None:
 
 
 async def delete_keeping_directory(client: Client, volume: Object) -> None:
-    """Raises ApiError, also if the volume has changed."""
+    """Delete a PersistentVolume, but keep its directory. Raises ApiError, also if the volume has changed."""
     name, uid = name_of(volume), volume["metadata"]["uid"]
     retain = {"metadata": {"uid": uid}, "spec": {"persistentVolumeReclaimPolicy": "Retain"}}
     await client.patch(PERSISTENT_VOLUMES, name, retain)

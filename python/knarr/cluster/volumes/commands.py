@@ -31,7 +31,7 @@ OLD_MASTER: Final = (
 
 
 async def run(client: Client, request: Request, agrees: Callable[[str], bool] | None = None) -> None:
-    """agrees(question): asks the user. Without it, a task's question is a refusal."""
+    """Run a task for a command. agrees(question): asks the user. Without it, a task's question is a refusal."""
     while True:
         task = await follow.run_to_end(client, request)
         if request.operation == "restore" and task.state.error:
@@ -72,7 +72,10 @@ async def list_backups(client: Client, claim: str, namespace: str, show: Callabl
 
 
 async def back_up(client: Client, claims: Sequence[str], namespace: str) -> None:
-    """Back up these claims, and those that share a pod with them. Without any, back up what the schedule would."""
+    """Back up these claims, and those that share a pod with them.
+
+    If none are given, back up the claims that the schedule covers.
+    """
     for claim in claims:
         await objects.require_volume(client, claim)
     volumes = await objects.local_claims(client)

@@ -26,7 +26,7 @@ _P = TypeVar("_P", bound=Plan)
 
 
 class TaskLost(Exception):
-    """The task was deleted, or another runner has taken it. This one must do nothing more."""
+    """The task was deleted, or another runner has taken it. This runner must do nothing more."""
 
 
 class Context:
@@ -59,7 +59,7 @@ class Context:
 
     @contextmanager
     def switching(self) -> Iterator[None]:
-        """Delay a cancellation. The block must save what it has done."""
+        """Delay any cancellation until the block ends. The block must save what it has done."""
         self.is_switching = True
         try:
             yield
@@ -98,7 +98,7 @@ class Context:
         return found
 
     async def agent(self, node: str) -> Agent:
-        """Raises NodeUnreachable if the Node does not exist, which it may again in a moment."""
+        """A node's agent. Raises NodeUnreachable if the Node does not exist, because it may be back in a moment."""
         if (found := await objects.find(self.client, NODES, node)) is None:
             raise NodeUnreachable(f"node {node} has left the cluster")
         return Agent(self.config, found)

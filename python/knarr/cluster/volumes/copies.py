@@ -26,7 +26,7 @@ if TYPE_CHECKING:
     from knarr.agent.volume_jobs import messages
 
 RENEWAL_SECONDS: Final = 15.0
-SENDER_SECONDS_MAX: Final = 5.0  # How long a failed copy waits to hear whether the sender is the cause.
+SENDER_SECONDS_MAX: Final = 5.0  # How long a failed copy waits to learn whether the sender caused the failure.
 
 
 async def measure(context: Context, source: Source, node: str) -> Amount:
@@ -144,7 +144,7 @@ class Transfer:
         try:
             await self.receiver.receive(request, show, connect_sender)
         except Refusal:
-            if senders:  # rsync reports only a lost connection if the other node is the cause.
+            if senders:  # If the sender is the cause, rsync reports only a lost connection.
                 for ended in (await asyncio.wait(senders, timeout=SENDER_SECONDS_MAX))[0]:
                     ended.result()
             raise
@@ -160,12 +160,12 @@ async def _join(receiving: Channel, _key: str, sending: Channel) -> None:
 
 @asynccontextmanager
 async def keeping(agent: Agent, entries: Sequence[str]) -> AsyncIterator[None]:
-    """Keep these entries in a node's bin, although their time may be over or the disk may run low."""
+    """Keep these entries in a node's bin, even if they expire or the disk runs low."""
 
     async def renew() -> None:
         while True:
             for entry in entries:
-                with suppress(NodeUnreachable, Refusal):  # The task's own next step reports that.
+                with suppress(NodeUnreachable, Refusal):  # The task's next step reports the failure.
                     await agent.hold({"volume": entry, "claim": "", "purpose": "restored"})
             await asyncio.sleep(RENEWAL_SECONDS)
 

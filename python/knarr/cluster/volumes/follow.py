@@ -18,7 +18,7 @@ from knarr.cluster.volumes.tasks import Request, Task
 POLL_SECONDS: Final = 0.2
 LOG_SECONDS: Final = 5.0  # Without a terminal, progress gets a line this often.
 UNTAKEN_SECONDS: Final = 10.0
-OVERDUE_SECONDS: Final = 45.0  # A busy master needs less to start a task's process.
+OVERDUE_SECONDS: Final = 45.0  # Even a busy master starts a task's process sooner.
 
 
 class _Progress:
@@ -42,7 +42,7 @@ class _Progress:
 
 
 async def run_to_end(client: Client, request: Request) -> Task:
-    """Run a task, or follow an equal one that is under way. Returns it when it has ended, even if it failed."""
+    """Run a task, or follow an equal task that is under way. Returns it when it has ended, even if it failed."""
     task = next((each for each in await tasks.list_tasks(client) if _is_same(each, request)), None)
     if task is not None:
         print(f"this {request.operation} is under way already; following it", file=sys.stderr)
@@ -95,7 +95,7 @@ async def follow(client: Client, task: Task) -> Task:
 
 
 def _naming_claim(request: Request, text: str) -> str:
-    """The restores of a lost host run side by side."""
+    """Put the claim's name into a message, because the restores of a lost host run side by side."""
     is_one_of_many = request.options.get("lost_host") and text and not text.startswith(request.claims[0])
     return f"{request.claims[0]}: {text}" if is_one_of_many else text
 

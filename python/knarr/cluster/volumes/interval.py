@@ -16,7 +16,7 @@ TEXT_LENGTH_MAX: Final = 64  # A tenant writes the text, and the controllers' pr
 
 
 class Interval(NamedTuple):
-    asked: float = 0  # 0 if the claim follows the schedule
+    asked: float = 0  # the interval that the claim asks for; 0 if it follows the schedule
     seconds: int = 0  # the interval that the claim gets
     notice: str = ""
     hint: str = ""
@@ -27,7 +27,11 @@ class Interval(NamedTuple):
 
 
 def choose_interval(text: str | None, floor: int, result: BackupResult) -> Interval:
-    """text: the claim's annotation. floor: the administrator's, in seconds; 0 if backups are not scheduled at all."""
+    """Choose a claim's interval.
+
+    text: the claim's annotation.
+    floor: the administrator's minimum, in seconds; 0 if backups are not scheduled at all.
+    """
     if text is None:
         return Interval()
     request = describe_request(text)

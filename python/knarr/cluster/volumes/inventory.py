@@ -46,7 +46,7 @@ async def read_node(client: Client, node: str, with_sizes: bool) -> Disks:
 
 
 async def read_inventory(client: Client, with_sizes: bool = True, without_host: str = "") -> Inventory:
-    """without_host: a lost one, which may still count as ready. Raises ApiError."""
+    """Read the inventory. without_host: a lost host to skip, because it may still count as ready. Raises ApiError."""
     listed = (await client.list(NODES))["items"]
     nodes = {name_of(node): node for node in listed if objects.host_name(node) != without_host}
     volumes = (await client.list(PERSISTENT_VOLUMES))["items"]

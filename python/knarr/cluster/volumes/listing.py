@@ -65,7 +65,7 @@ def describe(inventory: Inventory, config_maps: list[Object], is_wanted: Callabl
 def _facts(inventory: Inventory, config_maps: list[Object]) -> VolumeFacts:
     """The facts for a listing.
 
-    The agents have just been asked. A Node tells the same some seconds later, but never for an agent of 0.5.
+    They use the agents' fresh answers. A Node shows the same only some seconds later, and never for an agent of 0.5.
     """
     facts = VolumeFacts(inventory.nodes.values(), volume_tasks.summarize(config_maps))
     binned = {(entry["node"], entry["volume"]) for entry in inventory.bin}

@@ -34,7 +34,9 @@ class Mount(NamedTuple):
 
 
 def holder_of(config: Config) -> str:
-    """The address of the machine that holds this master's backups; "" if it is another one, of unknown address."""
+    """The address of the machine that holds this master's backups; "" if that is another machine whose address is
+    unknown.
+    """
     location = config.volume_backup_dir or ""
     if is_url(location):
         server = urlsplit(config.snapshot_s3_endpoint).hostname or ""
@@ -59,7 +61,7 @@ def _read_mounts() -> dict[Path, Mount]:
 
 
 def _mount_of(path: Path, mounts: Mapping[Path, Mount]) -> Mount:
-    """Follows links, but reads nothing on another machine's mount, because that may hang."""
+    """The mount that holds a path. This follows links, but reads nothing on a remote mount, because that may hang."""
     for _ in range(LINKS_MAX):
         for part in (*reversed(path.parents), path):
             if part in mounts and mounts[part].is_remote:

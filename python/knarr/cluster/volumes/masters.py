@@ -28,15 +28,18 @@ if TYPE_CHECKING:
     from knarr.cluster.volumes.documents import MasterEntry
 
 CONFIG_MAP: Final = "knarr-volume-backups"
-_UNKNOWN_TERM: Final = str(1 << 62)  # The server responds at once if its term differs from the one that is asked about.
+_UNKNOWN_TERM: Final = str(1 << 62)  # The server responds at once to a term that is not its own.
 
 
 async def register(client: Client, config: Config) -> tuple[dict[str, str], bool]:
-    """Bring this master's entry up to date. Returns the addresses of all listed masters by name, and whether this one
-    has just removed the last entry. Raises ApiError."""
+    """Bring this master's entry up to date.
+
+    Returns the addresses of all listed masters by name, and whether this master has just removed the last entry. Raises
+    ApiError.
+    """
     config_map = await objects.find(client, CONFIG_MAPS, CONFIG_MAP, tasks.NAMESPACE)
     listed = (config_map or {}).get("data") or {}
-    # A restore leaves entries of the former masters, and this host may have the address of one.
+    # A restore leaves entries of the former masters, and this host may have the address of one of them.
     wanted = {name: text for name, text in listed.items() if _field(text, "address") != config.node_ip}
     wanted.pop(config.node_name, None)
     if config.volume_backup_dir:
@@ -58,7 +61,10 @@ async def read_entries(client: Client) -> dict[str, str]:
 
 
 async def replace_entry(client: Client, lost: str, config: Config) -> None:
-    """List this master in place of a lost one. That also makes its service read its settings. Raises ApiError."""
+    """List this master in place of a lost master.
+
+    That also makes this master's service reload its settings. Raises ApiError.
+    """
     changes = {lost: None, config.node_name: _entry_of(config)}
     with suppress(NotFound):
         await client.patch(CONFIG_MAPS, CONFIG_MAP, {"data": changes}, tasks.NAMESPACE)
@@ -70,7 +76,7 @@ def location_of(entry: str) -> str:
 
 
 def same_host_warnings(entries: Mapping[str, str], nodes: Collection[Object], volumes: list[Object]) -> list[Finding]:
-    """About the backups of the first listed master that still belongs to the cluster."""
+    """The warnings about volumes on the backups' machine, for the first listed master that is still in the cluster."""
     entry = entries.get(min(entries.keys() & set(map(name_of, nodes)), default=""), "")
     return same_host_findings(_field(entry, "holder"), location_of(entry), nodes, volumes)
 
@@ -98,7 +104,10 @@ async def is_acting(client: Client, config: Config, listed: Mapping[str, str]) -
 
 
 async def unreachable_backups(client: Client, config: Config) -> Refusal | None:
-    """The error for an acting master that has no `volume-backup-dir`, although others do. Raises ApiError."""
+    """The error for an acting master that has no `volume-backup-dir`, although other masters have one.
+
+    Raises ApiError.
+    """
     if config.volume_backup_dir:
         return None
     listed = await read_entries(client)

@@ -152,12 +152,16 @@ class Move:
             await context.save()
 
     async def _secure_room(self, old: Agent, sizes: Sequence[Measurement], copied: Sequence[Measurement]) -> None:
-        """rsync builds a changed file beside its earlier copy, so a volume in use needs room for its largest twice."""
+        """Make room for the copies.
+
+        rsync builds a changed file beside its earlier copy, so a volume in use needs room for its largest file twice.
+        """
         claims = self._plan.claims
         twice = 0
         for (name, claim), size in zip(claims.items(), sizes, strict=True):
             if (await old.users({"volume": name, "claim": claim}))["users"]:
-                twice = max(twice, size.get("largest", size["used"]))  # An agent of release 0.5 does not say.
+                # An agent of release 0.5 does not report `largest`.
+                twice = max(twice, size.get("largest", size["used"]))
         growth = _total(sizes).minus(_total(copied))
         need = room.Need(
             node=self._node,
@@ -201,7 +205,7 @@ class Move:
         return (await agent.install(request))["installed"]
 
     async def _take_back(self) -> None:
-        """Give the old node its directories back, and make those on the new node mere copies again."""
+        """Give the old node its directories back, and turn the new node's directories back into copies."""
         context = self._context
         plan = self._plan
         plan.is_taking_back = True

@@ -56,7 +56,7 @@ def is_excluded(claim: Object) -> bool:
 
 def is_ephemeral(claim: Object) -> bool:
     owners = claim["metadata"].get("ownerReferences") or ()
-    # A StatefulSet also gives a claim to its pod, when it is about to be deleted by a scale-down.
+    # A StatefulSet also makes a pod the owner of a claim, just before a scale-down deletes the pod.
     return any(each["kind"] == "Pod" and name_of(claim).startswith(f"{each['name']}-") for each in owners)
 
 
@@ -107,7 +107,7 @@ async def node_with_host_name(client: Client, host: str) -> Object | None:
 
 
 def lost_node_error(volume: Object, node: Object | None, claim: str) -> Refusal:
-    """The error for a volume whose node is not ready, or is None because it has left."""
+    """The error for a volume whose node is not ready, or has left (then `node` is None)."""
     state, cure = ("is not ready", "start it") if node else ("has left the cluster", "let it join again under its name")
     remove = command("knarr host remove {} --restore", name_of(node) if node else host_of(volume))
     alone = f"knarr volume restore {claim} --node NAME --stop-pods"

@@ -27,12 +27,18 @@ BIN_GAP_SECONDS_MAX: Final = 30.0
 
 
 def replaced_id(first: str, index: int) -> str:
-    """The id of the entry for what a restore replaces in its claim with this index. first: the id for index 0."""
+    """The id of the bin entry for the data that a restore replaces in its claim number `index`.
+
+    first: the id for index 0.
+    """
     return f"{first[:SHARED_ID_CHARACTERS]}{(int(first[SHARED_ID_CHARACTERS:], 16) + index) % 256:02x}"
 
 
 async def find_partners(context: Context, inventory: Inventory, choice: SourceChoice, source: Source) -> list[Source]:
-    """Adds to the warnings of `choice`. Raises Refusal if a part of the group is lost, and ResticError."""
+    """Find the other claims' data that belongs with a source.
+
+    Adds to the warnings of `choice`. Raises Refusal if a part of the group is lost, and ResticError.
+    """
     on_nodes = sources.on_nodes(inventory)
     bound = {objects.claim_of(each): each for each in inventory.volumes if objects.claim_of(each)}
     neighbors = await _neighbors(context, inventory, choice, source)
@@ -54,7 +60,7 @@ async def find_partners(context: Context, inventory: Inventory, choice: SourceCh
     unchanged = {each["claim"] for each in inventory.claimed.values() if each.get("pod_uid") == source.group != ""}
     excluded = {claim for claim, each in bound.items() if annotations_of(each).get(DUE_ANNOTATION) == EXCLUDED}
     local = neighbors & {*bound, *(each.claim for each in on_nodes)}
-    if source.note == "deleted":  # No pod of both can have run since, or the other would name that pod.
+    if source.note == "deleted":  # No pod has used both claims since, or the other claim would name that pod.
         local -= unchanged
     if left := sorted(local - excluded - {each.claim for each in partners}):
         choice.warnings.append(f"its pods also use {', '.join(left)}, for which no data of the same moment is known")
@@ -72,7 +78,7 @@ async def _neighbors(context: Context, inventory: Inventory, choice: SourceChoic
         known = (*choice.backups.readable, *on_nodes, *map(Source.of_directory, inventory.claimed.values()))
         same_data = (each for each in known if (each.claim, each.origin) == (source.claim, source.origin))
         recorded.update(*(each.group_claims for each in same_data))
-    # A claim that two pods share names only the later one, but the other claims of the earlier pod name it.
+    # A claim that two pods share names only the later pod, but the other claims of the earlier pod name it.
     near = (each for each in on_nodes if _is_same_deletion(source, each))
     return {*group, *recorded, *(each.claim for each in near if source.claim in each.group_claims)} - {source.claim}
 
@@ -105,10 +111,13 @@ def _require_deleted_alone(source: Source, on_nodes: Sequence[Source]) -> None:
 
 
 def from_same_run(backup: Source, own: Sequence[Source], theirs: Sequence[Source]) -> Source | None:
-    """The backup among `theirs` that release 0.5 made together with this one. own: all backups of its claim."""
+    """The backup among `theirs` that release 0.5 made together with `backup`. own: all backups of its claim."""
 
     def gap(first: Source, second: Source) -> float:
-        """Volumes are read in the order of their claims, or at once if they are frozen."""
+        """The time between two backups.
+
+        Volumes are read in the order of their claims, or all at once if they are frozen.
+        """
         seconds = (second.time - first.time) * (1 if first.claim < second.claim else -1)
         is_alike = (first.node, first.cluster, first.note, first.group) == (
             second.node,
@@ -135,7 +144,10 @@ async def _by_tag(context: Context, source: Source, claim: str) -> Source:
 
 
 def _recorded_together(claim: str, inventory: Inventory) -> set[str]:
-    """The claims whose newest backups began with that of this one. This tells a group whose pods are stopped."""
+    """The claims whose newest backups began together with this claim's.
+
+    This finds a group even if its pods are stopped.
+    """
     runs = {
         name: (objects.split_claim(name)[0], objects.host_of(volume), BackupResult.of(volume).time)
         for volume in inventory.volumes
@@ -145,7 +157,7 @@ def _recorded_together(claim: str, inventory: Inventory) -> set[str]:
 
 
 def _is_beside(source: Source, other: Source) -> bool:
-    """Whether this is another claim's data, of the same namespace and on the same node."""
+    """Whether `other` is another claim's data, of the same namespace and on the same node."""
     is_near = objects.split_claim(other.claim)[0] == objects.split_claim(source.claim)[0]
     return is_near and other.node == source.node and other.claim != source.claim
 

@@ -2,7 +2,7 @@
 
 A password that knarr creates stays beside the backups until the owner shows a copy of it: before that, any other place
 could be lost with the cluster, and take every backup with it. Then it moves into a Secret, for all masters. Two files
-in the target tell which it is:
+in the target tell where it is:
 
     restic.password     the password, until it has moved
     password.json       a `Note`. A target of release 0.5 has none
@@ -42,7 +42,7 @@ _LABEL: Final = "knarr.dev/volume-password"
 
 
 class PasswordUnknown(Refusal):
-    """The password is missing from its place, as opposed to a place that cannot be read."""
+    """The password is missing from its place, although that place can be read."""
 
 
 class Note(NamedTuple):
@@ -130,7 +130,7 @@ def move_to_secret(config: Config, storage: Storage, password: str) -> None:
     name = note.secret or PASSWORD_SECRET_PREFIX + secrets.token_hex(4)
     data = {"password": base64.b64encode(password.encode()).decode()}
     metadata = {"name": name, "labels": {_LABEL: "true"}}
-    # Nothing but the next backup would notice an edit, so the API refuses it.
+    # Make the Secret immutable, because nothing would notice an edit before the next backup.
     secret = {"apiVersion": "v1", "kind": "Secret", "metadata": metadata, "data": data, "immutable": True}
     with translate_api_errors("cannot store the password"):
         try:

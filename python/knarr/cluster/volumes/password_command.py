@@ -80,7 +80,7 @@ async def _opens_a_repository(config: Config, target: Target) -> bool:
 
 
 def _require_no_other_reader(config: Config, note: password.Note) -> None:
-    """The original of a restored copy, and a master of release 0.5, would lose the password with its file."""
+    """Refuse if others still need the password's file: the original of a restored copy, or a master of release 0.5."""
     own = identity.cluster_id(config)
     if own.startswith(identity.COPY_PREFIX) and note.cluster != own:
         raise Refusal("this cluster is a restored copy, and the backups are not its own", "run it in the original")

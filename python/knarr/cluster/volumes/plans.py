@@ -44,7 +44,7 @@ class Plan(_Record):
     group: str | None = None  # the id of the group of masters that began the task
     failure: list[str] = field(default_factory=list)  # the message and the hint, while the task is being undone
     must_finish: bool = False  # The task can no longer be undone.
-    answer: Answer | None = None  # if the task has ended with a `Question`
+    answer: Answer | None = None  # set if the task has ended with a `Question`
     reservation: Reservation | None = None  # the disk space that the task is about to fill
 
     @property
@@ -54,13 +54,13 @@ class Plan(_Record):
 
 @dataclass(kw_only=True)
 class BackupPlan(Plan):
-    done: list[str] = field(default_factory=list)  # the claims that have had their turn, also those that failed
+    done: list[str] = field(default_factory=list)  # the claims that have been tried, including those that failed
     failures: dict[str, list[str]] = field(default_factory=dict)  # the message and the hint, by claim
 
 
 @dataclass(kw_only=True)
 class DiscardPlan(Plan):
-    is_checked: bool = False  # The directory had no claim.
+    is_checked: bool = False  # whether the directory was checked to have no claim
 
 
 @dataclass(kw_only=True)
@@ -69,7 +69,7 @@ class MovePlan(Plan):
 
     old_node: str = ""  # empty until the move is planned
     claims: dict[str, str] = field(default_factory=dict)
-    is_checked: bool = False  # The new node had room for the first copy.
+    is_checked: bool = False  # whether the new node was checked to have room for the first copy
     tokens: dict[str, str] | None = None  # the holds' tokens, once the last changes are copied
     volumes: dict[str, Object] = field(default_factory=dict)  # the PersistentVolumes to publish
     lineages: dict[str, SavedLineage] = field(default_factory=dict)
@@ -81,7 +81,7 @@ class ClaimPlan(_Record):
     """One claim of a restore."""
 
     source: SavedSource | None = None  # None until the restore is planned
-    new_name: str = ""  # for the volume, if the claim has none
+    new_name: str = ""  # the name of the new volume, if the claim has none
     target: str = ""  # the id of the target that had the backup
     is_copied: bool = False
     volume: Object | None = None  # the PersistentVolume to publish

@@ -61,7 +61,7 @@ async def hold(agent: Agent, volume: str, claim: str, purpose: str) -> tuple[str
 
 
 async def find_users(context: Context, claim: str, users: Mapping[str, str]) -> list[Object]:
-    """The Pods of a hold's users. One that was deleted without a grace period is gone, but may still run."""
+    """The Pods of a hold's users. A pod that was deleted without a grace period is gone, but may still run."""
     namespace, _ = objects.split_claim(claim)
     named = [await objects.find(context.client, PODS, name, namespace) for name in users.values()]
     return [pod for pod in named if pod is not None and pod["metadata"]["uid"] in users]
@@ -84,7 +84,7 @@ async def stop_users(context: Context, agent: Agent, claims: Mapping[str, str], 
 
 
 async def replace_stranded(context: Context, claims: Iterable[str], node: str) -> None:
-    """Delete the pods of these claims that are bound to another node than their volume now is."""
+    """Delete the pods of these claims that are not on their volume's new node."""
     for pod in await objects.pods_of(context.client, claims):
         if (bound_to := pod["spec"].get("nodeName")) and bound_to != node:
             # A lost node never confirms that its pod has stopped, and a StatefulSet would wait for that.

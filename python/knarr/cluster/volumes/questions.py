@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 class Question(Refusal):
-    """A refusal that another request overcomes. answer: what that request has in addition."""
+    """A refusal that the user can overcome with another request. answer: what that request must add."""
 
     def __init__(self, message: str, hint: str, answer: Answer) -> None:
         super().__init__(message, hint)

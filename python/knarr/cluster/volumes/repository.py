@@ -86,7 +86,7 @@ class Repository:
                 if claim != self.claim and await (other := Repository(self._config, self._target, claim)).exists():
                     await other.snapshots()
                     break
-        # The keys of a killed attempt.
+        # Remove the keys that a killed attempt has left.
         for key in await asyncio.to_thread(self._target.storage.sizes, f"{self.claim}/keys"):
             if not await asyncio.to_thread(self._target.storage.sizes, f"{self.claim}/data"):
                 await asyncio.to_thread(self._target.storage.remove, f"{self.claim}/keys/{key}")
@@ -110,7 +110,7 @@ class Repository:
             await self._restic("unlock")
 
     async def check(self, all_data: bool = False) -> None:
-        """Check that every snapshot has all of its data. It takes no lock, so that a stale one cannot prevent it."""
+        """Check that every snapshot has all of its data. It takes no lock, so that a stale lock cannot prevent it."""
         amount = "--read-data" if all_data else f"--read-data-subset={CHECKED_DATA}"
         try:
             await self._restic("check", "--no-lock", "--no-cache", "--quiet", amount)

@@ -1,6 +1,7 @@
 """Serves one repository in restic's REST protocol (version 2), with the layout of restic's own directories and buckets.
 
-A node gets less than the master's own restic. It can add files, but it cannot change or delete any except its locks.
+A node gets fewer rights than the master's own restic. It can add files, but it cannot change or delete any except its
+locks.
 Its snapshots stay in memory until `commit`, so nothing that it has sent counts as a backup before that.
 
 Source: restic's documentation, "REST Backend" and "Repository Layout".
@@ -67,7 +68,7 @@ class RestServer:
                 return
 
     def commit(self, snapshot: str) -> str:
-        """Store the held snapshot whose id begins so, and return its id. Blocks. Raises Refusal."""
+        """Store the held snapshot whose id has this prefix, and return its id. Blocks. Raises Refusal."""
         for name, content in self._held_snapshots.items():
             if name.startswith(snapshot):
                 if name not in self._storage.sizes(f"{self._repository}/snapshots"):

@@ -3,8 +3,8 @@
     make the plan --> copy the data into the node's bin --> make each claim name a volume --> stop their pods
     --> rename the copies into place --> if the node is new: retire the old directories, move the volumes
 
-Nothing that a pod sees changes before all copies are whole. Several claims lose all their old directories before the
-first gets its new one. So even if their hold lapses, a pod waits, and never starts with data of two moments.
+Nothing that a pod sees changes before all copies are whole. Several claims lose all their old directories before any
+gets its new directory. So even if their hold lapses, a pod waits, and never starts with data of two moments.
 
 Options: `of` (the claim whose data it is), `from`, `node`, `stop_pods`, `only`, `again`, `accept`,
 `lost_host`.

@@ -43,7 +43,7 @@ class Part:
     def is_renamed_on(self, node: str) -> bool:
         """Whether the source is renamed rather than copied.
 
-        On its own node, an entry of the bin is simply renamed. Under another name it is copied, and so stays.
+        On its own node, an entry of the bin is simply renamed. For another claim it is copied, and so stays in the bin.
         """
         source = self.source
         return source.node == node and (
@@ -107,7 +107,9 @@ async def make_plan(context: Context) -> None:
 
 
 async def secure_room(context: Context, parts: Sequence[Part], node: str, amount: Amount) -> None:
-    """Check the node that gets this much, and each node whose bin gets what the restore replaces."""
+    """Check the space on the node that gets `amount`, and on each node whose bin gets the data that the restore
+    replaces.
+    """
     client = context.client
     replaced: dict[str, dict[str, str]] = {node: {}}
     for part in parts:
@@ -130,7 +132,10 @@ async def secure_room(context: Context, parts: Sequence[Part], node: str, amount
 
 
 async def _other_sources(context: Context, inventory: Inventory, choice: SourceChoice, first: Source) -> list[Source]:
-    """Tasks with a common claim take turns, so the request itself must name all claims. Raises Question if not."""
+    """The sources of the other claims. Raises Question unless the request names all claims.
+
+    The request must name them, because tasks with a common claim take turns.
+    """
     is_only = context.options.get("only")
     if is_only or (is_only is None and first.kind != "backup"):
         return []

@@ -24,7 +24,7 @@ class RepositoryDamaged(Refusal):
 
 
 async def record_result(client: Client, volume: str, result: BackupResult, failure: Refusal | None = None) -> None:
-    """A volume that is gone is skipped. Raises ApiError."""
+    """Record a backup's result on a volume, unless the volume is gone. Raises ApiError."""
     if failure is not None:
         reason = {RepositoryDamaged: DAMAGED, NodeAbsent: NODE_ABSENT}.get(type(failure), "")
         result = replace(
@@ -34,6 +34,6 @@ async def record_result(client: Client, volume: str, result: BackupResult, failu
 
 
 async def annotate(client: Client, volume: str, annotations: Mapping[str, str | None]) -> None:
-    """A volume that is gone is skipped. Raises ApiError."""
+    """Annotate a volume, unless it is gone. Raises ApiError."""
     with suppress(NotFound):
         await client.patch(PERSISTENT_VOLUMES, volume, {"metadata": {"annotations": dict(annotations)}})

@@ -36,13 +36,17 @@ def _fixed_period(seconds: int) -> Period:
 def select_expired(
     snapshots: Iterable[Snapshot], newest: str, retention: int, periods: Sequence[Period] = ()
 ) -> list[Snapshot]:
-    """The snapshots that the one with the id `newest` pushes out. It pushes out only its like: those of the same series
-    that are also empty or not, and also consistent or not. So an accident cannot cost the backups from before it."""
+    """The snapshots that expire now that the snapshot `newest` exists.
+
+    Only similar snapshots expire: those of the same series that match it in being empty and in being consistent. So an
+    accident cannot delete the backups from before it.
+    """
     by_id = {snapshot.id: snapshot for snapshot in snapshots}
     if (made := by_id.pop(newest, None)) is None:
         return []
     alike = sorted((each for each in by_id.values() if _kind(each) == _kind(made)), key=_order)
-    # If some seem to be later than the new one, a clock was wrong, or is now. Neither side may push out the other.
+    # If some snapshots seem newer than the new one, a clock was or is wrong. Apply the retention to both sets
+    # separately.
     earlier = [each for each in alike if each.moment <= made.moment]
     later = alike[len(earlier) :]
     kept = _select_kept([*earlier, made], retention, periods) | _select_kept(later, retention, periods)
@@ -71,9 +75,10 @@ def _select_kept(oldest_first: Sequence[Snapshot], retention: int, periods: Sequ
 def select_expired_together(
     snapshots: Mapping[str, Sequence[Snapshot]], newest: Mapping[str, str], retention: int, periods: Sequence[Period]
 ) -> dict[str, list[Snapshot]]:
-    """The expired snapshots of the claims in `newest`. Those that were made together stay while any claim keeps its
+    """The expired snapshots of the claims in `newest`. Snapshots that were made together stay while any claim keeps its
     part, because a restore needs all. snapshots: by claim, oldest first, also of the other claims that they name. A
-    claim that is missing there could not be read, and counts as keeping everything."""
+    claim that is missing there could not be read, and counts as keeping everything.
+    """
     expired = {
         claim: select_expired(own, newest.get(claim) or own[-1].id, retention, periods) if own else []
         for claim, own in snapshots.items()

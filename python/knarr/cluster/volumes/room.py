@@ -43,7 +43,7 @@ class Need:
     sources: Sequence[str] = ()  # the entries that the task reads
     keeps_sources: bool = False  # whether the sources stay in the bin afterwards
     replaced: Mapping[str, str] = field(default_factory=dict)  # the claims of the volumes that go into the bin
-    advice: str = ""  # another way to need less
+    advice: str = ""  # a hint on how to need less space
 
 
 @dataclass(slots=True)
@@ -62,7 +62,10 @@ def amount_of(item: Directory) -> Amount:
 
 
 def forecast(report: Disks, need: Need, in_use: set[str]) -> Forecast:
-    """in_use: the entries that other tasks have. Raises Refusal if the copy does not fit even with an empty bin."""
+    """Predict which entries the bin loses. Raises Refusal if the copy does not fit even with an empty bin.
+
+    in_use: the entries that other tasks use.
+    """
     found = Forecast()
     spared = {*in_use, *need.copies, *need.sources}
     sources = [each for each in report["bin"] if need.keeps_sources and each["name"] in need.sources]
@@ -103,7 +106,7 @@ async def secure(context: Context, need: Need) -> set[str]:
     if not any(need.amount) and not need.replaced:
         return set()
     context.show(f"checking the space on node {need.node}")
-    await context.save()  # Of two tasks that begin together, at least one sees the other.
+    await context.save()  # Save first: of two tasks that begin together, at least one then sees the other.
     tried: set[str] = set()
     while True:
         report = await read_node(context.client, need.node, with_sizes=True)
@@ -125,7 +128,7 @@ async def secure(context: Context, need: Need) -> set[str]:
 
 
 async def require_free(context: Context, need: Need) -> None:
-    """Raises Refusal unless the node has room without any loss to its bin. It changes nothing. Raises ApiError."""
+    """Raises Refusal unless the node has room without any loss to its bin. Also raises ApiError. Changes nothing."""
     report = await read_node(context.client, need.node, with_sizes=True)
     if "disks" not in report:
         await _estimate_disk(context, need.node, report)
@@ -137,7 +140,7 @@ async def require_free(context: Context, need: Need) -> None:
 
 
 def _require_fit(disk: Disk, amount: Amount, need: Need) -> None:
-    """amount: what is needed once the bin is empty."""
+    """Raises Refusal unless `amount` fits. amount: what is needed once the bin is empty."""
     space = disk["space"]
     if not bin_space.fits(space, amount.bytes):
         lacking = format_bytes(amount.bytes + space["floor"] - space["available"])
@@ -163,7 +166,7 @@ def _require_accepted(context: Context, need: Need, losses: Mapping[str, str], h
 
 
 async def _subtract_other_tasks(context: Context, node: str, report: Disks) -> set[str]:
-    """Take what other tasks have yet to copy off the available space. Returns the entries that they use."""
+    """Subtract from the available space what other tasks have yet to copy. Returns the entries that they use."""
     in_use: set[str] = set()
     for task in await tasks.list_tasks(context.client):
         other = task.read_plan().reservation

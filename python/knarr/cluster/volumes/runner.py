@@ -36,7 +36,7 @@ from knarr.kits.tasks import Backoff
 PROGRESS_SECONDS: Final = 1.0
 RETRY_SECONDS: Final = (0.5, 10.0)
 OUTAGE_SECONDS_MAX: Final = 600.0
-"""How long a task waits for a node or the API, as for a reboot. It waits for ever once it must finish."""
+"""How long a task waits for a node or the API, as for a reboot. A task that can no longer be undone waits for ever."""
 STEADY_SECONDS: Final = 150.0  # An attempt that lasts longer than any timeout has made progress.
 UNDO_SECONDS_MAX: Final = 60.0
 FAILURE_REASONS: Final = {"restore": "VolumeRestoreFailed", "move": "VolumeMoveFailed"}
@@ -104,7 +104,7 @@ def _require_current_group(context: Context) -> None:
 
 
 async def _run_or_undo(context: Context, operation: Operation) -> None:
-    """Raises Refusal after the operation was undone, as far as the nodes respond."""
+    """Run the operation. If it fails, undo it as far as the nodes respond, and raise Refusal."""
     try:
         if failure := context.plan.failure:  # An earlier runner died while it was undoing the operation.
             raise Refusal(*failure)

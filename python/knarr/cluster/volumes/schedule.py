@@ -24,18 +24,24 @@ TURN_SECONDS: Final = 120.0
 NAMESPACE_BACKUPS_MAX, BACKUPS_MAX = 2, 12
 
 After = Callable[[float], float]
-"""The first scheduled time after this one."""
+"""Gives the first scheduled time after a given time."""
 
 
 def with_interval(after: After, interval: Interval) -> After:
-    """The schedule of one claim. Lengthening an interval never gives it fewer backups than it would have without."""
+    """The schedule of one claim.
+
+    If knarr has lengthened the requested interval, that never delays a backup past the cluster's schedule.
+    """
     if not interval.seconds:
         return after
     return lambda instant: min(instant + interval.seconds, max(instant + interval.asked, after(instant)))
 
 
 def due_annotation(volume: Object, claim: Object | None, after: After | None, target: str, now: float) -> str | None:
-    """The value of `knarr.dev/backup-due`. after: None without a schedule. target: its id, or "" if it is unknown."""
+    """The value of `knarr.dev/backup-due`.
+
+    after: None without a schedule. target: the target's id, or "" if it is unknown.
+    """
     if claim is None or not objects.claim_of(volume):
         return None
     if objects.is_excluded(claim):
@@ -49,7 +55,7 @@ def due_annotation(volume: Object, claim: Object | None, after: After | None, ta
     else:  # There is no backup in this target, or the clock was wrong.
         created = min(seconds_or_zero(volume["metadata"].get("creationTimestamp")), now)
         due = min(created + FIRST_BACKUP_SECONDS, after(created))
-    # A backup is late only from the moment at which one was first asked for.
+    # A backup is late only from the moment at which it was first requested.
     if due < now:
         due = stamped if due <= stamped <= now else now
     return format_time(due)
@@ -72,8 +78,11 @@ def start_time(volume: Object, after: After, now: float) -> float:
 
 
 def by_turn(starts: Mapping[str, float], turns: Mapping[str, int], now: float) -> list[str]:
-    """The due claims, first those of the namespace that has waited longest, so that one tenant's many or frequent
-    backups do not hold up the others. turns: by namespace, the number of its last backup among all that started."""
+    """The due claims, beginning with the namespace that has waited longest.
+
+    So one tenant's many or frequent backups do not hold up the others.
+    turns: for each namespace, the sequence number of its last backup.
+    """
     due = (claim for claim, start in starts.items() if start <= now)
     return sorted(due, key=lambda claim: (turns.get(objects.split_claim(claim)[0], 0), starts[claim]))
 

@@ -44,10 +44,11 @@ from knarr.kits.system.paths import read_if_present, short_id
 if TYPE_CHECKING:
     from knarr.cluster.volumes.documents import Options
 
-PRESENCE_SECONDS: Final = 50.0  # a little less than the service's period, so that each of its rounds checks
+PRESENCE_SECONDS: Final = 50.0  # a little less than the service's period, so that every round checks
 PRESENCE_WAIT_SECONDS: Final = 1.0
 RETURN_SECONDS: Final = 10.0  # how often the scheduler checks whether an absent node is back
-NOTICE_SECONDS: Final = 1800.0  # An Event lasts an hour, and a tenant can read nothing else about a volume.
+# Repeat the Event this often: it lasts an hour, and a tenant can read nothing else about a volume.
+NOTICE_SECONDS: Final = 1800.0
 
 
 class Scheduler:
@@ -123,7 +124,7 @@ class Scheduler:
         target_id, _, location = read_if_present(self._config.paths.volume_backup_target).decode().partition(" ")
         if location == self._config.volume_backup_dir:
             return target_id
-        # Buckets are not polled, so an unknown one counts as new. The first backup then reads its id.
+        # Buckets are not polled, so an unknown bucket counts as new. The first backup then reads its id.
         return "new" if location or is_url(self._config.volume_backup_dir or "") else ""
 
     async def _update_annotations(self, target: str, now: float) -> dict[str, Object]:
@@ -147,7 +148,7 @@ class Scheduler:
         return bound
 
     async def _interval_of(self, claim: Object, volume: Object) -> Interval:
-        """A claim's backup interval. The claim's owner is told if it differs from the one that was asked for."""
+        """A claim's backup interval. The claim's owner is told if it differs from the requested interval."""
         text = None if objects.is_excluded(claim) else annotations_of(claim).get(EVERY_ANNOTATION)
         interval = choose_interval(text, self._floor, BackupResult.of(volume))
         if interval.notice and (key := (claim["metadata"]["uid"], text, interval.hint)) not in self._noticed:
@@ -160,7 +161,7 @@ class Scheduler:
         return interval
 
     async def _report_gone_backups(self, volumes: dict[str, Object], target: str, known: Sequence[Task]) -> None:
-        """Notice an unmounted directory or a deleted repository. For a bucket, only the next backup does."""
+        """Notice an unmounted directory or a deleted repository. In a bucket, only the next backup notices that."""
         location = self._config.volume_backup_dir or ""
         results = {claim: BackupResult.of(volume) for claim, volume in volumes.items()}
         good = {
@@ -185,7 +186,7 @@ class Scheduler:
 
 
 async def end_schedule(client: Client) -> None:
-    """Backups were switched off, so none is due or failing any more. Raises ApiError."""
+    """Clear the due times and failures, because backups were switched off. Raises ApiError."""
     for volume in (await client.list(PERSISTENT_VOLUMES))["items"]:
         if annotations_of(volume).keys() & {DUE_ANNOTATION, INTERVAL_ANNOTATION, RESULT_ANNOTATION}:
             result = replace(BackupResult.of(volume), failed="", error="", hint="", reason="")

@@ -1,4 +1,7 @@
-"""Starts a runner for each task, if this master is the one that acts. It is part of the controllers' process."""
+"""Starts a runner for each task, if this master is the acting master (masters.py).
+
+It is part of the controllers' process.
+"""
 
 from __future__ import annotations
 
@@ -38,7 +41,9 @@ RUNNERS_MAX: Final = BACKUPS_MAX + 4  # The schedule must leave room for users' 
 RUNNER_FAILURES_MAX: Final = 5
 RESTART_SECONDS: Final = 2.0
 BUSY_SECONDS, IDLE_SECONDS = 5.0, 60.0
-"""How often a master looks whether it acts: while there are tasks, and while it only has a schedule."""
+"""How often a master checks whether it is the acting master: while there are tasks, and while it only has a
+schedule.
+"""
 DEBOUNCE_SECONDS: Final = 0.1
 KEEP_SECONDS: Final = {"done": 60.0, "failed": 3600.0}
 """How long an ended task stays, so that a command or `knarr volume list` can show its outcome. A failed restore
@@ -46,7 +51,7 @@ stays until it is resolved."""
 
 
 def select_runnable(known: Sequence[Task]) -> list[Task]:
-    """The tasks that may run now: those that have begun, and then the oldest one of each claim."""
+    """The tasks that may run now: those that have begun, and then the oldest task of each claim."""
     runnable: list[Task] = []
     taken: set[str] = set()
     for task in sorted((each for each in known if not each.has_ended), key=lambda each: each.state.phase != "running"):
@@ -58,8 +63,11 @@ def select_runnable(known: Sequence[Task]) -> list[Task]:
 
 
 def select_expired(config_maps: list[Object], now: float) -> list[str]:
-    """The names of the tasks to delete, the earliest first: a failed restore must not outlast the one that resolved it.
-    Of a claim's unresolved restores that are due, the newest stays."""
+    """The names of the tasks to delete, the earliest first.
+
+    The order matters, because a failed restore must not outlast the restore that resolved it. If a claim has several
+    expired restores that are unresolved, the newest stays.
+    """
     summaries = volume_tasks.summarize(config_maps)
     unresolved = volume_tasks.unresolved_restores(summaries)
     resolved = {each.name for each in summaries if each.is_failed_restore} - {each.name for each in unresolved}
@@ -113,7 +121,9 @@ class VolumeService:
                 self._scheduler_work.supervise(f"volume-{name}", informer.run, critical=False)
 
     async def _follow_settings(self) -> None:
-        """`knarr host remove --restore` gives a running master the backups of a lost one."""
+        """Reload the settings, because `knarr host remove --restore` gives a running master the backups of a lost
+        master.
+        """
         try:
             config = with_saved_values(self._config, saved_settings(self._config.data_dir))
         except Refusal:  # `knarr status` reports a damaged file.

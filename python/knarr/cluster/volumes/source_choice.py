@@ -1,4 +1,4 @@
-"""Chooses the source of a restore, and says what it passes over."""
+"""Chooses the source of a restore, and names the sources that it skips."""
 
 from __future__ import annotations
 
@@ -120,7 +120,10 @@ class SourceChoice:
                 self.warnings.append(f"the backups cannot be read: {error}")
 
     async def _check_lost_backups(self, source: Source | None) -> None:
-        """Refuse to take an older backup in place of one that is damaged or gone. A damaged one has no known time."""
+        """Refuse to take an older backup in place of one that is damaged or gone.
+
+        A damaged backup has no known time.
+        """
         recorded = BackupResult.of(self._volume) if self._volume else BackupResult()
         damage = self.backups.damage
         if damage is not None:

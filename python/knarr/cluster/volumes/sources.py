@@ -40,7 +40,7 @@ class Source:
     series: str = ""
     length: int = 0  # the length of a backup, with the holes of sparse files
     details: dict[SourceDetail, str] = field(default_factory=dict)  # at least the `CLAIM_DETAILS`, which may be ""
-    # Only the planning needs the rest, which is not saved.
+    # Only the planning needs the following fields, so they are not saved.
     files: int = 0
     group: str = ""  # equal for backups made together, and for directories last used together; not in release 0.5
     group_claims: tuple[str, ...] = ()
@@ -111,7 +111,7 @@ class Source:
 
 class Backups(NamedTuple):
     readable: Sequence[Source] = ()  # oldest first
-    damage: Refusal | None = None  # if there are others
+    damage: Refusal | None = None  # set if some backups are unreadable
 
 
 def on_nodes(inventory: Inventory) -> list[Source]:
@@ -149,8 +149,8 @@ def newest_backup_of(data: Source, backups: Sequence[Source], cluster: str) -> S
 def choose(claim: str, wanted: str, sources: Sequence[Source], cluster: str, present_backup: str = "") -> Source | None:
     """The source that `--from` names, or the newest. None if there is none. Raises Refusal if the user must choose.
 
-    Some are taken only by their ids: what a restore or a move has put into the bin, so that a repeated restore does not
-    undo itself, and the backups that a copy of this `cluster` has made of the same data.
+    Some sources are chosen only by their ids: what a restore or a move has put into the bin, so that a repeated restore
+    does not undo itself, and the backups that a copy of this `cluster` has made of the same data.
     """
     if wanted not in UNSPECIFIC:
         return _named(claim, wanted, sources)
@@ -196,7 +196,10 @@ def newer_moved_copy(backup: Source, sources: Sequence[Source], restored_at: flo
 
 
 def _history_of(source: Source, cluster: str) -> tuple[str, str]:
-    """Equal for sources of which the later one continues the earlier one. The time of a directory's data is unknown."""
+    """A key that is equal for two sources if the later one continues the earlier one.
+
+    The time of a directory's data is unknown.
+    """
     is_undated = source.kind == "directory" or source.note == "discarded"
     return (source.id, source.node) if is_undated else (source.origin, source.cluster or cluster)
 

@@ -24,8 +24,10 @@ from knarr.kits.system.paths import make_directory, write_atomic
 
 RESERVE_FRACTION: Final = 0.05
 RESERVE_BYTES_MAX: Final = 64 << 20
-"""Data leaves this much free, so that restic can still lock and prune. On the data directory's disk only the fraction
-counts, because a full disk there stops the store."""
+"""Backups leave this much space free, so that restic can still lock and prune.
+
+On the data directory's disk only the fraction counts, because a full disk there stops the store.
+"""
 STALE_SECONDS: Final = 86400
 
 
@@ -47,7 +49,10 @@ class Storage(Protocol):
 
 
 def open_storage(config: Config, location: str, seconds_max: float | None = None) -> Storage:
-    """seconds_max: for each request to a bucket, which is then not repeated."""
+    """Open a location.
+
+    seconds_max: the timeout of each request to a bucket, which is then not repeated.
+    """
     if backup_s3_settings.is_url(location):
         return BucketStorage(backup_s3_settings.parse(location), config, seconds_max)
     return DirectoryStorage(Path(location), config.paths.data_dir)
@@ -159,7 +164,7 @@ class BucketStorage(Bucket):
             self._put(url.key, data, use_multipart=False)
 
     def create(self, key: str, data: bytes) -> None:
-        with suppress(FileNotFoundError):  # Some servers ignore the condition of a write, or have none.
+        with suppress(FileNotFoundError):  # Some servers ignore conditional writes, or lack them.
             self.size(key)
             return
         with suppress(ObjectExists):

@@ -24,8 +24,9 @@ FULL_READ_BYTES_MAX: Final = 1 << 30  # Reading a larger repository twice would 
 
 
 def backups_of_volume(volume: Object, backups: Sequence[Source], cluster: str) -> list[Source]:
-    """The backups of the data that a volume has, the newest first. A claim's name may also have those of an earlier
-    volume, of data that a restore has replaced, and of a copy of the cluster. Raises Refusal."""
+    """The backups of the data that a volume has, the newest first. A claim's name may also have backups of an earlier
+    volume, of data that a restore has replaced, and of a copy of the cluster. Raises Refusal.
+    """
     result = BackupResult.of(volume)
     recorded = next((each for each in backups if each.short_id == result.id), None)
     created = seconds_or_zero(volume["metadata"].get("creationTimestamp"))
@@ -50,8 +51,10 @@ def of_one_moment(backups: Mapping[str, Sequence[Source]]) -> dict[str, Source] 
 
 
 def as_of(volume: Object, backup: Source) -> tuple[float, bool]:
-    """The instant before which a backup has every write, and whether that is exact. If not, it is when restic started,
-    which is before the freeze."""
+    """The time up to which a backup has every write, and whether that time is exact.
+
+    An inexact time is restic's start, which is before the freeze.
+    """
     result = BackupResult.of(volume)
     exact = seconds_or_zero(result.as_of) if result.id == backup.short_id else 0
     return exact or backup.time, bool(exact)
@@ -73,7 +76,7 @@ class BackupReader:
         return True
 
     async def candidates(self, volume: Object) -> list[Source]:
-        """See `backups_of_volume`. There is at least one."""
+        """The backups that `backups_of_volume` finds. There is at least one."""
         backups = await sources.backups_of(self._config, objects.claim_of(volume))
         if found := backups_of_volume(volume, backups.readable, identity.cluster_id(self._config)):
             return found

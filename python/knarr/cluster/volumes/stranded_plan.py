@@ -35,7 +35,7 @@ from knarr.kits.text.quantity import quantity
 
 T = TypeVar("T")
 
-PARALLEL_CLAIMS: Final = 4  # Each runs a restic on this master.
+PARALLEL_CLAIMS: Final = 4  # Each claim runs a restic process on this master.
 EXPLAINED_NODES_MAX: Final = 3
 
 
@@ -86,7 +86,7 @@ class StrandedPlanner:
         return self._plan
 
     async def _for_each(self, claims: Sequence[str], work: Callable[[str], Awaitable[T]]) -> dict[str, T]:
-        """Raises one Refusal for all claims that fail."""
+        """Run `work` for each claim. Raises one Refusal for all claims that fail."""
         turns = asyncio.Semaphore(PARALLEL_CLAIMS)
         results: dict[str, T] = {}
         problems: dict[str, str] = {}
@@ -115,7 +115,10 @@ class StrandedPlanner:
         return found
 
     async def _choose_backups(self, own: dict[str, list[Source]], restored: Collection[str]) -> dict[str, Source]:
-        """own: the backups of the group's stranded claims. restored: its claims that have left the host already."""
+        """Choose a backup for each stranded claim of a group.
+
+        own: the backups of the group's stranded claims. restored: its claims that have left the host already.
+        """
         newest = {claim: backups[0] for claim, backups in own.items()}
         earlier = {claim: await self._reader.restored_from(self._volumes[claim]) for claim in restored}
         chosen = newest
@@ -158,7 +161,10 @@ class StrandedPlanner:
         raise Refusal(f"{names} cannot be restored: {reasons}", f"nothing was changed; {refusals[0].hint}")
 
     def _candidates(self, group: Sequence[str], users: Sequence[Object]) -> list[str]:
-        """The best first: with the CPU and memory, without another replica of these pods, and with the fewest pods."""
+        """The nodes that can take a group, the best first.
+
+        The best node has enough CPU and memory, no other replica of these pods, and the fewest pods.
+        """
         nodes = {objects.host_name(node): node for node in self._inventory.nodes.values()}
         for claim in group:
             host = objects.host_of(self._volumes[claim])

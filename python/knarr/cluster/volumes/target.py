@@ -46,7 +46,7 @@ class Target:
         return _claims_in(self.storage)
 
     def has_held(self, target_id: str) -> bool:
-        """Whether backups that were made in the target with this id were made in this place."""
+        """Whether this place has held the target with this id, now or before it was emptied."""
         return target_id == self.id or target_id.encode() == read_or_none(self.storage, REPLACED_FILE)
 
 
@@ -77,7 +77,7 @@ def open_target(config: Config, create: bool) -> Target | None:
 
 
 def known_id(config: Config) -> str:
-    """The id that this master has last seen in its `volume-backup-dir`; "" if it has never opened that."""
+    """The id that this master has last seen in its `volume-backup-dir`; "" if it has never opened that location."""
     target_id, _, location = read_if_present(config.paths.volume_backup_target).decode(errors="replace").partition(" ")
     return target_id if location == config.volume_backup_dir else ""
 

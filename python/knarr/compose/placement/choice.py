@@ -22,7 +22,7 @@ _CONSTRAINT_WAY: Final = (
 
 
 def allowed_hosts(survey: Survey, component: Component) -> list[str]:
-    """The nodes that meet a service's constraints and platform, and have its ports' addresses, in any state."""
+    """The nodes, in any state, that meet a service's constraints and platform, and have the addresses of its ports."""
     spec = component.template["spec"]
     selector = {key: value for key, value in spec.get("nodeSelector", {}).items() if key != HOSTNAME}
     unpinned = spec | {"nodeSelector": selector}
@@ -49,7 +49,10 @@ def check_bind_mounts(survey: Survey, component: Component, this_host: str) -> N
 
 
 class Chooser:
-    """Call `fixed_host` for all groups first, so that `choose` knows how much room they leave."""
+    """Chooses the nodes of groups.
+
+    Call `fixed_host` for all groups first, so that `choose` knows how much room they leave.
+    """
 
     def __init__(self, survey: Survey, this_host: str) -> None:
         self._survey = survey
@@ -75,7 +78,7 @@ class Chooser:
         return host
 
     def _allowed(self, group: Group) -> list[str]:
-        """Raises Refusal if the constraints leave no node."""
+        """The nodes that a group's constraints allow. Raises Refusal if there are none."""
         survey = self._survey
         allowed = list(survey.nodes)
         for member in group.members if allowed else ():
@@ -96,7 +99,10 @@ class Chooser:
         return f"which the constraints of {member.title} exclude"
 
     def _gathering_host(self, allowed: Sequence[str], hosts: dict[str, str]) -> str:
-        """Where the volumes are, or should be moved. Those of a removed node stay: `why` tells how to restore them."""
+        """The node that has a group's volumes, or to which they should be moved.
+
+        The volumes of a removed node stay where they are, and `why` tells how to restore them.
+        """
         nodes = self._survey.nodes
         present = list(hosts.values())
         if len(set(present)) == 1 and (present[0] in allowed or present[0] not in nodes):
@@ -148,14 +154,18 @@ class Chooser:
         return f"{start} {', then '.join(steps)}, and then this command again"
 
     def _must_stop(self, member: Component, deleted: Sequence[str], host: str) -> bool:
-        """A pod keeps its claims from being deleted. A move refuses a pod that an earlier constraint keeps away."""
+        """Whether a service must stop before its group's volumes are gathered on `host`.
+
+        A pod keeps its claims from being deleted. And a move is refused if the running pod's constraints exclude the
+        host.
+        """
         running = self._survey.running_template(member)
         if running is None:
             return False
         return bool(set(deleted) & set(claim_names(running))) or not selects(running["spec"], self._survey.nodes[host])
 
     def choose(self, group: Group, whole: Group) -> str:
-        """A node for a group that has no data yet. whole: the same with the services of other profiles.
+        """A node for a group that has no data yet. whole: the group together with the services of other profiles.
 
         Raises Refusal if no node can run it.
         """
@@ -179,7 +189,7 @@ class Chooser:
         return all(self._survey.reaches(claim, self._survey.nodes[host]) for claim in claims)
 
     def _preferences(self, group: Group, whole: Group) -> Iterator[Callable[[str], bool]]:
-        """The strongest first. Each counts only if it leaves a node."""
+        """The preferences for a group's node, the strongest first. A preference that leaves no node is ignored."""
         survey = self._survey
         if any(map(survey.is_local, group.claims)):
             yield lambda host: _VOLUMES_DIRECTORY in annotations_of(survey.nodes[host])

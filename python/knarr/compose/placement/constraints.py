@@ -1,6 +1,7 @@
 """Reads `deploy.placement.constraints`. Source: SwarmKit, `manager/constraint/constraint.go`.
 
-As there, all constraints must hold, `!=` holds for a node without the label, and only a label's name has a case.
+As in SwarmKit, all constraints must hold, `!=` holds for a node without the label, and only a label's name is
+case-sensitive.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ _CONSTRAINT: Final = re.compile(r"\s*(\S+?)\s*(==|!=)\s*(.*?)\s*")
 
 
 def architecture(name: str) -> str:
-    """Kubernetes' name for a processor, which Docker may call as `uname` does."""
+    """Kubernetes' name for a processor architecture. Docker also accepts the names that `uname` prints."""
     return {"x86_64": "amd64", "aarch64": "arm64"}.get(name, name)
 
 

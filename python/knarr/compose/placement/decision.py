@@ -20,7 +20,7 @@ class Place(NamedTuple):
     """Where a service may run. Nodes are given by their names."""
 
     nodes: list[str] | None  # where a new pod can start now; None if the user may not list the nodes
-    # The node that the service cannot leave, for its group's data or its local port; empty if there is none.
+    # The node that the service cannot leave, because of its group's data or its local port; empty if there is none.
     fixed_node: str
     obstacle: str  # why no new pod can start; empty if one can
 
@@ -38,9 +38,9 @@ class Placements:
             stored.patch(claim, {"metadata": {"annotations": {SELECTED_NODE: node}}})
 
     def earlier_form(self, component: Component) -> Component | None:
-        """The component with the placement fields that it runs with, if those differ and still work.
+        """The component with the placement fields that it runs with, if they differ from the new ones and still work.
 
-        They are no reason for a restart: use this form unless the service needs new containers anyway.
+        These fields are no reason for a restart: use this form unless the service needs new containers anyway.
         """
         if (running := self._running.get(component.title)) is None:
             return None
@@ -89,7 +89,7 @@ class _Decision:
     def _recorded_host(self, group: Group) -> str:
         """The node that a group's local ports are pinned to.
 
-        A local port stays on its node while that is down or cordoned, because its clients are there.
+        A local port stays on its node while the node is down or cordoned, because its clients are there.
         """
         survey = self._survey
         for member in filter(local_ports, group.members):
@@ -102,7 +102,7 @@ class _Decision:
         survey = self._survey
         node = survey.name_of_host(host)
         new = {name_of(each): each for each in self._application.claims}
-        # A volume is provisioned as soon as it has a node. One that no pod needs yet should stay free.
+        # A volume is provisioned as soon as it has a node. So a claim that no pod needs yet gets no node.
         needed = {claim for each in group.members if replicas_of(each) for claim in each.claims}
         for name in sorted(filter(survey.is_local, group.claims & needed)):
             if survey.host_of(name) or host not in survey.nodes:
@@ -133,7 +133,10 @@ class _Decision:
         self._warn_of_distant_ports(member, host, local)
 
     def _label(self, whole: Group) -> str:
-        """The group label that members have already, so that a new member changes none of them."""
+        """The group label that the members already have.
+
+        Keeping it means that a new member changes none of the others.
+        """
         labels = {templates.group_label(self._survey.running_template(each)) for each in whole.members}
         return min(labels & whole.claims or whole.claims)
 

@@ -17,7 +17,7 @@ from knarr.conventions.volume_backups import PROVISIONED_BY, host_of, is_local_p
 from knarr.kits.objects import Object, annotations_of, at, is_active, is_ready, labels_of, name_of
 from knarr.pods import Placement, host_ports
 
-#: On a claim: the name of the node for which its volume is provisioned. It says nothing once the claim is bound.
+#: On a claim: the name of the node for which its volume is provisioned. It means nothing once the claim is bound.
 SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
 _DIRECTORY_CREATED: Final = "knarr.dev/directory-created"
 _DEFAULT_CLASS: Final = "storageclass.kubernetes.io/is-default-class"
@@ -42,7 +42,10 @@ def obstacle_on(node: Object) -> str:
 
 
 class Survey:
-    """What the user may not list is empty. Raises ApiError."""
+    """What the placement needs to know about the cluster.
+
+    A list that the user may not read is empty. Raises ApiError.
+    """
 
     def __init__(self, stored: Stored, wanted_claims: Sequence[Object]) -> None:
         self._stored = stored
@@ -80,7 +83,7 @@ class Survey:
         return self._list(resources.STORAGE_CLASSES) or []
 
     def is_shared(self, claim: str) -> bool:
-        """Whether several nodes can mount it at once."""
+        """Whether several nodes can mount the claim at once."""
         modes = at(self._all_claims.get(claim), "spec", "accessModes") or ()
         return bool({"ReadWriteMany", "ReadOnlyMany"} & set(modes)) and not self.host_of(claim)
 
@@ -99,7 +102,7 @@ class Survey:
         return not spec.get("volumeName") and any(each["provisioner"] == PROVISIONED_BY[1] for each in classes)
 
     def host_of(self, claim: str) -> str:
-        """The host name of the only node that has its volume, or is about to get it. Empty if there is none."""
+        """The host name of the only node that has the claim's volume, or is about to get it. Empty if there is none."""
         if volume := self._volumes.get(claim):
             required = at(volume, "spec", "nodeAffinity", "required") or {}
             keys = {
@@ -112,7 +115,7 @@ class Survey:
         return self.host_named(selected) if self.is_local(claim) else ""
 
     def is_unused(self, claim: str) -> bool:
-        """Whether no container has had its local volume yet, so that no node has a directory for it."""
+        """Whether no container has used the claim's local volume yet, so that no node has a directory for it."""
         return _DIRECTORY_CREATED not in annotations_of(self._volumes.get(claim))
 
     def reaches(self, claim: str, node: Object) -> bool:

@@ -13,14 +13,14 @@ from knarr.compose.placement.constraints import HOSTNAME, REQUIRED
 from knarr.compose.placement.groups import find_groups, replicas_of
 from knarr.kits.objects import Object, at, labels_of
 
-#: Pods with the same value attract each other. Release 0.5 gave it to all services that shared a volume.
+#: Pods with the same value attract each other. Release 0.5 gave this label to all services that shared a volume.
 VOLUME_GROUP: Final = "knarr.dev/volume-group"
 
 
 def keep_together(components: Sequence[Component]) -> None:
     """Keep each group's pods together in manifests, where they all start at once and attract each other.
 
-    `place` replaces this.
+    `place` replaces these fields.
     """
     for group in find_groups(components):
         if group.claims and (len(group.members) > 1 or replicas_of(group.members[0]) > 1):
@@ -33,7 +33,7 @@ def pinned_host(template: Object | None) -> str:
 
 
 def pin(template: Object, host: str) -> None:
-    """host: empty for no node in particular."""
+    """Pin a template to a host. An empty `host` removes the pin."""
     _set(template["spec"], "nodeSelector", HOSTNAME, host)
 
 
@@ -72,7 +72,7 @@ def _unmounted_claims(template: Object) -> list[Object]:
 
 
 def with_placement_of(component: Component, running: Object) -> Component:
-    """A copy that has these fields as the running template does."""
+    """A copy of the component with the placement fields of the running template."""
     result = replace(component, workload=copy.deepcopy(component.workload))
     pin(result.template, pinned_host(running))
     attract(result.template, group_label(running))
@@ -81,7 +81,7 @@ def with_placement_of(component: Component, running: Object) -> Component:
 
 
 def _set(parent: Object, field: str, key: str, value: object) -> None:
-    """An empty value removes the key, and then the field if it has no other."""
+    """Set a key in a field. An empty value removes the key, and also the field if that leaves it empty."""
     entries = {name: each for name, each in parent.pop(field, {}).items() if name != key}
     entries |= {key: value} if value else {}
     parent |= {field: entries} if entries else {}

@@ -2,7 +2,7 @@
 
     table = Entrances(Objects(items))
     table.rows()        every entrance, by its key. Equal keys in two tables are the same address
-    table.rows_of(item) those of one Service, Ingress or route
+    table.rows_of(item) the rows of one Service, Ingress or route
     table.clients(row)  who gets through the NetworkPolicies
 
 It is a pure function of objects, as a server returns them. Knows: routes, Services, policies and pods' ports. Does not

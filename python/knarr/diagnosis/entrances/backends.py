@@ -22,7 +22,10 @@ PortsByKey = dict[int | str | None, Object]
 
 
 def ports_by_key(service: Object, protocol: str = "TCP") -> PortsByKey:
-    """The ports of a Service by their numbers and names. Of two with one number, that of `protocol` counts."""
+    """The ports of a Service by their numbers and names.
+
+    If two ports have the same number, the port with `protocol` wins.
+    """
     ports = sorted(service["spec"].get("ports") or (), key=lambda each: each.get("protocol") == protocol)
     return {key: each for each in ports for key in (each.get("port"), each.get("name"))}
 
@@ -93,14 +96,14 @@ class Backends:
     def _follow_alias(self, host: str, backend: Backend, source: Source, protocol: str) -> Way:
         """The way through an ExternalName Service.
 
-        Only an ingress controller's options tell whether it serves an alias.
+        For an ingress controller this stays a doubt, because its options decide whether it serves an alias.
         """
         if (alias := aliased_service(host)) and source == "cluster" and self._objects.namespaces is None:
             return self.way_to(Backend(*alias, backend.port), source, protocol)
         return Way(doubt=obstacle("service", "ExternalName", name=host))
 
     def way_of(self, service: Object, port: Object | None, source: Source) -> Way:
-        """The way through a Service. port: one of its ports, or None for its name alone."""
+        """The way through a Service. port: one of its ports, or None if only the Service's name is used."""
         spec, key = service["spec"], (namespace_of(service), name_of(service))
         if not spec.get("selector"):
             return self._way_to_slices(key, port)
@@ -124,8 +127,11 @@ class Backends:
         return self.way_to_targets(targets, source, service_ports, needs_ipv6=needs_ipv6, takes_unready=takes_unready)
 
     def ways_by_name(self, service: Object) -> Iterator[tuple[int, str, Way]]:
-        """For a Service without ports, as Compose makes them: each port that its pods declare, or where they accept
-        TCP connections. Returns the number, the protocol and the way."""
+        """The ways through a Service without ports, as Compose makes them.
+
+        Returns the number, protocol and way of each port that the pods declare, or on which they accept TCP
+        connections.
+        """
         namespace, selector = namespace_of(service), service["spec"].get("selector")
         selected = self._objects.selected(namespace, {"matchLabels": selector}) if selector else []
         pods = [pod for each in selected for pod in each.pods]
@@ -163,7 +169,7 @@ class Backends:
         return shared_between(ways) if ways else Way(end=end)
 
     def _way_to_sockets(self, target: Target, ready: list[Pod]) -> Way:
-        """A pod whose sockets are not known is taken at its word."""
+        """The way to the ready pods that listen on a port. A pod whose sockets are unknown is assumed to listen."""
         port = port_text(target.port, target.protocol)
         serving = []
         end: Obstacle | None = None

@@ -36,7 +36,7 @@ class Objects:
     pods: more pods. A caller that builds many tables can keep these summaries.
     listeners: the sockets of a pod, or None if they are not known.
     unread: the kinds whose objects are not known, so that their absence means nothing.
-    namespaces: those whose pods and policies are given; None for all.
+    namespaces: the namespaces whose pods and policies are given; None for all.
     """
 
     def __init__(
@@ -52,7 +52,7 @@ class Objects:
         self.unread = unread
         self.namespaces = namespaces
         self.budget = Budget()
-        self.foreign_policy = ""  # the kind of one, if there is any
+        self.foreign_policy = ""  # the kind of an add-on's policy, if there is one
         self._by_name: dict[tuple[str, str, str], Object] = {}
         self._by_kind: defaultdict[str, list[Object]] = defaultdict(list)
         self._by_namespace: defaultdict[tuple[str, str], list[Object]] = defaultdict(list)

@@ -21,7 +21,7 @@ from knarr.kits.objects import Object, at, labels_of, name_of, namespace_of
 from knarr.pods import selects
 
 Direction = Literal["ingress", "egress"]
-#: Who uses an entrance: any client in the cluster, one outside, a controller that is not known, or these pods.
+#: Who uses an entrance: any client in the cluster, one outside, an unknown controller, or the given pods.
 Source = Literal["cluster", "outside", "unknown"] | tuple[Replicas, ...]
 _Index = dict[tuple[Replicas, Direction], list[Object]]
 
@@ -77,7 +77,10 @@ class Policies:
         return found
 
     def _rules(self, replicas: Replicas, direction: Direction) -> list[Rule]:
-        """The caller looks at each, and pays for that here."""
+        """The rules that apply to these pods.
+
+        Their size counts towards the limit on work, because the caller reads each.
+        """
         if (replicas, direction) not in self._rules_and_sizes:
             rules = [
                 Rule(policy, each.get(_PEERS[direction]) or (), each.get("ports") or ())
@@ -118,7 +121,7 @@ class Policies:
         return self._may_select(selector, pod.namespace)
 
     def _may_select(self, selector: Object, namespace: str) -> bool:
-        """A label that is not known may match."""
+        """Whether a selector may match a namespace. An unknown label is assumed to match."""
         item = self._objects.get("Namespace", "", namespace)
         if item is None and "Namespace" in self._objects.unread:
             keys = {
@@ -132,7 +135,8 @@ class Policies:
     def _resolves_names(self, client: Replicas) -> bool:
         """Whether a client can reach DNS.
 
-        Without pods of the DNS Service, each node answers its own pods. So may a cache at an address.
+        Without pods of the DNS Service, each node answers its own pods. A rule with an ipBlock counts too, because it
+        may allow a DNS cache.
         """
         if not self._dns_targets or any(self._lets_out(client, each) for each in self._dns_targets):
             return True
@@ -148,7 +152,10 @@ class Policies:
     # ---- whether anybody gets through ----
 
     def ruling(self, target: Target, source: Source, service_ports: tuple[int, ...] = ()) -> Ruling:
-        """service_ports: the numbers that clients use, which a policy may have by mistake."""
+        """Whether the policies let a source reach a target.
+
+        service_ports: the numbers that clients use, which a policy may have by mistake.
+        """
         key = (target, source, service_ports)
         if key not in self._rulings:
             found = self._judge(target, source, service_ports)
@@ -214,7 +221,10 @@ class Policies:
         )
 
     def _peers(self, rules: Iterable[Rule]) -> Iterator[Replicas]:
-        """The pods that the selectors of these rules match. The policy's namespace pays for the search."""
+        """The pods that the selectors of these rules match.
+
+        The search counts towards the work limit of the policy's namespace.
+        """
         for rule in rules:
             for peer in (each for each in rule.peers if not each.get("ipBlock")):
                 selector = peer.get("namespaceSelector")
@@ -248,7 +258,7 @@ class Policies:
         return found | {OUTSIDE} if has_addresses else found
 
     def refusal(self, client: Client, targets: Iterable[Target]) -> Obstacle | None:
-        """Why a workload does not get through to one of these ports. None if it does, or has no pods."""
+        """Why a workload does not get through to one of these ports. None if it gets through, or has no pods."""
         pods = self._by_client.get(client)
         rulings = (self._judge_pods(each, pods, needs_dns=True) for each in targets) if pods else ()
         return next((each.end for each in rulings if each.end), None)
@@ -296,7 +306,7 @@ class Policies:
 
     @cached_property
     def _egress_rules_by_target(self) -> dict[Replicas, list[tuple[Replicas, Rule]]]:
-        """For pods, the egress rules that select them by their labels, each after its client."""
+        """For each group of pods, the egress rules that select it by its labels, as (client, rule)."""
         found = defaultdict(list)
         for namespace in self._objects.namespaces_with_pods:
             with suppress(TooMuchWork):  # One namespace's policies must not spoil the rows of others.

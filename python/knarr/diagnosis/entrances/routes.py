@@ -48,7 +48,7 @@ class IngressPath(NamedTuple):
 
 
 class _Controller(NamedTuple):
-    """way: how far requests get before a route applies."""
+    """An ingress controller. way: how far requests get before a route applies."""
 
     way: Way
     source: Source = "unknown"
@@ -125,7 +125,8 @@ class Routes:
         unknown = obstacle("controller", "UnknownClass", **{"class": name})
         if doubt := self._objects.doubt_if_unread("IngressClass"):
             return _Controller(Way(doubt=doubt))
-        # Some controllers need no IngressClass. But Traefik leaves its address in an Ingress that it no longer serves.
+        # Some controllers need no IngressClass. Their address in the status shows that they serve the Ingress.
+        # Traefik's does not, because Traefik never removes it.
         is_served = name != BUILT_IN[1] and at(ingress, "status", "loadBalancer", "ingress")
         return _Controller(Way(end=unknown) if named and not is_served else Way(doubt=unknown))
 
@@ -141,7 +142,7 @@ class Routes:
     def _controller(self, its_class: Object, port: int) -> _Controller:
         """The controller of a class.
 
-        Only the pods of the built-in ingress are known. Another controller is taken to run.
+        Only the pods of the built-in ingress are known. Any other controller is assumed to run.
         """
         if _BUILT_IN_LABEL not in labels_of(its_class).items():
             return _Controller(Way())
@@ -200,7 +201,7 @@ class Routes:
         return self._is_allowed(at(listener, "allowedRoutes", "namespaces"), "Same", namespace, namespace_of(route))
 
     def _is_allowed(self, rule: Object | None, default: str, own: str, other: str) -> bool:
-        """Whether an object in the namespace `own` lets one in `other` attach."""
+        """Whether an object in the namespace `own` lets an object in the namespace `other` attach to it."""
         origin = at(rule, "from") or default
         if origin == "Selector":
             item = self._objects.get("Namespace", "", other)

@@ -12,9 +12,9 @@ from knarr.diagnosis.pod_index import Pod
 Link = Literal["controller", "route", "certificate", "address", "service", "policy", "pod"]
 Code = Literal[
     "UnknownClass",  # class
-    "ControllerDown",  # cause: the code with which the controller's own port ends
+    "ControllerDown",  # cause: the code of the obstacle at the controller's own port
     "MissingGateway",  # name
-    "NoListener",  # name: of the parent, none of whose listeners takes the route
+    "NoListener",  # name: the parent, which has no listener for the route
     "RefNotPermitted",  # kind, namespace, name
     "MissingSecret",  # namespace, name
     "NoBackend",
@@ -31,7 +31,7 @@ Code = Literal[
     "Isolated",  # The policies have no rule at all.
     "PortNotAllowed",  # The policies allow only other ports. servicePort: if that is the Service's port or nodePort.
     "ClientNotAllowed",  # The rules for the port match no client of this entrance.
-    "EgressNotAllowed",  # client. Its own policies stop each client that the pod would let in.
+    "EgressNotAllowed",  # client. Egress policies stop every client that the pod would admit.
     "DnsNotAllowed",  # client. Such a client could connect, but cannot look up the name.
     # The following codes are only doubts.
     "NotRead",  # kind
@@ -40,7 +40,7 @@ Code = Literal[
     "ServedByHosts",
     "CertificatePending",  # namespace, name
     "HostConflict",  # other: the route that has the same host and path
-    "UnknownClient",  # policies, port: which let in only some clients, and it is not known who connects
+    "UnknownClient",  # policies, port. They admit only some clients, and the real clients are unknown.
     "TooComplex",
 ]
 
@@ -58,7 +58,7 @@ def obstacle(link: Link, code: Code, **fields: object) -> Obstacle:
 
 
 class Client(NamedTuple):
-    """A workload, which stays the same in a rollout, or a pod without one."""
+    """A client: a workload, which stays the same during a rollout, or a pod that has no workload."""
 
     namespace: str
     kind: str
@@ -94,7 +94,7 @@ class Way(NamedTuple):
     end: why requests fail; only some of them if `ready` is not 0.
     doubt: what could not be judged. `ready` assumes that it works.
     targets: the ports of ready pods, whatever the policies say.
-    nodes: those of the pods that `ready` counts.
+    nodes: the nodes of the pods that `ready` counts.
     """
 
     ready: int = 0
@@ -110,14 +110,14 @@ class Way(NamedTuple):
         return "unknown" if self.doubt else "open"
 
     def behind(self, earlier: Way) -> Way:
-        """This way, for requests that must pass another one first."""
+        """This way, for requests that must pass the way `earlier` first."""
         if earlier.state == "closed":
             return Way(end=earlier.end, targets=self.targets)
         return self._replace(end=self.end or earlier.end, doubt=earlier.doubt or self.doubt)
 
 
 def shared_between(ways: Sequence[Way]) -> Way:
-    """The way of requests of which each of these ways gets a part."""
+    """The combined way, if the requests are split between these ways."""
     if len(ways) == 1:
         return ways[0]
     return Way(
@@ -133,7 +133,7 @@ class Key(NamedTuple):
     """The identity of an entrance. It does not depend on the object that provides it.
 
     name: such as `https://shop.example/api`, `port 8080 of the nodes`, `192.0.2.7:443` or `db.shop:5432`.
-    match: what else a route asks of a request; "" for a prefix of the path.
+    match: the route's further conditions on a request; "" for a plain path prefix.
     """
 
     kind: Literal["route", "published", "service"]
@@ -154,10 +154,10 @@ class Backend(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Entrance:
-    """A row.
+    """A row of the table of entrances.
 
     source: the Ingress, route or Service; for a hostPort, a pod.
-    addresses: of a load balancer.
+    addresses: a load balancer's addresses.
     is_local: whether it answers only at `way.nodes`, because of a traffic policy or a hostPort.
     """
 

@@ -17,7 +17,7 @@ from knarr.diagnosis.entrances.routes import Routes
 from knarr.diagnosis.entrances.rows import Backend, Client, Entrance, Key, Target, Way, obstacle, port_text
 from knarr.kits.objects import Object, at, name_of, namespace_of
 
-#: What an object of an unexpected shape raises. With other CRDs, a route can have any.
+#: The errors that an object of an unexpected shape causes. With other CRDs, a route can have any shape.
 _SHAPE_ERRORS = (AttributeError, KeyError, TypeError, ValueError, RuntimeError)
 
 
@@ -33,8 +33,8 @@ class Entrances:
     def rows(self) -> dict[Key, Entrance]:
         """The rows of all entrances.
 
-        Of several objects that offer one entrance, the oldest has it. An object that cannot be judged has one row with
-        a doubt, which is named after it.
+        If several objects offer the same entrance, the oldest wins. An object that cannot be judged has one row with
+        a doubt, named after the object.
         """
         items = (item for kind in ("Ingress", *ROUTE_KINDS, "Service") for item in self._objects.of_kind(kind))
         return self.rows_among(items, has_host_ports=True)
@@ -50,14 +50,20 @@ class Entrances:
         return found
 
     def rows_of(self, item: Object) -> Iterator[Entrance]:
-        """The rows of a Service, an Ingress or a route, whatever others offer. Raises TooMuchWork."""
+        """The rows of a Service, an Ingress or a route, regardless of other objects with the same entrances.
+
+        Raises TooMuchWork.
+        """
         if item["kind"] == "Service":
             return self._service_rows(item)
         return self._routes.of_ingress(item) if item["kind"] == "Ingress" else self._routes.of_route(item)
 
     def clients(self, row: Entrance) -> frozenset[Client]:
-        """Whom the policies let through to all pods of a row. This takes a step for each workload that has an egress
-        policy or that a rule lets in, so compare it only if policies or labels have changed. Raises TooMuchWork."""
+        """The clients that the policies let through to all pods of a row. Raises TooMuchWork.
+
+        This costs a step for each workload that has an egress policy or that a rule admits. So call it only if policies
+        or labels have changed.
+        """
         first, *others = [self.policies.clients(each) for each in row.way.targets] or [frozenset()]
         return first.intersection(*others) if others else first
 
@@ -139,7 +145,10 @@ def _seniority(item: Object) -> tuple[str, str, str]:
 
 
 def _winner(older: Entrance, newer: Entrance) -> Entrance:
-    """A route that no controller takes is no rival. Between others, controllers choose in different ways."""
+    """The row that counts, if two routes have the same key.
+
+    A route that no controller serves loses. Between served routes the result is a doubt, because controllers differ.
+    """
     if _is_unserved(older) or _is_unserved(newer):
         return older if _is_unserved(newer) else newer
     if older.source == newer.source or older.backends == newer.backends:

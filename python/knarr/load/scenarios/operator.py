@@ -39,7 +39,7 @@ WEB = {
 
 
 def deployment_of(web: Any) -> dict[str, Any]:
-    """Like any operator's objects, it has no label or node selector of the run."""
+    """The Deployment for a Web. Like any operator's objects, it has no label or node selector of the run."""
     labels = {"web": web.metadata.name}
     owner = {"apiVersion": web.apiVersion, "kind": web.kind, "name": web.metadata.name, "uid": web.metadata.uid}
     pod = {"terminationGracePeriodSeconds": 1, "containers": [{"name": "web", "image": web.spec.image}]}
@@ -67,7 +67,7 @@ async def report_readiness(client: Client) -> None:
 async def steps(load: Load) -> None:
     await load.client.create(load.own(CRD))
     await load.client.wait(CRD, "condition=Established")
-    await load.step("pause", duration=5)  # For so long, Kubernetes delays each create of a new kind by two seconds.
+    await load.step("pause", duration=5)  # Kubernetes delays each create of a new kind by two seconds for this long.
     async with asyncio.TaskGroup() as group:
         operator = [group.create_task(part(load.client)) for part in (create_deployments, report_readiness)]
         await load.step("create", object=WEB)

@@ -1,7 +1,7 @@
 """The addresses of the current thread's network namespace.
 
-A label marks the virtual ones of IPv4. IPv6 has no labels, so those have a certain metric, which nothing uses because
-they have no route.
+A label marks the virtual IPv4 addresses. IPv6 has no labels, so virtual IPv6 addresses have a special metric instead.
+It has no effect, because they have no route.
 
 Source: rtnetlink(7), `linux/if_addr.h`.
 """
@@ -56,7 +56,8 @@ def _request(kind: int, flags: int, body: bytes) -> list[bytes]:
 def list_addresses(family: Family = IPV4) -> list[LinkAddress]:
     """The addresses of all links. Raises OSError."""
     bodies = _request(GET_ADDRESSES, netlink.DUMP, HEADER.pack(family.socket_family, 0, 0, 0, 0))
-    return [_parse(body) for body in bodies if body[0] == family.socket_family]  # Without IPv6, a kernel sends all.
+    # Without IPv6, a kernel sends all families.
+    return [_parse(body) for body in bodies if body[0] == family.socket_family]
 
 
 def _list_virtual() -> list[LinkAddress]:

@@ -88,7 +88,7 @@ def _read_mtu(name: str) -> int:
 
 
 def choose_address(addresses: Iterable[LinkAddress], current: str = "") -> LinkAddress | None:
-    """The stable address that stands for a host: the current one, else a global one, else a unique local one."""
+    """The stable address that stands for a host: the current address, else a global one, else a unique local one."""
 
     def rank(each: LinkAddress) -> tuple[bool, bool, IPv6Address]:
         address = IPv6Address(each.address)
@@ -132,7 +132,7 @@ def enable_forwarding() -> None:
     """Forward IPv6, and filter it on bridges. Raises OSError.
 
     With forwarding, the kernel deletes the routes that routers have advertised, and ignores later advertisements,
-    unless accept_ra is 2. So each link that takes them now gets that value first, and later links inherit it.
+    unless accept_ra is 2. So each link that accepts them now gets that value first, and later links inherit it.
     NetworkManager and systemd-networkd read advertisements themselves: their links have 0, and their routes stay.
     """
     if _read("all", "forwarding") == "0":
@@ -145,6 +145,9 @@ def enable_forwarding() -> None:
 
 
 def prepare_own_link(name: str) -> None:
-    """Turn IPv6 on for a link of the pod network. Nobody else has its addresses, so they need no second of duplicate
-    address detection, and no pod may advertise a router on it. Raises OSError."""
+    """Turn IPv6 on for a link of the pod network.
+
+    Nobody else has its addresses, so they skip duplicate address detection, which takes a second. No pod may advertise
+    a router on it. Raises OSError.
+    """
     set_link_settings(name, accept_ra="0", accept_dad="0", disable_ipv6="0")

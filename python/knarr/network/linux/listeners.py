@@ -29,7 +29,7 @@ DIAG_RESPONSE = struct.Struct("!4xH2x16s")  # port, address
 
 
 class Socket(NamedTuple):
-    """A bound address and port. The address "" means all of the host's. The protocol is in lower case."""
+    """A bound address and port. The address "" means all of the host's addresses. The protocol is in lower case."""
 
     address: str
     protocol: str
@@ -59,8 +59,11 @@ def listeners() -> set[Socket]:
 
 
 def _query_tcp_listeners(family: int) -> set[Socket] | None:
-    """Unlike /proc, this skips the kernel's table of connections, which takes milliseconds even when it is empty. None
-    if the kernel lacks tcp_diag."""
+    """Ask tcp_diag for the listeners.
+
+    Unlike /proc, this skips the kernel's table of connections, which takes milliseconds even when it is empty. None if
+    the kernel lacks tcp_diag.
+    """
     request = DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, 1 << int(LISTENING["tcp"], 16))
     try:
         with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, SOCK_DIAG) as kernel:

@@ -49,7 +49,10 @@ class NftMonitor:
 
     @contextmanager
     def own_transaction(self, table: str, replaces: bool) -> Iterator[None]:
-        """Wrap our own transaction, so that it does not count as a foreign change. replaces: it is a full load."""
+        """Wrap our own transaction, so that it does not count as a foreign change.
+
+        replaces: the transaction loads the whole table.
+        """
         generation = self._read_generation()
         self._invalidate(self._count_new_transactions())
         yield

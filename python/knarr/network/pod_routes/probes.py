@@ -1,4 +1,4 @@
-"""Sends probes along the pods' path: from this node's pod gateway to those of other nodes.
+"""Sends probes along the pods' path: from this node's pod gateway to the gateways of other nodes.
 
 The peer's kernel answers them, so its load does not matter. The answers wait in this kernel until they are read, so a
 late reader loses none.
@@ -41,15 +41,15 @@ class Target(NamedTuple):
 
 
 class Answers(NamedTuple):
-    large: bool  # to a ping of the largest size
+    large: bool  # whether a ping of the largest size was answered
     small: bool = False  # whether a small ping was answered
-    tcp: bool = False  # to a connection to the gateway, in case the peer ignores pings
-    host: bool = False  # to a connection to the node's address, which does not take the pods' path
+    tcp: bool = False  # whether a connection to the gateway was answered, in case the peer ignores pings
+    host: bool = False  # whether a connection to the node's address was answered. It does not take the pods' path.
     agent: bool = False  # whether that connection was accepted
 
 
 async def probe(source: str, targets: Sequence[Target], ipv6_source: str = "") -> dict[Target, Answers]:
-    """Send one large ping to each target, and all probes to those that miss it. Raises OSError."""
+    """Send one large ping to each target, and all probes to the targets that do not answer it. Raises OSError."""
     sources = {family_of(each): each for each in (source, ipv6_source) if each}
     with ExitStack() as stack:
         pingers = _open_pingers(stack, sources)
@@ -144,7 +144,7 @@ class _Pinger:
         self._socket.close()
 
     def ping(self, address: str, size: int) -> None:
-        # The payload is zeros, so only the header counts in the checksum. With IPv6, the kernel replaces it.
+        # The payload is zeros, so only the header counts in the checksum. With IPv6, the kernel replaces the checksum.
         request = ECHO_REQUEST[self._family]
         total = (request << 8) + self._identifier + size
         header = ECHO.pack(request, -total % 0xFFFF, self._identifier, size)

@@ -1,4 +1,4 @@
-"""Finds out whether this node's pods reach those of a few other nodes, and if not, the likely cause.
+"""Finds out whether this node's pods reach the pods of a few other nodes, and if not, the likely cause.
 
 The result is only a report for `knarr status` and `knarr why`. It never makes a node NotReady.
 """
@@ -52,7 +52,10 @@ class Fault(Enum):
 
 
 def plan_probes(name: str, here: LocalNode, peers: Iterable[Peer]) -> Plan:
-    """The peers that the node of this name probes. peers: those that answer, and that it has a route to."""
+    """The peers that the node of this name probes.
+
+    peers: the nodes that answer probes, and that this node has a route to.
+    """
     own = zlib.crc32(name.encode())
     targets = []
     for peer in heapq.nsmallest(PEERS_MAX, peers, key=lambda peer: (zlib.crc32(peer.name.encode()) - own) % 2**32):
@@ -81,7 +84,7 @@ def describe(faults: Mapping[Target, Fault]) -> list[Fields]:
     """The fields of the first fault, with all peers that share it; empty if there is none."""
     if not faults:
         return []
-    # A fault of IPv4 usually explains that of IPv6.
+    # A fault of IPv4 usually explains the same peer's fault of IPv6.
     faults = {target: fault for target, fault in faults.items() if family_of(target.gateway) is IPV4} or faults
     first, fault = min(faults.items(), key=lambda item: item[0])
     alike = [each.name for each in sorted(faults) if (faults[each], each.is_tunneled) == (fault, first.is_tunneled)]

@@ -85,7 +85,10 @@ class LocalNode(NamedTuple):
 
     @property
     def tunnel_mtu(self) -> int:
-        """Where the link is too small for IPv6 in a tunnel, as Tailscale's is, the outer packets are fragmented."""
+        """The tunnel's MTU.
+
+        Where the link is too small for IPv6 in a tunnel, as Tailscale's is, the outer packets are fragmented.
+        """
         return max(self.mtu - TUNNEL_BYTES, ipv6.MTU_MIN if self.ipv6_ranges else 0)
 
 
@@ -96,7 +99,7 @@ def parse_peer(node: Mapping[str, Any], warn: Warn = ignore_warning) -> Peer | N
     networks = parse_each(parse_network, cidrs, warn)
     ranges = tuple(each for each in networks if isinstance(each, IPv4Network))
     link = parse_link(node)
-    # A node gets its IPv6 range before it says how to reach that. A hollow one never says anything.
+    # A node gets its IPv6 range before it says how to reach that range. A hollow node never says so.
     has_ipv6 = link is None or link.routes_ipv6
     ipv6_ranges = tuple(each for each in networks if has_ipv6 and isinstance(each, IPv6Network))
     for address in parse_each(parse_address, node_addresses(node), warn):
@@ -117,7 +120,7 @@ def why_unroutable(here: LocalNode, peer: Peer, cluster: Sequence[Network]) -> s
 
 
 def why_outside(ranges: Sequence[Network], cluster: Sequence[Network]) -> str:
-    """Which of these ranges is not within the cluster's; "" if all are."""
+    """Which of these ranges is not within the cluster's ranges; "" if all are."""
     for network in ranges:
         alike = [each for each in cluster if each.version == network.version]
         if not any(each.prefixlen <= network.prefixlen and network.network_address in each for each in alike):

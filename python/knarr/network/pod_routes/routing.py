@@ -72,7 +72,10 @@ class Router:
         self._alone = self._keep_foreign = self._holds_gateway = False
 
     def _subscribe(self, families: Sequence[Family]) -> socket.socket:
-        """The socket for the kernel's announcements. A cluster without IPv6 is spared those of that family."""
+        """The socket for the kernel's announcements.
+
+        A cluster without IPv6 does not subscribe to the announcements for IPv6.
+        """
         if self._announcements is None or families != self._families:
             groups = rtnetlink.GROUPS | (rtnetlink.IPV6_GROUPS if IPV6 in families else 0)
             previous, self._announcements = self._announcements, rtnetlink.subscribe(self, groups, QUEUE_BYTES)
@@ -239,8 +242,11 @@ def read_local_node(own: Peer, always_tunnel: bool) -> LocalNode:
 
 
 def hold_gateway(gateway: str, family: Family = IPV4) -> None:
-    """Make this address local, and no earlier one. Probes need it, and the bridge comes only with the first pod.
-    Raises OSError."""
+    """Make this address local, and remove any earlier gateway.
+
+    Probes need the address, and the bridge appears only with the first pod.
+    Raises OSError.
+    """
     ours = f"table local proto {PROTOCOL}"
     held = {route["dst"] for route in ip_json(f"-{family.version}", "route", "show", *ours.split())}
     commands = [f"route delete local {each} {ours}" for each in held - {gateway}]
@@ -260,7 +266,7 @@ def set_unreachable(ranges: set[str], family: Family) -> None:
 
 
 def is_expected_tunnel(tunnel: dict[str, Any], local_node: LocalNode) -> bool:
-    """Whether the tunnel link is the same as `make_tunnel` would create, but for what `adjust_tunnel` corrects."""
+    """Whether the tunnel link is the same as `make_tunnel` would create, except for what `adjust_tunnel` corrects."""
     addresses = {each.get("local") for each in tunnel["addr_info"] if each["family"] == "inet"}
     data = tunnel.get("linkinfo", {}).get("info_data", {})
     return (
@@ -272,7 +278,7 @@ def is_expected_tunnel(tunnel: dict[str, Any], local_node: LocalNode) -> bool:
 
 
 def make_tunnel(local_node: LocalNode) -> None:
-    """Create the VXLAN link. Its address is the unused first one of the pod range, from which the node reaches pods."""
+    """Create the VXLAN link. Its address is the pod range's unused first address, from which the node reaches pods."""
     hardware = hardware_address(local_node.address)
     mtu = local_node.tunnel_mtu
     kind = f"vxlan id {VXLAN_ID} local {local_node.address} dstport {VXLAN_PORT} nolearning"

@@ -22,7 +22,7 @@ from knarr.network.pod_routes.routes import FORWARDS, NEIGHBOURS, PROTOCOL, ROUT
 NEW_LINK, DELETE_LINK, NEW_ADDRESS, DELETE_ADDRESS = 16, 17, 20, 21
 NEW_ROUTE, DELETE_ROUTE, GET_ROUTE = 24, 25, 26
 NEW_NEIGHBOUR, DELETE_NEIGHBOUR, GET_NEIGHBOUR = 28, 29, 30
-LINK_GROUP, NEIGHBOUR_GROUP, ADDRESS_GROUP, ROUTE_GROUP = 0x1, 0x4, 0x10, 0x40  # the last two for IPv4
+LINK_GROUP, NEIGHBOUR_GROUP, ADDRESS_GROUP, ROUTE_GROUP = 0x1, 0x4, 0x10, 0x40  # The last two groups are for IPv4.
 GROUPS = LINK_GROUP | NEIGHBOUR_GROUP | ADDRESS_GROUP | ROUTE_GROUP
 IPV6_ADDRESS_GROUP, IPV6_ROUTE_GROUP = 0x100, 0x400
 IPV6_GROUPS = IPV6_ADDRESS_GROUP | IPV6_ROUTE_GROUP
@@ -159,7 +159,7 @@ def look_up(address: str) -> Route:
 def write(changes: Sequence[Change[str]], tunnel: int, keep_foreign: bool = False) -> None:
     """Apply the changes in order. Continues after errors, and then raises OSError with the first error.
 
-    keep_foreign: a new route does not replace that of another program.
+    keep_foreign: a new route does not replace another program's route.
     """
     errors = []
     with connect() as kernel:

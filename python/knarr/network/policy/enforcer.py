@@ -2,7 +2,7 @@
 
 As long as a cluster has no policy, its nodes watch nothing else for them. From the first one on, each node also watches
 the namespaces and its own pods, and the peers that the policies of these pods name (`scopes.py`). It holds only the
-policies of its pods' namespaces (`policy_watch.py`), but guards its ports for the sake of all others too.
+policies of its pods' namespaces (`policy_watch.py`), but guards its ports for the sake of all other namespaces too.
 """
 
 from __future__ import annotations
@@ -285,7 +285,10 @@ class Enforcer:
             log.info("network policies applied: %d elements changed", changed_count)
 
     def _lost_watches(self) -> set[str]:
-        """Return the names of the lost watches. All count as lost if the namespace or local pod watch is."""
+        """Return the names of the lost watches.
+
+        All count as lost if the watch of namespaces or of local pods is lost.
+        """
         if self.namespaces.is_lost() or self.pods.is_lost():
             return {"", *(scope.name for scope in self.peers.scopes)}
         return {scope.name for scope in self.peers.lost()}

@@ -14,7 +14,7 @@ from knarr.network.nft import PAST_THE_BRIDGE, FamilyTable, Nft
 
 DISCOVERY = "nd-neighbor-solicit, nd-neighbor-advert"
 GROUP_REPORTS = "mld-listener-report, mld-listener-done, mld2-listener-report"
-"""A bridge that has a multicast querier learns from these which ports need a solicitation."""
+"""A bridge that has a multicast querier learns from these messages which ports need a solicitation."""
 ROUTER_MESSAGES = "nd-router-advert, nd-redirect, mld-listener-query"
 
 

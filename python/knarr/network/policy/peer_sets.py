@@ -1,6 +1,6 @@
 """The sets of pods that the policies of this node's pods name: by selectors, or by the name of a port.
 
-A user is a namespace whose policies name a set. Several can share one, and each is charged for all its members.
+A user is a namespace whose policies name a set. Several users can share a set, and each is charged for all its members.
 """
 
 from __future__ import annotations

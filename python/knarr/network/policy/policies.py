@@ -45,7 +45,10 @@ PodKey = tuple[str, ...]
 INGRESS, EGRESS = "ingress", "egress"
 ALL_ADDRESSES = ("0.0.0.0-255.255.255.255", "::-ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff")
 RANGES_PER_RULE, RULES_PER_LIST = 15, 10
-"""The cost of an inline list, in rules. Each is an anonymous set, and creating many takes the kernel quadratic time."""
+"""The cost of an inline list, in rules.
+
+Each list is an anonymous set, and creating many takes the kernel quadratic time.
+"""
 LISTED_PORTS_MIN, LISTED_PORTS_MAX = 5, 500
 """Below the minimum, each port gets a rule. Above the maximum, lists are split: filling one takes quadratic time."""
 KEYS_PER_SET = 10

@@ -73,7 +73,7 @@ class PolicyState:
         self.desired = {IPV4: DesiredState()}  # IPv6 is added with the first local pod that has it
         self.pacer = Pacer()
         self._local_pods: dict[str, set[PodKey]] = {}
-        self._sandboxes: set[str] = set()  # the first address of each
+        self._sandboxes: set[str] = set()  # the first address of each sandbox
         self._running: set[str] = set()  # all addresses of those sandboxes
         self._local_families: set[Family] = set()
         self._last_peers: dict[PodKey, Pod] = {}
@@ -205,7 +205,10 @@ class PolicyState:
         yield from self._sync_members()
 
     def _add_families(self) -> None:
-        """Begin a family's elements. This happens only before a round, so that they are complete after it."""
+        """Start to compute a new family's elements.
+
+        This happens only before a round, so that they are complete after it.
+        """
         for family in self._local_families - self.desired.keys():
             self.desired[family] = DesiredState()
             self._sets.changed.update(self.pods)

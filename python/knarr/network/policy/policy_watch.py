@@ -1,4 +1,4 @@
-"""A node's one watch of NetworkPolicies. It delivers those of the namespaces in which the node has pods.
+"""A node's one watch of NetworkPolicies. It delivers the policies of the namespaces in which the node has pods.
 
 The node must also know whether the cluster has any policy at all, because then its pods may not forge addresses:
 
@@ -36,9 +36,12 @@ from knarr.network.watches import RecordEvent, Watch
 log = logging.getLogger("knarr.network")
 
 NAMESPACES_MAX = 256
-"""The server's limit for the parameter. A node with more gets all policies, and discards the others itself."""
+"""The server's limit for the parameter.
+
+A node with more namespaces gets all policies, and discards the others itself.
+"""
 RECHECK_SECONDS = 300.0
-"""A node without policies of its own asks whether any is left after this time, or up to twice as much."""
+"""After one to two times this long, a node without policies of its own asks whether the cluster still has any."""
 
 Namespaces = Callable[[], set[str]]
 
@@ -168,7 +171,7 @@ class PolicyInformer(Informer):
         for namespace in sorted(self._last_needed.keys() - sink.listed.keys()):
             body = await self._client.request("GET", self.resource.path(namespace), params={})
             revision = sink.add_namespace(namespace, body)
-            if len(sink.listed) == 1:  # No watch has run meanwhile, so our own revision may have expired.
+            if len(sink.listed) == 1:  # No watch has run meanwhile, so the watch's revision may have expired.
                 self._revision = revision
             self._progress.set()
 
@@ -181,7 +184,7 @@ class PolicyInformer(Informer):
         return page
 
     def _notice_first_policy(self) -> None:
-        """The cluster had no policy before this one, so no namespace needs a list."""
+        """Handle the cluster's first policy. There was no policy before it, so no namespace needs a list."""
         if not self.cluster_has_policies:
             self.cluster_has_policies = True
             self.update_namespaces()

@@ -65,7 +65,7 @@ class PortGuardTable(Table):
             self.loaded = False
 
     def is_supported(self) -> bool:
-        """Whether the kernel accepts this table. That of WSL2 is built without CONFIG_NF_TABLES_BRIDGE."""
+        """Whether the kernel accepts this table. WSL2's kernel is built without CONFIG_NF_TABLES_BRIDGE."""
         try:
             self.nft.run("\n".join(self.base()), dry_run=True)
         except NftError:

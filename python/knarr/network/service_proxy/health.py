@@ -117,7 +117,10 @@ class HealthPorts:
             self.updating_since = self.clock()
 
     async def apply(self, counts: dict[int, tuple[Key, EndpointCounts]]) -> None:
-        """Answer on these ports and the proxy's. A port that another program uses is tried again with the next call."""
+        """Answer on these ports and on the proxy's own port.
+
+        A port that another program uses is tried again with the next call.
+        """
         self.counts, self.updating_since, self.updated = counts, None, _now()
         ports = {*counts, self.proxy_port, self.status_port} - {0}
         for port in self.servers.keys() - ports:
@@ -150,7 +153,7 @@ class HealthPorts:
         healthy = self.updating_since is None or self.clock() - self.updating_since < stretch(UPDATE_SECONDS_MAX)
         if port != self.proxy_port:
             (namespace, name), counts = self.counts[port]
-            # A load balancer may check a Service of one family by the node's address of the other.
+            # A load balancer may check a Service of one family at the node's address of the other family.
             endpoints = counts.get(family, max(counts.values()))
             service = {"namespace": namespace, "name": name}
             body = {"service": service, "localEndpoints": endpoints, "serviceProxyHealthy": healthy}

@@ -23,7 +23,7 @@ RESOLVE_SECONDS = 60.0
 
 
 def reserved_ports(tcp_ports: Iterable[int] = ()) -> frozenset[Port]:
-    """The cluster's own ports on each host: the given ones, and those of the network."""
+    """The cluster's own ports on each host: the given ports, and the ports that the pod network uses."""
     tcp, udp = (*tcp_ports, PROXY_PORT, STATUS_PORT, LISTEN_PORTS[0]), (VXLAN_PORT, LISTEN_PORTS[0])
     return frozenset({("tcp", port) for port in tcp if port} | {("udp", port) for port in udp})
 
@@ -53,7 +53,7 @@ class HostScanner:
         self._own_network = own_network
         self._addresses = {"": {""}}
         for host, _ in servers:
-            with suppress(ValueError):  # a name
+            with suppress(ValueError):  # The server is given by a name.
                 self._addresses[host] = {canonical_address(host)}
         self._names = {host for host, _ in servers if host not in self._addresses and ":" not in host}
         self._pods: dict[Socket, Object] = {}

@@ -104,7 +104,7 @@ class PortOwners:
         return affected - {key}
 
     def _keep(self, key: Key, sockets: set[Socket]) -> set[Socket]:
-        """Replace the ports that a load balancer keeps. Returns those that have changed."""
+        """Replace the ports that a load balancer keeps. Returns the ports that have changed."""
         before = self._kept.pop(key, set())
         if sockets:
             self._kept[key] = sockets

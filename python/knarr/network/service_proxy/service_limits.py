@@ -64,7 +64,7 @@ class _EntryCosts:
         self.base = self.fixed + len(service.ports) + keys + further * len(ports)
 
     def of_endpoint(self, part: Slice) -> tuple[int, int]:
-        """The entries of a remote endpoint, and those of a local one."""
+        """The entries of a remote endpoint, and the entries of a local endpoint."""
         keys = self._keys.get(part.family, {})
         targets = self.copies * sum(keys.get(port, 0) for port in part.numbers)
         remote = 1 + len(part.ports) // DNS_PORTS_PER_ENTRY + targets

@@ -1,7 +1,7 @@
 """Routes to the Service ranges, on a host without a default route, as many are for IPv6.
 
-The kernel looks for a route before it applies the Services' rules to a connection of the host itself. Without one, pods
-in the host's network reach no Service. No packet to a Service takes these routes, and they vanish with the link.
+The kernel looks for a route before it applies the Services' rules to a connection of the host itself. Without a route,
+pods in the host's network reach no Service. No packet to a Service takes these routes, and they vanish with the link.
 """
 
 from __future__ import annotations

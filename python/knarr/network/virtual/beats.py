@@ -10,7 +10,7 @@ from contextlib import suppress
 
 from knarr.network.virtual.link import PACKETS_PER_READ, Link
 
-ETHERTYPE = 0x88B5  # IEEE 802's first one for local use
+ETHERTYPE = 0x88B5  # IEEE 802's first EtherType for local use
 PREFIX = b"knarr beat "
 FRAME_BYTES_MAX = 64
 
@@ -33,7 +33,7 @@ class BeatSocket:
     def receive(self) -> set[str]:
         """The beacons of the beats that have arrived since the last call."""
         beacons = set()
-        with suppress(OSError):  # None waits, or the link went down.
+        with suppress(OSError):  # No frame is waiting, or the link went down.
             for _ in range(PACKETS_PER_READ):
                 frame = self._socket.recv(FRAME_BYTES_MAX).rstrip(b"\0")  # Ethernet pads short frames.
                 if frame.startswith(PREFIX):

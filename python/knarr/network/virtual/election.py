@@ -262,7 +262,7 @@ class Election:
             claim.rival_at = now
 
     def on_demand(self, address: str, now: float) -> None:
-        """Let another host have the address, unless this one has a current Lease for it."""
+        """Let another host have the address, unless this host has a current Lease for it."""
         if self._leaving_until.pop(address, None) is not None:
             self.reasons[address] = "it is handed over to another host"
         if (claim := self._claims.get(address)) and self._may_have_successor(claim, now):

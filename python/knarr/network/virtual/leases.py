@@ -32,7 +32,7 @@ HEDGE_SECONDS: Final = 0.25
 
 class Leases(Protocol):
     async def renew(self, record: Record | None, names: Collection[str]) -> dict[str, Record]:
-        """Store the record if there is one, then read those of the named hosts. Both need a quorum. Raises ApiError."""
+        """Store the record if there is one, then read the named hosts' records. Both need a quorum. Raises ApiError."""
 
     async def close(self) -> None: ...
 

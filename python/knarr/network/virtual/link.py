@@ -1,4 +1,6 @@
-"""Finds the link of virtual addresses, and has what ARP and neighbour discovery share. Source: packet(7), netdevice(7).
+"""Finds the link for virtual addresses, and holds the code that ARP and neighbour discovery share.
+
+Source: packet(7), netdevice(7).
 
 The holder has the address on its link, so its kernel answers the questions of clients. These sockets only announce a
 move, and find other hosts with the address.
@@ -104,7 +106,7 @@ class LinkSocket(ABC):
 
     @abstractmethod
     def announce(self, address: str) -> None:
-        """Tell all hosts that this one has the address."""
+        """Tell all hosts that this host has the address."""
 
     @abstractmethod
     def probe(self, address: str, is_demand: bool = False) -> None:
@@ -116,7 +118,10 @@ class LinkSocket(ABC):
 
     @abstractmethod
     def _parse(self, data: bytes, source: bytes) -> Packet | None:
-        """source: the hardware address of the frame's sender."""
+        """Parse a received packet.
+
+        source: the hardware address of the frame's sender.
+        """
 
     def _send(self, data: bytes, destination: bytes) -> None:
         with suppress(OSError):  # A full queue or a link that went down is like a lost packet.
@@ -127,7 +132,7 @@ class LinkSocket(ABC):
         for _ in range(PACKETS_PER_READ):
             try:
                 data, (_, _, kind, _, source) = self._socket.recvfrom(FRAME_BYTES_MAX)
-            except OSError:  # None waits, or the link went down.
+            except OSError:  # No packet is waiting, or the link went down.
                 return
             packet = self._parse(data, source) if kind != socket.PACKET_OTHERHOST else None
             if packet is not None and packet.hardware not in self._own:

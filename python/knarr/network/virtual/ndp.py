@@ -52,7 +52,7 @@ def encode(kind: int, flags: int, source: bytes, destination: bytes, target: byt
 
 
 class NeighbourSocket(LinkSocket):
-    """A demand is the nonce of a solicitation."""
+    """The socket for neighbour discovery. A demand is sent as the nonce of a solicitation."""
 
     ethertype = ETH_P_IPV6
 
@@ -68,15 +68,17 @@ class NeighbourSocket(LinkSocket):
 
     def announce(self, address: str) -> None:
         """Announce an address to all hosts. Without OVERRIDE, a neighbour would keep the previous holder. ROUTER agrees
-        with the answers of a node's kernel. The source is the address itself, so that no neighbour changes its opinion
-        of the host's own."""
+        with the answers of a node's kernel. The source is the address itself, so that no neighbour changes its cache
+        entry for the host's own address.
+        """
         target = _packed(address)
         option = OPTION.pack(TARGET_HARDWARE, 1, self.link.hardware)
         self._multicast(ADVERTISEMENT, ROUTER | OVERRIDE, target, ALL_NODES, target, option)
 
     def probe(self, address: str, is_demand: bool = False) -> None:
         """Ask who has an address. The probe comes from the host's own address. The answer to a probe without a source
-        would go to all hosts, and turn them towards the one that answers."""
+        would go to all hosts, and redirect their traffic to the host that answers.
+        """
         target = _packed(address)
         options = OPTION.pack(SOURCE_HARDWARE, 1, self.link.hardware) + (DEMAND_OPTION if is_demand else b"")
         self._multicast(SOLICITATION, 0, _packed(self.link.host), SOLICITED_NODES + target[-3:], target, options)
