@@ -33,7 +33,6 @@ SECTIONS = (
     "undo",
     "good-release",
     "crowd",
-    "hosts",
     "scale/1000",
     "scale/1000 --peer",
     "restart",
