@@ -60,6 +60,8 @@ class ClaimNode:
         """Run a driver. Waits until the node has noticed its start, and its end."""
         before = self.connections(name)
         async with self.new_driver(socket, name=name, **options) as driver:
+            if socket.startswith("plugins_registry/"):  # Until then, the connection may be that of its predecessor.
+                await until(lambda: driver.registrations)
             await until(lambda: self.connections(name) > before)
             yield driver
         await until(lambda: self.connections(name) == before)
