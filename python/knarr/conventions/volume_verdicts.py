@@ -27,7 +27,7 @@ State = Literal["present", "missing", "stranded", "restore-failed", "diverged"]
 MISSING: Final = FaultType("VolumeMissing", grace_seconds=30, explained_by=("VolumesDiskAbsent",))
 NODE_MISSING: Final = FaultType("VolumeNodeMissing")
 NODE_NOT_READY: Final = FaultType("VolumeNodeNotReady", grace_seconds=300, explained_by=("NodeNotReady",))
-# Within the grace period, the command marks a refusal as seen.
+# During the grace period, the command marks a refusal as seen.
 RESTORE_FAILED: Final = FaultType("VolumeRestoreFailed", grace_seconds=5)
 RESTORE_REFUSED: Final = FaultType("VolumeRestoreRefused", "warning")
 DIVERGED: Final = FaultType("VolumeDiverged")

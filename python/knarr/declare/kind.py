@@ -199,6 +199,7 @@ class Kind(CheckedFields):
     allocations: tuple[tuple[str, str], ...] = ()  # selects the behavior `service`, which allocates IPs and ports
     graceful: bool = False  # selects the behavior `pod`, which deletes with a grace period
     feature_level: int = 0  # the kind is not served until all masters have this feature level
+    confidential: bool = False  # whether errors must not quote the objects
 
     def _behavior_name(self) -> str:
         """Return the name of the kind's behavior, or "". Raises ValueError if the fields imply several."""
@@ -281,6 +282,8 @@ class Kind(CheckedFields):
             "virtualKind": self.virtual,
             "description": self.description,
         }
+        if self.confidential:
+            out["confidential"] = True
         if behavior := self._behavior_name():
             out["behavior"] = {"name": behavior, "settings": dict(settings)}
         if self.creates:

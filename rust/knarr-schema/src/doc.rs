@@ -93,6 +93,9 @@ pub struct KindDoc {
     /// The warning to return if a delete request has no propagation policy.
     #[serde(default)]
     pub delete_warning: String,
+    /// Errors must not quote the objects, because they end up in logs.
+    #[serde(default)]
+    pub confidential: bool,
     /// The kind is create-only and handled by a Python route. Nothing is stored.
     #[serde(default)]
     pub virtual_kind: bool,

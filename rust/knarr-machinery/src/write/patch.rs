@@ -126,10 +126,8 @@ impl Patch {
             patch::strategic(&compiled.types, compiled.type_id, doc, patch)
         })?;
         // The text in an error: the strategic patch as Go prints it, otherwise the patched document.
-        // Unlike Kubernetes, leave out a Secret, because errors end up in logs.
-        let is_secret = request.kind.api_version.as_str() == "v1" && compiled.kind.as_str() == "Secret";
         let shown = || match self {
-            _ if is_secret => "<redacted>".to_owned(),
+            _ if compiled.confidential => "<redacted>".to_owned(),
             Patch::Strategic(patch, ..) => format_go_value(patch),
             _ => render_patched_document(request, old, self),
         };

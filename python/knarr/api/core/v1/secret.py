@@ -25,4 +25,5 @@ KIND = Kind(
         Column("Data", path="data", cell="count"),
         AGE,
     ),
+    confidential=True,
 )
