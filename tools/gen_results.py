@@ -38,9 +38,8 @@ LABELS: Final = {
 FAILOVER: Final = "leader killed: until the service levels hold for good"
 # For each row: the recorded section, the recorded label, and the label to show.
 LARGE_HEADLINE: Final = (
-    ("failover/10000", "quiet: memory of the largest master", "10,000 nodes, three masters: memory of a master"),
-    ("failover/10000", FAILOVER, "10,000 nodes: leader killed, until the service levels hold"),
-    ("failover/20000", FAILOVER, "the same with 20,000 nodes"),
+    ("failover/20000", "quiet: memory of the largest master", "20,000 nodes, three masters: memory of a master"),
+    ("failover/20000", FAILOVER, "20,000 nodes: leader killed, until the service levels hold"),
 )
 
 

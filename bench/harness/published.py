@@ -33,6 +33,7 @@ SECTIONS = (
     "undo",
     "good-release",
     "crowd",
+    "hosts",
     "scale/1000",
     "scale/1000 --peer",
     "restart",
