@@ -1,4 +1,4 @@
-"""Nodes of the agent's profile with their pods, a quiet time, and then pods that come and go during faults.
+"""Nodes of the agent's profile and their pods, a quiet time, and then pods that come and go while the leader is killed.
 
 A scenario for `knarr load`. bench/scale/failover.py runs it, and learns from files when the last two steps begin.
 """
@@ -13,6 +13,7 @@ from knarr.load.script import Load
 
 from bench.scale.steady import POD, TIMEOUT
 
+CALM_SECONDS = 15  # of churn before the kill
 CHURN_PER_SECOND = 50
 LIFETIME_SECONDS = 10  # longer than the service level of a start, so that a late pod is counted
 QUIET_SECONDS = 50
@@ -39,4 +40,5 @@ async def steps(load: Load) -> None:
     record_step("churn")
     churned = POD | {"metadata": {"name": "churned"}}
     seconds = float(os.environ["SCALE_SECONDS"])
-    await load.step("churn", object=churned, rate=CHURN_PER_SECOND, duration=seconds, lifetime=LIFETIME_SECONDS)
+    churn = {"object": churned, "rate": CHURN_PER_SECOND, "duration": seconds, "lifetime": LIFETIME_SECONDS}
+    await load.step("together", [{"churn": churn}, {"kill": {"process": "leader", "after": CALM_SECONDS}}])

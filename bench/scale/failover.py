@@ -7,9 +7,7 @@ The scenario and a writer of this module reach the masters through a forwarder, 
 from __future__ import annotations
 
 import json
-import os
 import re
-import signal
 import sys
 import threading
 import time
@@ -30,7 +28,7 @@ from knarr.load.host import PORT_RANGE
 
 from bench.masters import COMMAND, Group, Host, three
 from bench.scale import usage
-from bench.scale.churning import QUIET_SECONDS
+from bench.scale.churning import CALM_SECONDS, QUIET_SECONDS
 from bench.scale.runs import Row, load
 from tests.support.etcds import etcd
 from tests.support.http2 import Connection
@@ -38,12 +36,14 @@ from tests.support.programs import ROOT
 
 SCENARIO = Path(__file__).with_name("churning.py")
 FLAGS = ("--cluster-cidr", "100.64.0.0/10", "--node-cidr-mask-size", "26")
+# The first backup is due ten minutes after the start. It would fall into a different phase for each size.
+NO_BACKUPS = ("--snapshot-schedule-cron", "none")
 SOURCE_PORTS = "10000 60999"  # above the masters' ports. The default range would limit the nodes' connections.
 # Some virtual machines evict idle pages although memory is free. etcd then stalls when it reads or compacts old keys.
 ETCD_FLAGS = ("--memory-mlock",)
-CALM_SECONDS = 15  # before the first fault, and after the last one's time
 # The last node returns to a master 90 s after that serves again. Before a restart, the hand-over takes up to a minute.
 KILL_SECONDS, RESTART_SECONDS = 105, 155
+PODS_LOADED_PER_SECOND = 4_000  # by a master and its controllers that start on the busy cores
 MEASURED_SECONDS = 30  # the end of the quiet time
 WRITE_SECONDS = 0.05
 CHECK_SECONDS = 120  # for a page of the last checks, if the masters have not recovered
@@ -125,16 +125,21 @@ def last_miss(result: dict[str, Any], since: float, until: float) -> float:
     return max(missed, default=0.0)
 
 
-def kill_leader(group: Group) -> float:
-    """Returns the time of the fault. The supervisor starts the server again."""
-    leader = next(host for host in group.masters if host.status()["standing"]["leads"])
-    os.kill(usage.pid_of(leader, "server"), signal.SIGKILL)
-    return time.monotonic()
+def plan_faults(pods: int, restarts: int) -> list[float]:
+    """The seconds from the start of the churn until each restart, and until the end of the last recovery."""
+    loading = pods / PODS_LOADED_PER_SECOND
+    first = CALM_SECONDS + KILL_SECONDS + loading
+    return [first + number * (RESTART_SECONDS + loading) for number in range(restarts + 1)]
 
 
-def restart(host: Host) -> None:
+def restart(host: Host) -> float:
+    """Returns the seconds that it took."""
+    began = time.monotonic()
     host.knarr("down")
+    stopped = time.monotonic()
     host.knarr("up", "--detach", "--config=/dev/null")
+    print(f"{host.name}: down in {stopped - began:.0f} s, up in {time.monotonic() - stopped:.0f} s", file=sys.stderr)
+    return time.monotonic() - began
 
 
 def wait_for_step(file: Path, run: Future[dict[str, Any]]) -> float:
@@ -168,7 +173,7 @@ def measure(
         members = [(f"127.80.1.{number}", ()) for number in (1, 2, 3)]
         store = stack.enter_context(etcd(directory / "etcd", members, ETCD_FLAGS)).flags if on_etcd else ()
         disabled = () if has_history else ("--disable", "history")
-        group = stack.enter_context(three(directory, (*FLAGS, *store, *disabled), command))
+        group = stack.enter_context(three(directory, (*FLAGS, *NO_BACKUPS, *store, *disabled), command))
         group.leader()
         first = group.masters[0]
         forwarder = _core.Forwarder((first.data_dir / "pki" / "ca.crt").read_bytes())
@@ -177,11 +182,12 @@ def measure(
         admin = (first.data_dir / "admin.conf").read_text()
         kubeconfig.write_text(re.sub(r"server: \S+", f"server: https://127.0.0.1:{port}", admin))
         restarted = group.masters if has_restarts else []
+        due = plan_faults(nodes * pods, len(restarted))
         environment = {
             "SCALE_NODES": str(nodes),
             "SCALE_PODS": str(pods),
             "SCALE_NOTES": str(directory),
-            "SCALE_SECONDS": str(CALM_SECONDS + KILL_SECONDS + len(restarted) * RESTART_SECONDS + CALM_SECONDS),
+            "SCALE_SECONDS": str(due[-1] + CALM_SECONDS),
             "PYTHONPATH": str(ROOT),
         }
         pool = ThreadPoolExecutor(1)
@@ -192,29 +198,36 @@ def measure(
         print(f"before the faults: {used}", file=sys.stderr)  # in case they end the run
         began = wait_for_step(directory / "churn", run)
         connect = partial(Connection, "127.0.0.1", port, first.data_dir / "pki")
-        rows = cause_faults(group, restarted, connect, began, run)
+        rows = cause_faults(group, restarted, connect, began, due, run)
         sharing = ("shared their connections", "nodes", run.result()["sharing_nodes"])
         return [("pods", "", nodes * pods), sharing, *used, *rows]
 
 
 def cause_faults(
-    group: Group, restarted: list[Host], connect: Callable[..., Connection], began: float, run: Future[dict[str, Any]]
+    group: Group,
+    restarted: list[Host],
+    connect: Callable[..., Connection],
+    began: float,
+    due: list[float],
+    run: Future[dict[str, Any]],
 ) -> list[Row]:
+    """The scenario kills the leader. began: when its churn began. due: see `plan_faults`."""
     since, writer, times = datetime.now(UTC).strftime("%Y-%m-%dT%H:%M:%SZ"), Writer(connect), []
     restarts = []
     with writer.running():
-        sleep_until(began + CALM_SECONDS)
-        times.append(kill_leader(group))
-        sleep_until(began + CALM_SECONDS + KILL_SECONDS)
-        for number, host in enumerate(restarted, 1):
+        for host, seconds in zip(restarted, due[:-1], strict=True):
+            sleep_until(began + seconds)
             times.append(time.monotonic())
-            restart(host)
-            restarts.append(time.monotonic() - times[-1])
-            sleep_until(began + CALM_SECONDS + KILL_SECONDS + number * RESTART_SECONDS)
+            restarts.append(restart(host))
+        sleep_until(began + due[-1])
         times.append(time.monotonic())
     counts, not_ready = [connections(host) for host in group.masters], were_not_ready(connect, since)
+    lost = writer.count_lost()
+    print(f"after the faults: {not_ready} nodes were NotReady, {lost} writes are lost", file=sys.stderr)
     result = run.result()
     offset = next(step["at"] for step in result["steps"] if step["step"].startswith("churn")) - began
+    [kill] = result["faults"]
+    times.insert(0, kill["at"] - offset)
     pauses = [writer.longest_pause(*period) for period in pairwise(times)]
     misses = [last_miss(result, start + offset, end + offset) for start, end in pairwise(times)]
     print(f"for each fault: pauses {pauses}, misses {misses}; failed requests: {result['errors']}", file=sys.stderr)
@@ -231,7 +244,7 @@ def cause_faults(
     return [
         *rows,
         ("were NotReady at any time", "nodes", not_ready),
-        ("acknowledged, and then lost", "writes", writer.count_lost()),
+        ("acknowledged, and then lost", "writes", lost),
         ("connections at the end: the master with the fewest", "%", 100 * min(counts) / sum(counts)),
         ("connections at the end: the master with the most", "%", 100 * max(counts) / sum(counts)),
     ]
