@@ -109,7 +109,9 @@ def prepare(stored: Stored, project: Project, title: str, request: Request) -> t
     _detach_anonymous_volumes(component, project)
     _set_built_image(stored, application.components, component, request)
     if not checks.has_namespace(stored):
-        if names := deleted_volumes.find(stored.client, stored.namespace, list(map(name_of, application.claims))):
+        claims = list(map(name_of, application.claims))
+        # The search below warns about unread bins, for the claims that this command creates.
+        if names := deleted_volumes.find(stored.client, stored.namespace, claims, warn=lambda _: None):
             raise Refusal(f"the volume {names[0]}: {deleted_volumes.NAMESPACE_DELETED}", _START_EMPTY)
         checks.create_namespace(stored)
     placements = place(stored, application)
@@ -124,8 +126,8 @@ def prepare(stored: Stored, project: Project, title: str, request: Request) -> t
         external_claims=[each for each in application.external_claims if each in component.claims],
     )
     new_claims = checks.missing_claims(stored, own)
-    in_bin = deleted_volumes.find(stored.client, stored.namespace, list(map(name_of, new_claims)))
-    if in_docker := docker_volumes.find(project, set(map(name_of, new_claims)) - set(in_bin)):
+    in_bin = deleted_volumes.find(stored.client, stored.namespace, list(map(name_of, new_claims)), request.warn)
+    if in_docker := docker_volumes.find(project, set(map(name_of, new_claims)) - set(in_bin), request.warn):
         name = min(in_docker)
         raise Refusal(f"the volume {name}: {in_docker[name]}", _START_EMPTY)
     for name in in_bin:

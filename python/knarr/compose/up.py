@@ -116,10 +116,11 @@ class Up(Change):
     def note_earlier_data(self, real: HttpClient) -> None:
         """Look for the data of the new volumes. real: reaches the nodes, which a plan's copy does not have."""
         differences = self.differences
-        names = deleted_volumes.find(real, self.namespace, differences.new_claims())
+        names = deleted_volumes.find(real, self.namespace, differences.new_claims(), self._output.warn)
         for name in names:
             self._output.warn(deleted_volumes.warning_for(self.namespace, name))
-        texts = docker_volumes.find(self._request.project, set(differences.new_claims()) - set(names))
+        not_in_bin = set(differences.new_claims()) - set(names)
+        texts = docker_volumes.find(self._request.project, not_in_bin, self._output.warn)
         if not differences.has_namespace:
             texts |= dict.fromkeys(names, deleted_volumes.NAMESPACE_DELETED)
         emptied = [(each, texts[name_of(each)]) for each in differences.application.claims if name_of(each) in texts]

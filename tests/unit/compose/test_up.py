@@ -3,10 +3,13 @@ Method: a control plane in this process, with hollow nodes."""
 
 import itertools
 import json
+from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from knarr import Cluster
 from knarr.client import HttpClient, load_kubeconfig, resources
+from knarr.client.errors import Forbidden
 from knarr.client.wire import Blocking, finish
 from knarr.cluster.refusal import Refusal
 from knarr.compose import checks, docker_volumes, progress, removal, waiting
@@ -205,6 +208,23 @@ def test_data_in_the_bin_stops_the_release_only_after_the_deletion_of_its_namesp
     assert "the volume data starts empty, but its earlier data is in the bin" in session.warnings[-1]
 
 
+@pytest.mark.parametrize(
+    ("answer", "reason"),
+    [
+        (Forbidden(403, "Forbidden", "nodes is forbidden"), "you may not ask the nodes"),
+        (DeletedClaims(set(), ["n2"]), "the bin of n2 cannot be read"),
+    ],
+)
+def test_a_bin_that_cannot_be_read_is_named_when_a_volume_is_created(planning_session, monkeypatch, answer, reason):
+    session = planning_session
+    monkeypatch.setattr(Bins, "deleted_claims", AsyncMock(side_effect=itertools.repeat(answer)))
+    services = {"db": {"scale": 0, "volumes": [volume("data", "/data")]}}
+    assert session.up(services) == ["db creating"]
+    [warning] = session.warnings
+    assert warning.startswith(f"cannot check whether the bin has earlier data of the volume data, because {reason}.")
+    assert session.up(services) == ["db unchanged"] and session.warnings == [warning]
+
+
 @pytest.fixture
 def docker_data(tmp_path, monkeypatch):
     """The files of Docker's volume shop_data. Its volume shop_logs is empty."""
@@ -227,8 +247,42 @@ def test_data_in_a_volume_of_docker_stops_the_first_release(planning_session, do
 
 def test_a_project_that_copies_a_volume_of_docker_is_not_stopped(docker_data):
     copying = project({"db": {"volumes": [bind(docker_data, "/old"), volume("data", "/new")]}})
-    assert docker_volumes.find(copying, ["data"]) == {}
-    assert list(docker_volumes.find(project({"db": {"volumes": [volume("data")]}}), ["data"])) == ["data"]
+    assert docker_volumes.find(copying, ["data"], pytest.fail) == {}
+    assert found_in_docker(pytest.fail) == ["data"]
+
+
+def found_in_docker(warn):
+    return list(docker_volumes.find(project({"db": {"volumes": [volume("data")]}}), ["data"], warn))
+
+
+@pytest.mark.parametrize("how", ["default", "sudo", "XDG_DATA_HOME", "daemon.json"])
+def test_the_volumes_of_rootless_docker_are_found(tmp_path, monkeypatch, how):
+    home, root = tmp_path / "home", tmp_path / "elsewhere/docker"
+    monkeypatch.setenv("HOME", str(tmp_path if how == "sudo" else home))
+    monkeypatch.delenv("XDG_CONFIG_HOME", raising=False)
+    monkeypatch.setenv("XDG_DATA_HOME", str(root.parent) if how == "XDG_DATA_HOME" else "")
+    if how == "sudo":
+        monkeypatch.setenv("SUDO_USER", "ann")
+        monkeypatch.setattr("pwd.getpwnam", lambda _: Mock(pw_dir=str(home)))
+    if how in ("default", "sudo"):
+        root = home / ".local/share/docker"
+    if how == "daemon.json":
+        (home / ".config/docker").mkdir(parents=True)
+        (home / ".config/docker/daemon.json").write_text(json.dumps({"data-root": str(root)}))
+    assert found_in_docker(Mock()) == []
+    (root / "volumes/shop_data/_data/rows").mkdir(parents=True)
+    assert found_in_docker(Mock()) == ["data"]
+
+
+def test_a_user_who_may_not_read_the_volumes_of_docker_is_told_so(docker_data, monkeypatch):
+    def iterdir(path):
+        if path == docker_data:
+            raise PermissionError
+        return iter(())
+
+    monkeypatch.setattr(Path, "iterdir", iterdir)
+    assert found_in_docker(warn := Mock()) == []
+    assert "cannot check whether Docker's volume shop_data has data" in warn.call_args.args[0]
 
 
 def test_a_refusal_for_hidden_data_names_the_service_once(planning_session):
