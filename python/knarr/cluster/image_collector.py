@@ -6,7 +6,6 @@ The nodes may have the only copies. So the last build of each repository always 
 from __future__ import annotations
 
 import logging
-import time
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 
@@ -28,7 +27,7 @@ async def respond_to_nodes(client: HttpClient, recorder: Recorder) -> None:
     if not (nodes := (await client.list(NODES, label_selector=REQUEST_LABEL))["items"]):
         return
     while True:
-        unused = await unused_images.find(client, time.time())
+        unused = await unused_images.find(client)
         choices = [(node, _choose(unused, node)) for node in nodes]
         chosen = [entry for entry in unused.all if any(entry in images for _, images in choices)]
         with suppress(Conflict):

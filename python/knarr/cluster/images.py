@@ -43,7 +43,7 @@ LARGE_BYTES = 500_000_000
 STALL_SECONDS = 120.0
 """How long to wait while no node makes progress: time for several of their retries."""
 ENTRIES_MAX = 1000
-"""Beyond this, a load removes old builds even if the disks have room, because a ConfigMap holds only 1 MiB."""
+"""Beyond this, a load removes earlier builds even if the disks have room, because a ConfigMap holds only 1 MiB."""
 
 
 class Image(NamedTuple):
@@ -102,12 +102,15 @@ async def distribute(config: Config, new_entries: list[Entry], say: Say) -> None
 async def _remove_excess(client: HttpClient, say: Say) -> None:
     if (excess := len(entries(await read_image_list(client))) - ENTRIES_MAX) <= 0:
         return
-    unused = await unused_images.find(client, time.time())
-    if chosen := [*unused.superseded, *unused.last_builds][:excess]:
+    unused = await unused_images.find(client)
+    if chosen := unused.superseded[:excess]:  # The last build of a repository may be its only copy.
         with suppress(Conflict):  # The next load tries again.
             await unused_images.remove(client, unused, chosen)
             names = ", ".join(entry.name for entry in chosen)
-            say(f"over {ENTRIES_MAX} images are loaded, so these unused ones were removed: {names}")
+            say(f"over {ENTRIES_MAX} images are loaded, so these unused earlier builds were removed: {names}")
+    if len(chosen) < excess:
+        cure = "make room with `knarr image remove` or `knarr image prune`"
+        say(f"warning: over {ENTRIES_MAX} images stay loaded, and loads fail once their list is full; {cure}")
 
 
 async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequence[Any]]], say: Say) -> list[str]:
@@ -189,7 +192,7 @@ def prune(config: Config, dry_run: bool) -> list[Entry]:
 
     async def ask() -> list[Entry]:
         async with admin_client(config) as client:
-            unused = await unused_images.find(client, time.time())
+            unused = await unused_images.find(client)
             try:
                 if unused.all and not dry_run:
                     await unused_images.remove(client, unused, unused.all)

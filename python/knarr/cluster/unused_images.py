@@ -22,10 +22,7 @@ from knarr.cluster.ingress.settings import IMAGE as INGRESS_IMAGE
 from knarr.containerd import full_name
 from knarr.conventions.loaded_images import pinned_name
 from knarr.kits.objects import at, name_of, namespace_of
-from knarr.kits.text.timestamps import seconds_or_zero
 
-NEW_SECONDS: Final = 900.0
-"""How long the last build of a repository has to get deployed, before a list that is too long may cost it."""
 _WORKLOADS: Final = (  # Pods come first: they are many, and the templates should be read just before the removal.
     resources.PODS,
     resources.POD_TEMPLATES,
@@ -42,15 +39,14 @@ class UnusedImages:
     revision: int = 0
     superseded: Sequence[Entry] = ()  # A later build of the same repository was loaded.
     last_builds: Sequence[Entry] = ()
-    new: Sequence[Entry] = ()  # last builds that were loaded within NEW_SECONDS
     stale_keys: Collection[str] = ()  # the keys of load times whose entries are gone
 
     @property
     def all(self) -> list[Entry]:
-        return [*self.superseded, *self.last_builds, *self.new]
+        return [*self.superseded, *self.last_builds]
 
 
-async def find(client: HttpClient, now: float) -> UnusedImages:
+async def find(client: HttpClient) -> UnusedImages:
     """Raises ApiError."""
     try:
         image_list = await client.get(resources.CONFIG_MAPS, LIST, NAMESPACE)
@@ -60,7 +56,7 @@ async def find(client: HttpClient, now: float) -> UnusedImages:
     for resource in (*await _custom_resources(client), *_WORKLOADS):
         async for _, references in _users(client, resource):
             named |= references
-    return classify(image_list, named, now)
+    return classify(image_list, named)
 
 
 async def users_of(client: HttpClient, images: Collection[Entry]) -> dict[Entry, list[str]]:
@@ -107,7 +103,7 @@ def _names_and_digests(references: Collection[str]) -> tuple[set[str], set[str]]
     return names, {each.rpartition("@")[2] for each in references}
 
 
-def classify(image_list: Object, references: Collection[str], now: float) -> UnusedImages:
+def classify(image_list: Object, references: Collection[str]) -> UnusedImages:
     """Sort the unused images into groups.
 
     references: the images that workloads name.
@@ -117,10 +113,7 @@ def classify(image_list: Object, references: Collection[str], now: float) -> Unu
     used.add(INGRESS_IMAGE)
     listed = sorted(entries(image_list), key=lambda entry: (times.get(entry.key, 0.0), _natural_order(entry.name)))
     last = {repository_of(entry.name): entry for entry in listed}
-    # Earlier releases record no time, so their images may be as new as the last write.
-    writes = image_list["metadata"].get("managedFields") or ()
-    written = max((seconds_or_zero(each.get("time")) for each in writes), default=0.0)
-    superseded, last_builds, new = [], [], []
+    superseded, last_builds = [], []
     for entry in listed:
         # A Compose file names the tag, and its workloads name the pinned tag.
         is_named = entry.name in used or pinned_name(entry.name, entry.digest) in used
@@ -129,12 +122,10 @@ def classify(image_list: Object, references: Collection[str], now: float) -> Unu
         latest, loaded = last[repository_of(entry.name)], times.get(entry.key)
         if entry != latest and (loaded is None or loaded < times[latest.key]):
             superseded.append(entry)
-        elif now - (loaded or written) < NEW_SECONDS:
-            new.append(entry)
         else:
             last_builds.append(entry)
     stale_keys = times.keys() - set(image_list.get("data") or ())
-    return UnusedImages(int(image_list["metadata"]["resourceVersion"]), superseded, last_builds, new, stale_keys)
+    return UnusedImages(int(image_list["metadata"]["resourceVersion"]), superseded, last_builds, stale_keys)
 
 
 async def remove(client: HttpClient, unused: UnusedImages, chosen: Sequence[Entry]) -> int:

@@ -51,7 +51,7 @@ def test_a_tag_stays_while_its_pinned_form_is_in_use():
     earlier = entry("web:1-0123456789ab")
     listed = image_list({earlier: 1, tag: 2, pinned: 3})
     listed["metadata"]["resourceVersion"] = "1"
-    assert unused_images.classify(listed, [pinned.name], DAY).all == [earlier]
+    assert unused_images.classify(listed, [pinned.name]).all == [earlier]
 
 
 def test_old_builds_go_first_and_what_was_just_loaded_goes_last():
@@ -60,10 +60,9 @@ def test_old_builds_go_first_and_what_was_just_loaded_goes_last():
     loaded = {entry(name): age and 10 * DAY - age for name, age in ages.items()} | {Entry(IMAGE, "sha256:1"): DAY}
     listed = image_list(loaded)
     listed["metadata"]["resourceVersion"] = "1"
-    unused = unused_images.classify(listed, {"r.io/db:2", f"r.io/pinned@{entry('pinned:1').digest}"}, 10 * DAY)
+    unused = unused_images.classify(listed, {"r.io/db:2", f"r.io/pinned@{entry('pinned:1').digest}"})
     assert names(unused.superseded) == ["web:9", "web:10", "db:1", "web:11", "web:12"]
-    assert names(unused.last_builds) == ["tool:1"]
-    assert sorted(names(unused.new)) == ["web:13", "web:b"]
+    assert names(unused.last_builds) == ["tool:1", "web:13", "web:b"]
 
 
 @pytest.fixture(scope="module")
@@ -115,13 +114,13 @@ async def test_whatever_can_start_a_pod_keeps_its_images(client):
         await client.create(resource, header | body, "default")
     used = sorted(f"{name}:1" for name in ("init", "volume", *(resource.kind.lower() for resource in bodies)))
     await images.patch_image_list(client, {each.key: each.text() for each in map(entry, (*used, "other:1"))})
-    unused = await unused_images.find(client, time.time())
-    assert names(unused.all) == names(unused.new) == ["other:1"]
+    unused = await unused_images.find(client)
+    assert names(unused.all) == names(unused.last_builds) == ["other:1"]
 
     await images.patch_image_list(client, {entry("other:1").key: entry("other:1")._replace(size=11).text()})
     with pytest.raises(Conflict):
         await unused_images.remove(client, unused, unused.all)
-    await unused_images.remove(client, await unused_images.find(client, time.time()), unused.all)
+    await unused_images.remove(client, await unused_images.find(client), unused.all)
     assert await listed(client) == used
     assert len((await images.read_image_list(client))["metadata"]["annotations"]) == len(used)
 
@@ -140,7 +139,7 @@ async def test_a_custom_resource_a_variable_and_an_argument_keep_their_images(cl
     await client.create(resources.POD_TEMPLATES, template, "default")
     loaded = [entry(name) for name in ("custom:1", "argument:1", "variable:1", "custom:10")]
     await images.patch_image_list(client, {each.key: each.text() for each in loaded})
-    assert names((await unused_images.find(client, time.time())).all) == ["custom:10"]
+    assert names((await unused_images.find(client)).all) == ["custom:10"]
     assert await unused_images.users_of(client, loaded[:1]) == {loaded[0]: ["Db a"]}
 
 
@@ -160,6 +159,14 @@ async def test_the_list_has_a_limit(client, monkeypatch):
     await client.create(resources.CONFIG_MAPS, image_list({entry(f"web:{n}"): n for n in range(1, 5)}), NAMESPACE)
     await images._remove_excess(client, say := Mock())
     assert await listed(client) == ["web:3", "web:4"] and "r.io/web:1, r.io/web:2" in say.call_args.args[0]
+
+
+async def test_the_limit_never_costs_the_last_build_of_a_repository(client, monkeypatch):
+    monkeypatch.setattr(images, "ENTRIES_MAX", 1)
+    loaded = {entry("tool:1"): 1, entry("web:1"): 2, entry("web:2"): 3}
+    await client.create(resources.CONFIG_MAPS, image_list(loaded), NAMESPACE)
+    await images._remove_excess(client, say := Mock())
+    assert await listed(client) == ["tool:1", "web:2"] and "`knarr image prune`" in say.call_args.args[0]
 
 
 async def create_node(client, name, loaded, labels=None):
