@@ -231,6 +231,7 @@ class World:
         self.unverified = set()  # The masters that accept connections, but fail the probe.
         self.addresses = [OWN_IP, NODE_IP]  # The first one has the default route.
         self.vpn_addresses = []
+        self.unreachable = set()  # The masters whose hosts do not answer a connection.
         self.store_error = None  # What opening the store raises.
         self.started = None  # The settings of the last start.
 
@@ -243,6 +244,7 @@ class World:
     def refuse_unverified(self, _config, asked, _responding):
         if self.unverified & set(asked):
             raise Refusal("a master is not verified")
+        return sorted(self.unreachable & set(asked))
 
     def open_store(self, *_arguments, **_options):
         if self.store_error:

@@ -12,6 +12,7 @@ import socket
 import threading
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from knarr.agent.local_volumes import LocalVolumes
@@ -138,7 +139,9 @@ def test_a_master_that_accepts_connections_but_is_silent_may_still_work(node, mo
         asked = [f"127.0.0.1:{silent.getsockname()[1]}"]
         with pytest.raises(Refusal, match=f"a master runs at {asked[0]}, but is too slow"):
             master_status.refuse_unverified(node, asked, [])
-    master_status.refuse_unverified(node, asked, [])
+    assert master_status.refuse_unverified(node, asked, []) == []  # A refused connection shows that nothing listens.
+    monkeypatch.setattr(socket, "create_connection", Mock(side_effect=TimeoutError))
+    assert master_status.refuse_unverified(node, asked, []) == asked
 
 
 def test_a_given_address_that_is_gone_is_named(master: Config, monkeypatch: pytest.MonkeyPatch) -> None:

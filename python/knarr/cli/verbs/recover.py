@@ -5,6 +5,7 @@ from __future__ import annotations
 import click
 
 from knarr.cli import options
+from knarr.cli.confirmation import confirm_on_terminal
 from knarr.cluster import lifecycle, startup
 from knarr.cluster.config import load, resolve_config
 from knarr.cluster.hosts import recovery
@@ -23,4 +24,4 @@ def command(data_dir: str | None, force_new_cluster: bool, node_ip: str | None) 
     master are lost. The other masters stop when they meet the new cluster; `knarr join --master` brings them back.
     """
     config, say = resolve_config(load(data_dir).data_dir, {"node_ip": node_ip}), lifecycle.say_on_stderr
-    recovery.recover(startup.with_current_address(config, say), say)
+    recovery.recover(startup.with_current_address(config, say), say, confirm_on_terminal)

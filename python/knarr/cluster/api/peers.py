@@ -6,6 +6,7 @@ import ipaddress
 import socket
 from collections.abc import Iterable
 from dataclasses import dataclass
+from typing import Literal
 
 from knarr.cluster.api import group_record, masters
 from knarr.cluster.api.group_record import Group, GroupRecord
@@ -43,19 +44,24 @@ def probe(config: Config, addresses: Iterable[str], authority: bytes | None = No
     ]
 
 
-def holds_connections(address: str) -> bool:
-    """Whether a server accepts a connection and keeps it open, as the kernel does for a stalled master. A proxy
-    whose master is gone closes it."""
+def try_connection(address: str) -> Literal["held", "closed", "unreachable"]:
+    """What happens to a connection.
+
+    The kernel holds it for a stalled master. It is closed by a host without a server, and by a proxy whose master is
+    gone. An unreachable host may be off, or only cut off from this one.
+    """
     host, _, port = address.rpartition(":")
     try:
         with socket.create_connection((host.strip("[]"), int(port)), SECONDS_MAX) as connection:
             try:
                 connection.recv(1)
             except TimeoutError:
-                return True
+                return "held"
+    except ConnectionError:
+        return "closed"
     except (OSError, ValueError):
-        pass
-    return False
+        return "unreachable"
+    return "closed"
 
 
 def peer_addresses(config: Config) -> list[str]:

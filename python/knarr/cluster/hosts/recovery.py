@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from knarr.client.errors import ApiError
 from knarr.cluster import lifecycle, store_guard
 from knarr.cluster.api import group_record, masters, peers
@@ -17,8 +19,11 @@ from knarr.cluster.supervision.failures import forget_refusal
 from knarr.cluster.waiting import Say
 
 
-def recover(config: Config, say: Say) -> None:
-    """Start a new group with only this master. Raises Refusal, OSError."""
+def recover(config: Config, say: Say, confirm: Callable[[str], object] = lambda _: None) -> None:
+    """Start a new group with only this master. Raises Refusal, OSError.
+
+    confirm: asks the user a question, and raises if the answer is no.
+    """
     if not config.master:
         raise Refusal("this host is a node, and has no copy of the data", "run it on one of the remaining masters")
     if config.store:
@@ -28,13 +33,16 @@ def recover(config: Config, say: Say) -> None:
     peer_list = peers.peer_addresses(config)
     responding = peers.probe(config, peer_list)
     require_lost_quorum(config, record, peer_list, responding)
-    master_status.refuse_unverified(config, peer_list, responding)
+    unreachable = master_status.refuse_unverified(config, peer_list, responding)
     if not peer_list and any(each.ready for each in peers.probe(config, [masters.own_address(config)])):
         say(f"{config.node_name} is the only master, and it works: there is nothing to recover")
         return
     kept = restore_undo.find_origin_of_store(config)
     if not store_guard.has_data(config) and not (kept and config.paths.external.exists()):
         raise Refusal(f"{config.paths.store} has no data to recover", store_guard.repair_hint(config))
+    if unreachable:
+        say(master_status.unreachable_warning(unreachable))
+        confirm("Are those masters lost for good?")
     lifecycle.stop_servers(config, say)
     is_up_to_date = kept or store_guard.is_rescued(config) or store_guard.data_problem(config) is None
     former = [*peer_list, *(record.former if record else ())]

@@ -198,7 +198,9 @@ def require_stopped_masters(
             hint = "to go back to the snapshot, first stop all masters with `knarr down`. Otherwise see `knarr status`"
             raise Refusal(f"the cluster still works, on the masters at {working}", hint)
         say(f"warning: the saved cluster still works at {working}; its hosts must not join this one")
-    master_status.refuse_unverified(config, {*peer_addresses, *(saved if is_known else ())} - {own}, responding)
+    must_be_stopped = {*peer_addresses, *(saved if is_known else ())} - {own}
+    if unreachable := master_status.refuse_unverified(config, must_be_stopped, responding):
+        say(f"{master_status.unreachable_warning(unreachable)} before you run `knarr up`")
     return responding
 
 

@@ -131,15 +131,28 @@ def clock_problem(config: Config) -> Refusal | None:
     return _clock_problem(config, _clock_differences(others).values())
 
 
-def refuse_unverified(config: Config, asked: Iterable[str], verified: Iterable[peers.Peer]) -> None:
+def refuse_unverified(config: Config, asked: Iterable[str], verified: Iterable[peers.Peer]) -> list[str]:
     """Raises Refusal if a master failed the probe but accepts connections. It is slow or its certificate is not
-    trusted, so it may still work, and no new group must be founded."""
+    trusted, so it may still work, and no new group must be founded.
+
+    Returns the masters that cannot be reached. They cause no refusal, because a lost host looks the same.
+    """
     unverified = sorted(set(asked) - {each.address for each in verified})
     differences = _clock_differences(unverified)
-    if running := [each for each in unverified if each in differences or peers.holds_connections(each)]:
+    states = {each: "held" if each in differences else peers.try_connection(each) for each in unverified}
+    if running := [each for each in unverified if states[each] == "held"]:
         message = f"a master runs at {', '.join(running)}, but is too slow or has a certificate that is not trusted"
         hint = f"check {config.paths.pki / 'ca.crt'} and `knarr status` there. If it is of no use, stop it or its host"
         raise _clock_problem(config, differences.values()) or Refusal(message, hint)
+    return [each for each in unverified if states[each] == "unreachable"]
+
+
+def unreachable_warning(addresses: Sequence[str]) -> str:
+    return (
+        f"warning: {', '.join(addresses)} cannot be reached, which does not prove that no master runs there."
+        " Masters that are only cut off from this host can go on accepting writes, which are then lost:"
+        " make sure that they are stopped"
+    )
 
 
 def _clock_differences(addresses: Sequence[str]) -> dict[str, float]:

@@ -71,6 +71,16 @@ def test_the_last_master_founds_a_group_that_stops_the_others(world, tmp_path, s
     assert said[1] == "writes that had not reached this master are lost" and "the other masters stop" in said[2]
 
 
+def test_the_user_may_stop_at_a_master_that_is_only_unreachable(world, tmp_path, said):
+    config = member_of(tmp_path, B, C)
+    world.unreachable = {B}
+    with pytest.raises(Refusal, match="declined"):
+        recovery.recover(config, said, confirm=failing(Refusal("declined")))
+    assert world.steps == [] and f"{B} cannot be reached, which does not prove" in said.text and C not in said.text
+    recovery.recover(config, said)
+    assert world.steps == ["stop", "recover", "up"]
+
+
 @pytest.mark.parametrize("is_rescued", [False, True])
 def test_a_single_master_is_told_if_its_store_lacks_writes(world, tmp_path, said, is_rescued):
     config = member_of(tmp_path)

@@ -154,6 +154,13 @@ def test_the_user_is_asked_even_at_a_saved_address(snapshot, wants_copy):
     assert (snapshot.restore(wants_copy=lambda: wants_copy).cluster_id != ID) == wants_copy
 
 
+def test_a_takeover_warns_of_a_master_that_is_only_unreachable(snapshot, world, said):
+    snapshot.about["masters"] = [B]
+    world.unreachable = {B}
+    snapshot.restore(take_over=True)
+    assert f"{B} cannot be reached, which does not prove" in said.text
+
+
 def test_a_working_cluster_is_not_taken_over(snapshot, world):
     world.add_peer(B)
     with refused("still works"):
