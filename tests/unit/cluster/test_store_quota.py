@@ -53,5 +53,13 @@ def test_a_full_store_is_a_problem_with_a_cure(is_set: bool, cure: str) -> None:
     assert problem is not None and "the store is full" in str(problem) and cure in problem.hint
 
 
+@pytest.mark.parametrize(("mebibytes", "is_named"), [(1024, False), (1025, True)])
+def test_a_quota_that_could_fill_etcd_is_named(mebibytes: int, is_named: bool) -> None:
+    group = cluster(5)
+    group["quota"]["quota_bytes"] = mebibytes * MIB
+    assert ("--quota-backend-bytes" in store_quota.lines(group, is_on_etcd=True)[-1]) == is_named
+    assert len(store_quota.lines(group)) == 1
+
+
 def test_a_server_of_an_earlier_release_reports_no_quota() -> None:
     assert store_quota.lines({}) == [] and store_quota.problem({}) is None

@@ -93,7 +93,7 @@ def format_status(report: Status, verdict: Diagnosis) -> str:
         *(_unready_master_line(each) for each in report["masters"] if each["problem"]),
         *address_status.lines(report["virtualAddresses"]),
         *etcd_lines(report),
-        *store_quota.lines(report["cluster"]),
+        *store_quota.lines(report["cluster"], is_on_etcd=report["store"]["url"] != "embedded"),
         *audit_status.lines(report["audit"]),
         *history_status.lines(report["history"]),
         *security_status.lines(report["security"]),

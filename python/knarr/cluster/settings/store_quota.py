@@ -18,6 +18,11 @@ BASE_MEMORY_BYTES: Final = 512 * MIB
 MEMORY_PER_BYTE: Final = 4
 """Memory per byte of quota: reserve, Events and history add a quarter each, and verifying a backup loads a copy."""
 NEARLY_FULL: Final = 0.8  # as in the alert KnarrStoreNearQuota
+ETCD_DEFAULT_BYTES: Final = 2048 * MIB
+"""The default of etcd's own quota, which also counts the reserve, Events, earlier revisions and free pages.
+
+knarr does not know the real value: etcd 3.5's API does not report it.
+"""
 
 
 def quota_bytes(config: Config) -> int:
@@ -34,14 +39,18 @@ def default_bytes(memory_bytes: int) -> int:
     return min(max(share, DEFAULT_BYTES_MIN), DEFAULT_BYTES_MAX)
 
 
-def lines(cluster: Members) -> list[str]:
-    """The status line for a response to GET /knarr/v1/members. An earlier release reports no quota."""
+def lines(cluster: Members, is_on_etcd: bool = False) -> list[str]:
+    """The status lines for a response to GET /knarr/v1/members. An earlier release reports no quota."""
     if not (quota := cluster.get("quota")):
         return []
     share = quota["used_bytes"] / quota["quota_bytes"]
     state = " (FULL)" if share >= 1 else " (NEARLY FULL)" if share > NEARLY_FULL else ""
     events = f"Events {quota['event_bytes'] // MIB} of {quota['event_bytes_max'] // MIB} MiB"
-    return [f"quota       {_format_usage(quota)}{state}, {_describe_origin(quota)}; {events}"]
+    found = [f"quota       {_format_usage(quota)}{state}, {_describe_origin(quota)}; {events}"]
+    if is_on_etcd and 2 * quota["quota_bytes"] > ETCD_DEFAULT_BYTES:
+        flag = f"its --quota-backend-bytes ({ETCD_DEFAULT_BYTES // MIB} MiB by default)"
+        found.append(f"{'':12}etcd fills up first, unless {flag} is well above this quota")
+    return found
 
 
 def problem(cluster: Members) -> Refusal | None:
