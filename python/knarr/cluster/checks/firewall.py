@@ -34,10 +34,16 @@ def check_firewall(config: Config, _host: Host) -> Iterator[Result]:
             check_firewalld(config, rules) if table == FIREWALLD_TABLE else check_dropping_chains(config, table, rules)
         )
     yield from problems  # These problems count even if iptables fails.
-    of_ufw = list(check_ufw(config, iptables_rules()))
+    iptables = iptables_rules()
+    of_ufw = list(check_ufw(config, iptables))
     yield from of_ufw
     if not problems and not of_ufw:
         yield ok("no rule is known to block the cluster")
+    if _is_ufw_denying(iptables):  # A warning would be repeated at each start, and no fix would end it.
+        yield ok(
+            "node ports, load balancers and hostPorts are open even if no ufw rule allows them;"
+            " to restrict them, see docs/operating/networking.md"
+        )
 
 
 def iptables_rules(family: Family = IPV4) -> str:
@@ -71,8 +77,12 @@ def default_drop_chains(table: str, rules: str) -> list[tuple[str, str]]:
     return [(chain, hook) for chain, hook in found if not is_iptables or chain not in ("INPUT", "FORWARD")]
 
 
+def _is_ufw_denying(rules: str) -> bool:
+    return "-j ufw-before-input" in rules and "-P INPUT ACCEPT" not in rules
+
+
 def check_ufw(config: Config, rules: str) -> Iterator[Result]:
-    if "-j ufw-before-input" not in rules or "-P INPUT ACCEPT" in rules:
+    if not _is_ufw_denying(rules):
         return
     accepted = re.findall(r"^-A ufw-user-input (.*)-j ACCEPT", rules, re.M)
     for_all_ports = " ".join(rule for rule in accepted if "--dport" not in rule)

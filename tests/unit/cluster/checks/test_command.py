@@ -180,6 +180,16 @@ def test_each_fault_is_found_by_its_check(machine, changes, expected):
     machine.expect(*expected, **changes)
 
 
+@pytest.mark.parametrize("is_active", [False, True])
+def test_the_ports_that_pass_ufw_are_named(machine, monkeypatch, is_active):
+    rules = UFW + "-A ufw-user-input -s 0.0.0.0/0 -j ACCEPT" if is_active else ""
+    monkeypatch.setattr(firewall, "iptables_rules", lambda: rules)
+    monkeypatch.setattr(firewall, "nftables_rules", dict)
+    results = list(firewall.check_firewall(machine.config, None))
+    assert {each.status for each in results} == {"ok"}
+    assert any("open even if no ufw rule allows them" in each.message for each in results) == is_active
+
+
 @pytest.mark.parametrize(
     ("rules", "fixes"),
     [
