@@ -33,6 +33,10 @@ LEAD_SECONDS = 0.75
 while its parent lives."""
 GRACE_POLLS = 8
 """How long containerd gets to report a timeout itself, and to send the events of a call that has ended."""
+DRAIN_SECONDS = 60.0
+"""How long a background process may keep the output of an ended command open, if the timeout is long."""
+LONG_TIMEOUT_SECONDS = 1800
+"""A backup hook's timeout is longer. A probe's is not, so a probe waits for its children as it does with kubelet."""
 CALL_SECONDS = 120.0
 STARTED, EXITED = "/tasks/exec-started", "/tasks/exit"
 _KILLED = (128 + signal.SIGKILL, signal.SIGKILL)
@@ -83,7 +87,10 @@ class ExecTimeouts:
         self._calls.setdefault(container_id, []).append(call)
         response = asyncio.create_task(request)
         try:
-            await asyncio.wait([response], timeout=seconds - LEAD_SECONDS)
+            polling_begins = call.began_at + seconds - LEAD_SECONDS
+            if seconds >= LONG_TIMEOUT_SECONDS:
+                await self._refuse_background_processes(response, call, polling_begins)
+            await asyncio.wait([response], timeout=polling_begins - time.monotonic())
             await self._await_overdue(response, call, seconds)
             try:
                 return response.result()
@@ -96,6 +103,24 @@ class ExecTimeouts:
             self._calls[container_id].remove(call)
             if not self._calls[container_id]:
                 del self._calls[container_id]
+
+    async def _refuse_background_processes(self, response: asyncio.Task[ExecResult], call: _Call, until: float) -> None:
+        """Wait for the response until shortly before `until`. Raises RuntimeCallError if only children hold it back.
+
+        That is no success, because a child may still be writing a dump. The children stay: they may be meant to.
+        """
+        while time.monotonic() + DRAIN_SECONDS < until:
+            if (await asyncio.wait([response], timeout=DRAIN_SECONDS))[0]:
+                return
+            unfinished = [each for each in list(call.commands.values()) if await self._is_unfinished(each)]
+            cutoff_ns = time.time_ns() - DRAIN_SECONDS * 1e9
+            # The call's own command is one of these, so all of them must have ended.
+            have_ended = all(each.exit_code is not None and each.exited_ns < cutoff_ns for each in unfinished)
+            if unfinished and have_ended and not response.done():
+                raise RuntimeCallError(
+                    "the command has ended, but a background process keeps its output open:"
+                    " `wait` for that process, or redirect its output"
+                )
 
     async def _await_overdue(self, response: asyncio.Task[ExecResult], call: _Call, seconds: int) -> None:
         """Wait for the response, and kill the children that hold it back. Raises the timeout if that does not help."""

@@ -86,6 +86,23 @@ async def test_a_reported_timeout_counts_only_if_a_command_was_killed(containerd
     assert (error.timed_out, containerd.kills.called) == (is_verdict, is_verdict)
 
 
+@pytest.mark.parametrize(
+    ("seconds", "exit_code", "fails"), [(3600, 0, True), (3600, None, False), (30, 0, False)], ids=str
+)
+async def test_a_long_timeout_is_not_spent_on_a_background_process(containerd, monkeypatch, seconds, exit_code, fails):
+    monkeypatch.setattr(containerd_execs, "DRAIN_SECONDS", 0.001)
+
+    async def request():
+        containerd.start("a user's", 0)
+        containerd.start("hook", exit_code)
+        await asyncio.sleep(5 if fails else LONG)
+        return SUCCESS
+
+    [outcome] = await asyncio.gather(containerd.timeouts.run(request(), "c", seconds), return_exceptions=True)
+    assert "background process" in str(outcome) if fails else outcome == SUCCESS
+    assert not containerd.kills.called
+
+
 async def test_the_timeout_does_not_run_until_docker_has_started_the_command(monkeypatch):
     monkeypatch.setattr(exec_timeout, "POLL_SECONDS", 0.001)
     output = asyncio.create_task(asyncio.sleep(LONG))
