@@ -65,6 +65,7 @@ class Record:
     storage_class: str = ""
     access_modes: str = ""  # separated by commas
     claim_uid: str = ""
+    metadata: str = ""  # the claim's labels and annotations; see claim_metadata.py
     is_reused: str = ""  # "true" once a second claim has mounted the volume
     exceeded: str = ""  # the size that the volume has passed, which an Event has reported
     mounted_inode: str = ""  # the inode of the directory that the last container got
@@ -315,7 +316,7 @@ class LocalVolumes:
                     self._move_to_bin(present, replaced_id, "replaced")
                 earlier = Record.parse(entry.record) if entry is not None else self.record(source) or Record()
                 if earlier.claim == details.claim:
-                    details = details.with_pod_of(earlier)
+                    details = replace(details.with_pod_of(earlier), metadata=earlier.metadata)
                 self._save_record(parent / name, replace(details, inode=inode_of(path)))
                 if entry is not None:
                     self.bin.take(entry, parent / name)

@@ -103,4 +103,5 @@ def _describe(name: str, path: Path, record: Record) -> Directory:
         "series": lineage.series if lineage else "",
         "pod_uid": record.pod_uid,
         "pod_claims": record.pod_claims,
+        "metadata": record.metadata,
     }

@@ -37,6 +37,7 @@ from knarr.kits.tasks import TaskSet
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.pods import Placement
 
+from .. import claim_metadata
 from ..pools import Pools
 from ..volumes import Token, VolumeError
 from .env import ConfigError
@@ -325,7 +326,10 @@ class TokenCache:
 
 
 async def volume_of(client: Client, pod: v1.Pod, name: str) -> Mapping[str, Any]:
-    """The PersistentVolume that a claim is bound to. Raises VolumeError if there is none (yet)."""
+    """The PersistentVolume that a claim is bound to, with the claim's metadata under `claim_metadata.VOLUME_KEY`.
+
+    Raises VolumeError if there is none (yet).
+    """
     metadata = pod["metadata"]
     namespace = metadata["namespace"]
     ephemeral = {f"{metadata['name']}-{v['name']}" for v in pod["spec"]["volumes"] if "ephemeral" in v}
@@ -346,6 +350,8 @@ async def volume_of(client: Client, pod: v1.Pod, name: str) -> Mapping[str, Any]
         raise VolumeError(f"error processing PVC {namespace}/{name}: {error}") from None
     if (volume["spec"].get("claimRef") or {}).get("uid") != claim["metadata"]["uid"]:
         raise VolumeError(f'PVC {namespace}/{name}: the volume "{volume["metadata"]["name"]}" is another claim\'s')
+    if encoded := claim_metadata.encode_for_record(claim):
+        return {**volume, claim_metadata.VOLUME_KEY: encoded}
     return volume
 
 

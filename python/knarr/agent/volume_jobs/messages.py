@@ -32,6 +32,7 @@ class Directory(TypedDict):
     series: str
     pod_uid: NotRequired[str]  # see `Record`
     pod_claims: NotRequired[str]
+    metadata: NotRequired[str]
     files: NotRequired[int]  # known if `used` is
     disk: NotRequired[str]  # a key of `disks`
     is_disk_low: NotRequired[bool]  # whether the bin of that disk is being emptied

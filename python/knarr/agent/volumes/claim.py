@@ -8,9 +8,11 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Mapping
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from .. import claim_metadata
 from ..local_volumes import LocalVolumes, Record
 from ..pods.security import UID_MAX
 from . import pod_paths
@@ -217,6 +219,7 @@ class Claim(Volume):
         is_provisioned = PROVISIONED_BY in annotations.items() and path.name == metadata["name"]
         if local is not None and (is_provisioned or local.owns(path)):
             record = Record.of(self.source).used_by(context.pod)
+            record = replace(record, metadata=self._volume.get(claim_metadata.VOLUME_KEY, ""))
             path = local.open(path, record, was_created or CREATED_ANNOTATION in annotations)
         elif path.is_block_device():
             raise self._path_error(path, "is a block device: mount it and name the directory, or use volumeMode Block")

@@ -86,7 +86,8 @@ def with_current_details(config: Config, volumes: Iterable[Volume]) -> list[Volu
             with suppress(Forbidden, NotFound):
                 spec = _get(config, f"persistentvolumes/{quote(os.fsencode(volume.path.name), safe='')}")["spec"]
                 if Path((spec.get("local") or {}).get("path", "")).name == volume.path.name:
-                    updated[index] = replace(volume, details=Record.of(spec), is_current=True)
+                    details = replace(Record.of(spec), metadata=volume.details.metadata)
+                    updated[index] = replace(volume, details=details, is_current=True)
     return updated
 
 

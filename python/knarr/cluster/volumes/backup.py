@@ -10,12 +10,13 @@ from contextlib import contextmanager, suppress
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
+from knarr.agent import claim_metadata
 from knarr.client.protocol import Object
 from knarr.cluster import identity
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.parsing import NEVER
-from knarr.cluster.volumes import claim_metadata, objects, retention
+from knarr.cluster.volumes import objects, retention
 from knarr.cluster.volumes.agents import Agent, Channel, NodeUnreachable
 from knarr.cluster.volumes.context import Context
 from knarr.cluster.volumes.masters import unreachable_backups

@@ -7,12 +7,13 @@ from contextlib import suppress
 from dataclasses import asdict, replace
 from typing import Any, Final
 
+from knarr.agent import claim_metadata
 from knarr.agent.local_volumes import Record
 from knarr.client.errors import AlreadyExists, Conflict, Forbidden, NotFound
 from knarr.client.protocol import Client, Object, Preconditions
 from knarr.client.resources import NAMESPACES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.volumes import claim_metadata, objects
+from knarr.cluster.volumes import objects
 from knarr.cluster.volumes.sources import Source
 from knarr.controllers.storage.local_path import BIN, FINALIZER, NAME
 from knarr.conventions.volume_backups import PROVISIONED_BY

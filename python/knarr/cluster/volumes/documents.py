@@ -30,7 +30,7 @@ Options = TypedDict(
 )
 ClaimDetail = Literal["size", "storage_class", "access_modes", "policy"]
 SourceDetail = Literal[ClaimDetail, "metadata"]
-"""Only a backup has `metadata`, and none of release 0.5; see claim_metadata.py."""
+"""Release 0.5 records no `metadata`; see agent/claim_metadata.py."""
 Tag = Literal[
     SourceDetail, "cluster", "origin", "series", "consistency", "used", "files", "length", "group", "claims", "moment"
 ]

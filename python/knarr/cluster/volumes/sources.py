@@ -48,6 +48,9 @@ class Source:
     @classmethod
     def of_directory(cls, item: Item | BinItem) -> Source:
         namespace = item["claim"].partition("/")[0]
+        details: dict[SourceDetail, str] = {key: item[key] for key in CLAIM_DETAILS}
+        if metadata := item.get("metadata"):
+            details["metadata"] = metadata
         return cls(
             kind="directory",
             id=item["name"],
@@ -58,7 +61,7 @@ class Source:
             origin=item["origin"],
             series=item["series"],
             note="",
-            details={key: item[key] for key in CLAIM_DETAILS},
+            details=details,
             group=item.get("pod_uid", ""),
             group_claims=tuple(f"{namespace}/{name}" for name in item.get("pod_claims", "").split(",") if name),
         )

@@ -4,8 +4,13 @@ Method: runs the real task against the agents' real jobs and directories; see wo
 import asyncio
 import shutil
 from dataclasses import replace
+from functools import partial
+from unittest.mock import AsyncMock
 
 import pytest
+from knarr.agent.pods.env import Sources
+from knarr.agent.pods.referenced_objects import volume_of
+from knarr.agent.volumes import Context, PodVolumes
 from knarr.client.resources import (
     NAMESPACES,
     NODES,
@@ -80,6 +85,23 @@ async def test_a_claim_from_a_backup_belongs_to_its_release_again_but_a_copy_doe
     copy, restored = (each["metadata"] for each in world.api.all(PERSISTENT_VOLUME_CLAIMS))
     assert (restored["labels"], restored["annotations"]) == (labels, annotations)
     assert "labels" not in copy and "annotations" not in copy
+
+
+@on_jumping_clock
+async def test_a_claim_from_the_bin_belongs_to_its_release_again(world):
+    labels, annotations = {"app.kubernetes.io/managed-by": "Helm"}, {"meta.helm.sh/release-name": "db"}
+    metadata = {"labels": labels, "annotations": annotations | {"knarr.dev/backup": "false"}}
+    world.api.change(PERSISTENT_VOLUME_CLAIMS, "data", {"metadata": metadata, "status": {"phase": "Bound"}}, "shop")
+    container = {"name": "c", "volumeMounts": [{"name": "v", "mountPath": "/v"}]}
+    spec = {"containers": [container], "volumes": [{"name": "v", "persistentVolumeClaim": {"claimName": "data"}}]}
+    pod = {"metadata": {"name": "db", "namespace": "shop", "uid": "u"}, "spec": spec}
+    lookup, local = partial(volume_of, world.api, pod), world.hosts["a"].volumes
+    context = Context(pod, world.root / "pod", Sources, AsyncMock(), lookup, mounts=False, local=local)
+    assert not await PodVolumes(context).setup()
+    for _ in range(2):  # No pod mounts the volume before the second deletion.
+        await world.restore(source=world.delete_claim())
+        [restored] = (each["metadata"] for each in world.api.all(PERSISTENT_VOLUME_CLAIMS))
+        assert (restored.get("labels"), restored.get("annotations")) == (labels, annotations)
 
 
 @on_jumping_clock

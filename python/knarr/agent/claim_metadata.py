@@ -1,0 +1,48 @@
+"""The labels and annotations of a claim, in a backup's tag or a volume's record.
+
+Helm and `knarr compose` know their claims by them.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+from typing import Final
+
+from knarr.kits.objects import Object, annotations_of, labels_of
+
+TAG_CHARACTERS_MAX: Final = 4096  # Each listing of a repository reads the tags of all its backups.
+#: Other annotations may describe the former volume, or hold a whole manifest.
+_HELM_PREFIXES: Final = ("meta.helm.sh/", "helm.sh/")
+_ANNOTATION_PREFIXES: Final = (*_HELM_PREFIXES, "knarr.dev/backup")
+VOLUME_KEY: Final = "knarrClaimMetadata"
+"""The key under which the agent's copy of a PersistentVolume carries the result of `encode_for_record`."""
+
+
+def encode(claim: Object) -> str:
+    """The tag's value, without a comma or a plus. It is empty if there is nothing to store, or too much."""
+    return _encode(_restorable(claim, _ANNOTATION_PREFIXES))
+
+
+def encode_for_record(claim: Object) -> str:
+    """The same without the settings of backups. A record is as old as the last mount, so it might turn them off."""
+    return _encode(_restorable(claim, _HELM_PREFIXES))
+
+
+def _encode(metadata: Object) -> str:
+    text = base64.urlsafe_b64encode(json.dumps(metadata).encode()).decode() if metadata else ""
+    return text if len(text) <= TAG_CHARACTERS_MAX else ""
+
+
+def decode(text: str) -> Object:
+    """The fields of a claim's metadata. A node writes the text, so nothing else is taken from it."""
+    try:
+        return _restorable({"metadata": json.loads(base64.urlsafe_b64decode(text))}, _ANNOTATION_PREFIXES)
+    except (ValueError, TypeError, AttributeError):
+        return {}
+
+
+def _restorable(claim: Object, prefixes: tuple[str, ...]) -> Object:
+    annotations = {key: value for key, value in annotations_of(claim).items() if key.startswith(prefixes)}
+    fields = {"labels": dict(labels_of(claim)), "annotations": annotations}
+    return {name: value for name, value in fields.items() if value}
