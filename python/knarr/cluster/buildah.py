@@ -62,7 +62,9 @@ def prepare(arguments: Sequence[str], scratch: Path) -> Invocation:
         file = str(scratch / "Dockerfile")
         Path(file).write_bytes(plain.encode(errors="surrogateescape"))
     needs_docker_format = _DOCKER_ONLY.search(text) is not None
-    return Invocation([f"--file={file}", *rest], _search_docker_hub(scratch), needs_docker_format, _cure(text))
+    return Invocation(
+        [f"--file={file}", *rest], _search_docker_hub(scratch), needs_docker_format, _hint_for_newer_syntax(text)
+    )
 
 
 def _search_docker_hub(scratch: Path) -> dict[str, str]:
@@ -77,7 +79,7 @@ def _search_docker_hub(scratch: Path) -> dict[str, str]:
     return {_REGISTRIES_VARIABLE: str(copy)}
 
 
-def _cure(dockerfile: str) -> str:
+def _hint_for_newer_syntax(dockerfile: str) -> str:
     for syntax, advice in _NEWER_SYNTAX:
         if found := syntax.search(dockerfile):
             line = dockerfile.count("\n", 0, found.start()) + 1

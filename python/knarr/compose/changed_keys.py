@@ -71,8 +71,8 @@ def changed_keys(before: Sequence[Object], after: Sequence[Object]) -> list[str]
     `before` and `after` are one service's workload and routes. Only `image` and `scale` come with values, which are
     never secret.
     """
-    old = _by_role(before)
-    new = _by_role(after)
+    old = _index_objects(before)
+    new = _index_objects(after)
     keys: list[str] = []
     side_effects: list[str] = []
     for role in old | new:
@@ -89,7 +89,7 @@ def changed_keys(before: Sequence[Object], after: Sequence[Object]) -> list[str]
     return list(dict.fromkeys(filter(None, keys if any(keys) else side_effects)))
 
 
-def _by_role(items: Sequence[Object]) -> dict[str, Object]:
+def _index_objects(items: Sequence[Object]) -> dict[str, Object]:
     ordered = sorted(items, key=lambda each: each["kind"] not in WORKLOADS)
     return {"workload" if each["kind"] in WORKLOADS else f"{each['kind']} {name_of(each)}": each for each in ordered}
 

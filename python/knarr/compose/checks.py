@@ -32,7 +32,7 @@ def has_namespace(stored: Stored) -> bool:
     except NotFound:
         return False
     if "deletionTimestamp" in namespace["metadata"]:
-        raise _being_deleted(stored.namespace)
+        raise _terminating_namespace_error(stored.namespace)
     return True
 
 
@@ -42,10 +42,10 @@ def create_namespace(stored: Stored) -> None:
         finish(stored.client.create(resources.NAMESPACES, {"metadata": {"name": stored.namespace}}))
     except AlreadyExists as error:  # In a plan, the deletion has ended only in the copy.
         if "is being deleted" in error.message:
-            raise _being_deleted(stored.namespace) from None
+            raise _terminating_namespace_error(stored.namespace) from None
 
 
-def _being_deleted(namespace: str) -> Refusal:
+def _terminating_namespace_error(namespace: str) -> Refusal:
     hint = "wait until it is gone. If the deletion was a mistake, run `knarr undo` before the next `up`"
     return Refusal(f"the namespace {namespace} is being deleted", hint)
 

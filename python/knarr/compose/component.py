@@ -117,7 +117,9 @@ def convert_service(service: Service, awaited: set[str]) -> Component:
         lifecycle["preStop"] = {"sleep": {"seconds": DRAIN_SECONDS}}
         grace_seconds += DRAIN_SECONDS
     is_inner_server = bool(declared or awaited) and not (restarts.is_job or is_exclusive)
-    if is_inner_server and not _states_order(keys):  # The release drains such a server, so its template needs no pause.
+    if is_inner_server and not _sets_update_order(
+        keys
+    ):  # The release drains such a server, so its template needs no pause.
         updates = updates._replace(starts_first=True)
     main = {"name": service.name, **container.image_fields(service), **container.command_fields(service, variables)}
     main |= variables.container_fields() | without_empty(
@@ -155,7 +157,7 @@ def convert_service(service: Service, awaited: set[str]) -> Component:
     )
 
 
-def _states_order(keys: Keys) -> bool:
+def _sets_update_order(keys: Keys) -> bool:
     sections = (at(keys.values, "deploy", name) or {} for name in ("update_config", "rollback_config"))
     return any(each.keys() & {"order", "parallelism"} for each in sections)
 

@@ -62,12 +62,16 @@ def predecessors(component: Component, present: Object | None, leaving: Sequence
     anyway.
     """
     is_task = component.restarts.is_job and not component.restarts.serves
-    gained = set() if is_task else _holdings(component.workload) - (_holdings(present) if present else set())
+    gained = (
+        set()
+        if is_task
+        else _exclusive_resources(component.workload) - (_exclusive_resources(present) if present else set())
+    )
     workloads = (each for each in leaving if each["kind"] in WORKLOADS)
-    return [each for each in workloads if name_of(each) == component.name or gained & _holdings(each)]
+    return [each for each in workloads if name_of(each) == component.name or gained & _exclusive_resources(each)]
 
 
-def _holdings(workload: Object) -> set[tuple[str, object]]:
+def _exclusive_resources(workload: Object) -> set[tuple[str, object]]:
     """The things in a workload that only one service at a time should have."""
     spec = workload["spec"]["template"]["spec"]
     container = spec["containers"][0]

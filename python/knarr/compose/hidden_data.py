@@ -21,8 +21,8 @@ class Release(NamedTuple):
 
 def find_hidden_data(release: Release) -> list[tuple[Object, str]]:
     """The workloads and claims whose data the release hides, each with a warning to print after its name."""
-    before = _as_running(release.replaced)
-    after = _as_running([each.workload for each in release.components])
+    before = _as_running_deployments(release.replaced)
+    after = _as_running_deployments([each.workload for each in release.components])
     names = {each.name for each in release.components}
     present = {name_of(each): each for each in release.replaced}
     lost_paths = [
@@ -31,7 +31,7 @@ def find_hidden_data(release: Release) -> list[tuple[Object, str]]:
     if lost_paths or not release.new_claims:
         return lost_paths
     # After `down`, or for a renamed service, only the claims show that a volume may have been renamed.
-    of_other_profiles = _claims(_as_running(release.untouched)) - _claims(before)
+    of_other_profiles = _claims(_as_running_deployments(release.untouched)) - _claims(before)
     used = _claims(after) | of_other_profiles
     text = f"no service uses it, and nothing is copied to the volume {release.new_claims[0]}, which starts empty"
     return [(each, text) for each in release.claims if name_of(each) not in used]
@@ -41,7 +41,7 @@ def _claims(workloads: Sequence[Object]) -> set[str]:
     return {row.claim for row in data_table(workloads).values()}
 
 
-def _as_running(workloads: Sequence[Object]) -> list[Object]:
+def _as_running_deployments(workloads: Sequence[Object]) -> list[Object]:
     """The workloads as if they were running Deployments.
 
     A service's paths count also while it does not run, and if it turns from a Job into a Deployment.

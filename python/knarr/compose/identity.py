@@ -28,14 +28,19 @@ def check_directory(stored: Stored, directory: Path | None) -> None:
     """
     for policy in stored.own("NetworkPolicy") if directory else ():
         earlier = (policy["metadata"].get("annotations") or {}).get(DIRECTORY)
-        if directory and earlier and Path(earlier).name == directory.name and _is_another(Path(earlier), directory):
+        if (
+            directory
+            and earlier
+            and Path(earlier).name == directory.name
+            and _is_other_directory(Path(earlier), directory)
+        ):
             problem = f"the project in the namespace {stored.namespace} was started in {earlier}"
             raise Refusal(
                 problem, "give this project another name with -p. If it is the same one, confirm its name with -p"
             )
 
 
-def _is_another(earlier: Path, directory: Path) -> bool:
+def _is_other_directory(earlier: Path, directory: Path) -> bool:
     try:
         return not earlier.samefile(directory)
     except OSError:

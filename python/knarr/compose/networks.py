@@ -27,7 +27,7 @@ def networks_of(service: Service) -> list[str]:
     return list(service.keys.section("networks"))
 
 
-def _is_divided(context: Context) -> bool:
+def _needs_isolation(context: Context) -> bool:
     """Whether some services must not reach each other, or the outside."""
     services = [Service(context, title) for title in context.top.section("services")]
     memberships = {frozenset(networks_of(each)) for each in services if network_mode(each) != "host"}
@@ -41,7 +41,7 @@ def _is_internal(service: Service) -> bool:
 
 
 def network_labels(service: Service) -> dict[str, str]:
-    if not _is_divided(service.context):
+    if not _needs_isolation(service.context):
         return {}
     return {_NETWORK_LABEL + object_name(name): "true" for name in networks_of(service)}
 
@@ -66,7 +66,7 @@ def project_policy(context: Context) -> Object:
                 network.warn("enable_ipv4", "has no effect; containers always have an IPv4 address")
         for key in ("name", "internal", "attachable", "enable_ipv4", "labels"):
             network.get(key)
-    rules: list[Object] = [] if _is_divided(context) else [{"from": [{"podSelector": {}}]}]
+    rules: list[Object] = [] if _needs_isolation(context) else [{"from": [{"podSelector": {}}]}]
     spec = {"podSelector": {"matchLabels": context.labels}, "policyTypes": ["Ingress"]} | without_empty(ingress=rules)
     return new_object("NetworkPolicy", f"{object_name(context.project.name)}-project", context.labels, spec=spec)
 

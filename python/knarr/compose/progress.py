@@ -76,7 +76,7 @@ def is_backing_off(pod: Object) -> bool:
     return _waiting_reason(_container(pod)) in _FAILING_REASONS
 
 
-def _of_pods(component: Component, pods: Sequence[Object]) -> Progress:
+def _progress_of_pods(component: Component, pods: Sequence[Object]) -> Progress:
     containers = [_container(pod) for pod in pods if is_active(pod)]
     for each in containers:
         code = _exit_code(each)
@@ -124,7 +124,7 @@ def of_deployment(
         return Progress("did not get ready in time", has_failed=True)
     wanted = deployment["spec"]["replicas"]
     own = owned_by(current, pods)
-    progress = _of_pods(component, own)
+    progress = _progress_of_pods(component, own)
     if progress.has_failed or progress.has_exited:
         return progress
     older = [pod for each in owned_by(deployment, replica_sets) if each is not current for pod in owned_by(each, pods)]
@@ -153,7 +153,7 @@ def of_job(component: Component, job: Object, pods: Sequence[Object], settled: f
     if "Failed" in conditions:
         codes = [code for pod in own if (code := _exit_code(_container(pod)))]
         return Progress(f"exited with code {codes[-1]}" if codes else "failed", has_failed=True)
-    progress = _of_pods(component, own)
+    progress = _progress_of_pods(component, own)
     if not progress.running or progress.unready or progress.has_failed:
         return progress
     is_done = not component.is_awaited and progress.running <= settled

@@ -58,7 +58,7 @@ class Steps:
             stored.create(item)
         self._widen_policy(differences.application.policy, is_in_use=bool(differences.present))
         for item in (item for each in differences.components for item in each.names):
-            if not self._moves(item):
+            if not self._changes_service(item):
                 stored.write(item)
         for title in differences.stranded:
             self._output.show(title, "down")
@@ -138,10 +138,10 @@ class Steps:
 
         This must happen before its dependents start.
         """
-        for item in filter(self._moves, component.names):
+        for item in filter(self._changes_service, component.names):
             self._stored.write(item)
 
-    def _moves(self, name: Object) -> bool:
+    def _changes_service(self, name: Object) -> bool:
         present = self._differences.present_of(name)
         return present is not None and service_of(present) != service_of(name)
 

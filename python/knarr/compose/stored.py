@@ -103,7 +103,7 @@ class Stored:
                 present = self.find_own(wanted)
                 if present is None:
                     return None, self.create(wanted, dry_run=dry_run)
-                return present, self._send("PUT", _replaced(present, wanted), name_of(wanted), dry_run)
+                return present, self._send("PUT", _with_wanted_content(present, wanted), name_of(wanted), dry_run)
         raise Refusal(f"something else keeps changing {reference_to(wanted)}", "run the command again")
 
     def _send(self, method: str, item: Object, name: str, dry_run: bool) -> Object:
@@ -131,7 +131,7 @@ class Stored:
         return [each for each in self.own(*{each["kind"] for each in deleted}) if each["metadata"]["uid"] in uids]
 
 
-def _replaced(present: Object, wanted: Object) -> Object:
+def _with_wanted_content(present: Object, wanted: Object) -> Object:
     """The present object with the wanted content. Labels and annotations that others have added stay."""
     metadata = present["metadata"]
     annotations = {key: text for key, text in (metadata.get("annotations") or {}).items() if key not in _REPLACED}

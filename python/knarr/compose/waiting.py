@@ -135,7 +135,7 @@ class Follower:
             if workload is None:
                 raise Fault(f"{component.title} was deleted meanwhile", component.workload)
             if component.restarts.is_job:
-                state = self._of_job(component, workload, pods)
+                state = self._progress_of_job(component, workload, pods)
             else:
                 state = progress.of_deployment(component, workload, replica_sets, pods)
             earlier = self._states[component.title].text
@@ -151,9 +151,9 @@ class Follower:
                 self.skip(component.title)
             if state.has_exited and component.title not in self._skipped:
                 self._stop(component)
-        self._switch.check([each.workload for each in components if self._must_work(each)])
+        self._switch.check([each.workload for each in components if self._must_keep_running(each)])
 
-    def _must_work(self, component: Component) -> bool:
+    def _must_keep_running(self, component: Component) -> bool:
         """Whether a service must keep running.
 
         A task's own result is known here, with its exit code. A new service without `restart` may be a task too.
@@ -162,7 +162,7 @@ class Follower:
         is_server = not restarts.is_job and (restarts.is_stated or component.title in self._required)
         return is_server and component.title not in self._tolerated
 
-    def _of_job(self, component: Component, job: Object, pods: Sequence[Object]) -> Progress:
+    def _progress_of_job(self, component: Component, job: Object, pods: Sequence[Object]) -> Progress:
         """The state of a Job. A task that nothing waits for may be a worker that never ends."""
         if component.title in self._settled:
             running = progress.of_job(component, job, pods, frozenset()).running

@@ -13,7 +13,7 @@ from typing import Final
 
 from knarr.kits import tree
 from knarr.kits.system.paths import find_program
-from knarr.kits.system.programs import Ended, run_program
+from knarr.kits.system.programs import ProgramResult, run_program
 
 CACHE_IDLE_SECONDS: Final = 300.0
 VERSION_MIN: Final = (0, 14)
@@ -43,7 +43,7 @@ class Restic:
         on_line: Callable[[str], object] = len,
         directory: Path | None = None,
         on_error: Callable[[str], object] = len,
-    ) -> Ended:
+    ) -> ProgramResult:
         """Raises OSError."""
         variables = {
             "RESTIC_REPOSITORY": f"rest:http://knarr:{self.token}@127.0.0.1:{self.port}/",
@@ -90,7 +90,7 @@ async def require_version(host: str) -> tuple[int, int]:
     return version
 
 
-def describe_failure(command: str, ended: Ended) -> str:
+def describe_failure(command: str, ended: ProgramResult) -> str:
     """One line with restic's first and last error."""
     if ended.code < 0:
         return f"restic {command} was killed by signal {-ended.code}"

@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Final
 
 from knarr.conventions.volume_backups import Consistency
 from knarr.kits import restic
-from knarr.kits.system.programs import Ended
+from knarr.kits.system.programs import ProgramResult
 from knarr.kits.text.byte_sizes import format_bytes
 
 from ..host.freezer import Freezer
@@ -256,8 +256,8 @@ class VolumeBackup:
         # An incomplete `unchanged` snapshot is discarded, and the next pass reads the missed files.
         is_kept_incomplete = source.is_incomplete and consistency != "unchanged"
         if is_kept_incomplete and (error := await in_disk_thread(unread.first_failure)):
-            raise self._failure(Ended(ended.code, [error]))
+            raise self._failure(ProgramResult(ended.code, [error]))
         return snapshot
 
-    def _failure(self, ended: Ended) -> JobError:
+    def _failure(self, ended: ProgramResult) -> JobError:
         return JobError(f"on node {self._node.name}, {restic.describe_failure('backup', ended)}")

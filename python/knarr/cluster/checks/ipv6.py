@@ -73,19 +73,21 @@ def check_ufw(ranges: Ipv6Ranges, rules: str) -> Iterator[Result]:
     if "-j ufw6-before-input" not in rules or "-P INPUT ACCEPT" in rules:
         return
     accepted = re.findall(r"^-A ufw6-user-input (.*)-j ACCEPT", rules, re.M)
-    if closed := _unmentioned(ranges, " ".join(rule for rule in accepted if "--dport" not in rule)):
+    if closed := _ranges_missing_from_rules(ranges, " ".join(rule for rule in accepted if "--dport" not in rule)):
         fix = " && ".join(f"ufw allow from {each}" for each in closed)
         yield warning("ufw keeps pods from this host's own ports on IPv6", fix)
 
 
 def check_table(ranges: Ipv6Ranges, table: str, rules: str) -> Iterator[Result]:
     if table == firewall.FIREWALLD_TABLE:
-        if not firewall.trusts_by_default(rules) and _unmentioned(ranges, firewall.trusted_sources(rules, IPV6)):
+        if not firewall.trusts_by_default(rules) and _ranges_missing_from_rules(
+            ranges, firewall.trusted_sources(rules, IPV6)
+        ):
             fix = firewall.trust(*map(str, (*ranges.pods, *ranges.services)))
             yield warning("firewalld blocks the IPv6 traffic of pods", fix)
         return
     for chain, hook in firewall.default_drop_chains(table, rules):
-        if closed := _unmentioned(ranges, firewall.rules_of_chain(rules, chain)):
+        if closed := _ranges_missing_from_rules(ranges, firewall.rules_of_chain(rules, chain)):
             ends = ("saddr", "daddr") if hook == "forward" else ("saddr",)
             yield warning(
                 f"nftables chain `{table} {chain}` may drop the IPv6 traffic of pods; also save the fix in its file",
@@ -95,7 +97,7 @@ def check_table(ranges: Ipv6Ranges, table: str, rules: str) -> Iterator[Result]:
             )
 
 
-def _unmentioned(ranges: Ipv6Ranges, rules: str) -> list[IPv6Network]:
+def _ranges_missing_from_rules(ranges: Ipv6Ranges, rules: str) -> list[IPv6Network]:
     """The pod ranges that the rules do not mention, either as a network or through the bridge."""
     if AgentConfig.bridge in rules:
         return []

@@ -23,7 +23,7 @@ def find(data_dir: Path, config: Config | None) -> list[Path]:
     if config is not None:
         settings = (config.snapshot_dir, config.volume_backup_dir, config.volume_backup_password_file)
         places += [Path(each) for each in settings if each and os.path.isabs(each)]
-    inside = {each for place in places if (each := _inside(data_dir, place)) and each != data_dir}
+    inside = {each for place in places if (each := _path_in_data_dir(data_dir, place)) and each != data_dir}
     return sorted(each for each in inside if each.is_file() or _contents(each))
 
 
@@ -35,7 +35,9 @@ def listing(data_dir: Path, config: Config | None) -> list[Path]:
 def other_locations(config: Config) -> list[str]:
     """The directories and buckets with backups that are outside the data directory."""
     locations = filter(None, (config.snapshot_dir, config.volume_backup_dir))
-    return [each for each in locations if not (os.path.isabs(each) and _inside(config.paths.data_dir, Path(each)))]
+    return [
+        each for each in locations if not (os.path.isabs(each) and _path_in_data_dir(config.paths.data_dir, Path(each)))
+    ]
 
 
 def record(data_dir: Path, places: Iterable[Path]) -> None:
@@ -44,7 +46,7 @@ def record(data_dir: Path, places: Iterable[Path]) -> None:
     write_private(Paths(data_dir).kept_backups, b"\0".join(names))
 
 
-def _inside(data_dir: Path, place: Path) -> Path | None:
+def _path_in_data_dir(data_dir: Path, place: Path) -> Path | None:
     """The place below `data_dir` once links are followed; None if it is elsewhere."""
     real = place.resolve()
     directory = data_dir.resolve()

@@ -77,9 +77,9 @@ async def _replace_pods(client: HttpClient, daemon_set: Object | None, pods: lis
     """Start an update if it would give a pod IPv6. Returns whether any pod lacks it."""
     if not daemon_set or not is_own(daemon_set):
         return False
-    present = _mark_of(daemon_set["spec"]["template"])
+    present = _replaced_annotation(daemon_set["spec"]["template"])
     # The other pods are replaced anyway.
-    lacking = health.nodes_without_ipv6(pod for pod in pods if _mark_of(pod) == present)
+    lacking = health.nodes_without_ipv6(pod for pod in pods if _replaced_annotation(pod) == present)
     able = []
     for name in lacking:
         node = await health.find(client, NODES, name)
@@ -94,5 +94,5 @@ async def _replace_pods(client: HttpClient, daemon_set: Object | None, pods: lis
     return bool(lacking)
 
 
-def _mark_of(pod: Object) -> str:
+def _replaced_annotation(pod: Object) -> str:
     return at(pod, "metadata", "annotations", REPLACED) or ""

@@ -136,12 +136,12 @@ async def inspect(client: Client, settings: IngressSettings) -> IngressStatus:
         "hint": hint,
         "waitsForPods": waits_for_pods,
     }
-    if daemon_set and (outdated := _outdated(daemon_set, settings)):
+    if daemon_set and (outdated := _find_outdated_traefik(daemon_set, settings)):
         status["outdated"] = outdated
     return status
 
 
-def _outdated(daemon_set: Object, settings: IngressSettings) -> Outdated | None:
+def _find_outdated_traefik(daemon_set: Object, settings: IngressSettings) -> Outdated | None:
     installed = version_of(daemon_set["spec"]["template"]["spec"]["containers"][0]["image"])
     if not installed or installed >= version_of(IMAGE):
         return None

@@ -34,7 +34,7 @@ class Listeners:
         # For each listener, the length of the excepted hosts in its rule.
         self._exceptions: Counter[_Listener] = Counter()
         for port, host in self._owners:
-            for wider in _wider_names(host):
+            for wider in _covering_wildcards(host):
                 self._exceptions[port, wider] += _length(host) + len(" || ")
 
     def faults_of(self, ingress: Object) -> Iterator[Fault]:
@@ -44,7 +44,9 @@ class Listeners:
         for host, path in paths_of(ingress):
             length = _ingress_rule_length(host, traefik_rules.matcher_of(path, options), path.get("path") or "")
             for port in ports_of(options) if host else ():
-                key = next(((port, each) for each in (host, *_wider_names(host)) if (port, each) in self._owners), None)
+                key = next(
+                    ((port, each) for each in (host, *_covering_wildcards(host)) if (port, each) in self._owners), None
+                )
                 if key and self._owners[key] and self._rule_length(key) >= length:
                     yield Fault("TakenByListener", f"{self._owners[key]} gets the requests for {host} on port {port}")
 
@@ -53,7 +55,7 @@ class Listeners:
         return _length(listener[1]) + (exceptions + len("() && !()") - len(" || ") if exceptions else 0)
 
 
-def _wider_names(host: str) -> list[str]:
+def _covering_wildcards(host: str) -> list[str]:
     """The wildcards that cover a host name, the narrowest first."""
     labels = host.removeprefix("*.").split(".")
     return [*(f"*.{'.'.join(labels[start:])}" for start in range(1, len(labels))), ""] if host else []

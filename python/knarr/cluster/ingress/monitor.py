@@ -77,14 +77,14 @@ class Monitor:
             tasks.supervise("events", events.informer.run)
             tasks.supervise("reports", events.run)
             informers = [
-                self._informer(INGRESSES, partial(_essentials, INGRESSES)),
+                self._informer(INGRESSES, partial(_trim_object, INGRESSES)),
                 self._informer(INGRESS_CLASSES, lambda each: at(each, "spec", "controller") or ""),
-                self._informer(SERVICES, _service_essentials),
+                self._informer(SERVICES, _trim_service),
                 self._informer(SECRETS, key_pair_problem, "owner!=helm"),  # Traefik ignores Helm's Secrets too.
             ]
             if self._settings.gateway_api:
                 informers.append(self._informer(GATEWAY_CLASSES, lambda each: str(at(each, "spec", "controllerName"))))
-                informers += [self._informer(each, partial(_essentials, each)) for each in _GATEWAY_RESOURCES]
+                informers += [self._informer(each, partial(_trim_object, each)) for each in _GATEWAY_RESOURCES]
             for informer in informers:
                 tasks.supervise(informer.resource.plural, partial(watch_once_served, self._client, informer))
             for informer in informers:
@@ -157,7 +157,7 @@ def _reference(route: Object) -> Object:
     return ref_of(route).to_dict() | {"uid": route["metadata"]["uid"]}
 
 
-def _essentials(resource: Resource, item: Object) -> Object:
+def _trim_object(resource: Resource, item: Object) -> Object:
     """The object without the metadata that no check reads."""
     metadata = {key: item["metadata"].get(key) for key in ("namespace", "name", "uid", "generation")}
     annotations = item["metadata"].get("annotations") or {}
@@ -166,7 +166,7 @@ def _essentials(resource: Resource, item: Object) -> Object:
     return {"apiVersion": resource.api_version, "kind": resource.kind, "metadata": metadata, **content}
 
 
-def _service_essentials(service: Object) -> Object:
+def _trim_service(service: Object) -> Object:
     ports = [{"name": each.get("name"), "port": each["port"]} for each in service["spec"].get("ports") or ()]
     spec = {"type": service["spec"].get("type"), "clusterIP": service["spec"].get("clusterIP"), "ports": ports}
-    return {"metadata": _essentials(SERVICES, service)["metadata"], "spec": spec}
+    return {"metadata": _trim_object(SERVICES, service)["metadata"], "spec": spec}

@@ -49,14 +49,14 @@ def find_faults(facts: Facts) -> list[tuple[Object, list[Fault]]]:
     routes = sorted(facts.routes, key=lambda each: (namespace_of(each), each["kind"], name_of(each)))
     checker, found = _Checker(facts), []
     for route in routes:
-        checker.conflicts.add(route, _guarded(route, checker.claims_of(route)))
+        checker.conflicts.add(route, _until_malformed(route, checker.claims_of(route)))
     for route in routes:
-        if faults := dict.fromkeys(islice(_guarded(route, checker.faults_of(route)), _CANDIDATES_MAX)):
+        if faults := dict.fromkeys(islice(_until_malformed(route, checker.faults_of(route)), _CANDIDATES_MAX)):
             found.append((route, list(faults)[:FAULTS_MAX]))
     return found
 
 
-def _guarded(route: Object, items: Iterable[T]) -> Iterator[T]:
+def _until_malformed(route: Object, items: Iterable[T]) -> Iterator[T]:
     """Yield the items until a malformed route raises an error.
 
     With other CRDs, a route can have any shape. The error must affect only this route.

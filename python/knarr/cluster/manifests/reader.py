@@ -103,7 +103,7 @@ def read_each_manifest(data: bytes) -> tuple[list[Manifest], list[FileError]]:
         items = list(flatten_lists(value))
         for item, node in zip(items, [root] if items == [value] else _item_nodes(root, len(items)), strict=True):
             try:
-                found.append(_checked(item, node))
+                found.append(_validate_manifest(item, node))
             except FileError as malformed:
                 errors.append(malformed)
     return found, errors
@@ -138,7 +138,7 @@ def _joined_documents_error(root: YamlNode) -> FileError | None:
     return None
 
 
-def _checked(body: Any, node: YamlNode | None) -> Manifest:
+def _validate_manifest(body: Any, node: YamlNode | None) -> Manifest:
     line = node.line if node else 1
     if not isinstance(body, dict):
         raise FileError(line, "expected an object with apiVersion, kind and metadata")

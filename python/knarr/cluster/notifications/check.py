@@ -81,7 +81,7 @@ class Check:
         if sighting != UNFINISHED:
             self._send_heartbeat()
         pause = max(self._interval(sighting) - (host.now() - began), PAUSE_SECONDS_MIN)
-        state.handicap = self._handicap(is_sound)
+        state.handicap = self._sender_penalty(is_sound)
         state.report = replace(state.report, due_at=host.now() + pause)
         host.save(state)
         return pause
@@ -96,7 +96,7 @@ class Check:
             state.ledger = ledger.merge(state.ledger, theirs)
         state.watch = watch.observe(state.watch, sighting, state.ledger.faults, self._elapsed)
 
-    def _handicap(self, is_sound: bool) -> int | None:
+    def _sender_penalty(self, is_sound: bool) -> int | None:
         """How unfit this master is to send.
 
         A master without a working receiver is the last choice. The next worst has a poor view of the cluster, or is
@@ -109,7 +109,7 @@ class Check:
         return 4 * all(is_failing) + 2 * (not is_sound) + any(is_failing)
 
     def _is_sender(self, is_sound: bool) -> bool:
-        handicap = self._state.handicap = self._handicap(is_sound)
+        handicap = self._state.handicap = self._sender_penalty(is_sound)
         rivals = [(each.handicap, each.host) for each in self._peers if each.handicap is not None]
         return handicap is not None and all((handicap, self._state.host) < each for each in rivals)
 

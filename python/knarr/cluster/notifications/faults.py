@@ -141,7 +141,7 @@ class Sighting:
     is_blind: bool = False
 
 
-def sighting_of(verdict: Diagnosis) -> Sighting:
+def sighting_from_verdict(verdict: Diagnosis) -> Sighting:
     lasting = [fault_of(each) for each in verdict.findings if is_lasting(each)]
     return Sighting(
         lasting=(*lasting, NOT_CHECKED) if verdict.unchecked else tuple(lasting),
@@ -157,7 +157,7 @@ def fault_of(finding: Finding) -> Fault:
     subject = finding.object
     if subject.kind in ("Pod", *INTERMEDIATE_KINDS) and subject not in owners:
         subject = next((each for each in owners if each.namespace == subject.namespace), subject)
-    subject = _plain(subject)
+    subject = _sanitized_ref(subject)
     parts = [] if subject.namespace else [finding.fields[each] for each in PART_FIELDS if each in finding.fields]
     return Fault(
         reason=finding.reason,
@@ -166,12 +166,12 @@ def fault_of(finding: Finding) -> Fault:
         hint=finding.hint,
         part=" ".join(parts),
         host=subject.name if subject.kind == "Node" else finding.fields.get("node", ""),
-        workloads=tuple(str(_plain(each)) for each in owners),
+        workloads=tuple(str(_sanitized_ref(each)) for each in owners),
         explained_by=finding.explained_by,
     )
 
 
-def _plain(ref: ObjectRef) -> ObjectRef:
+def _sanitized_ref(ref: ObjectRef) -> ObjectRef:
     """A reference that is safe to show.
 
     A reference to an owner or a missing object can have any text as its kind and name.

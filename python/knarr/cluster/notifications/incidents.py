@@ -45,14 +45,14 @@ def step(ledger: Ledger, watch: Watch, sighting: Sighting, sender: Sender) -> Le
             ledger, incident_id = new_id(ledger, sender.author)
             incidents.append(Incident(incident_id, (fault.key,), (fault,)))
     if not sighting.gaps:
-        incidents = [_revised(each, replace(each, explains_gaps=False)) for each in incidents]
-    begun, over = incidents[known:], _ended(incidents[:known], watch)
+        incidents = [_bump_revision_if_changed(each, replace(each, explains_gaps=False)) for each in incidents]
+    begun, over = incidents[known:], _incidents_due_to_end(incidents[:known], watch)
     older = [_without_ended_faults(each, watch) for each in incidents[:known] if each.id not in over]
     is_reminding = any(each.age - each.reminded_at >= REMINDER_SECONDS for each in older)
     if is_reminding:
         older = [replace(each, reminded_at=each.age) for each in older]
     ledger = replace(ledger, incidents=(*older, *begun))
-    message = _compose(begun, list(over.values()), older if is_reminding else [], sender)
+    message = _compose_message(begun, list(over.values()), older if is_reminding else [], sender)
     return ledger if message is None else enqueue(ledger, message, sender.author)
 
 
@@ -103,10 +103,10 @@ def _with_fault(incident: Incident, fault: Fault, *, is_named: bool) -> Incident
     workloads = tuple(dict.fromkeys((*before.workloads, *fault.workloads)))[:WORKLOADS_MAX]
     faults[fault.key] = replace(before, workloads=workloads)
     named = (*incident.named, fault.key) if is_named else incident.named
-    return _revised(incident, replace(incident, faults=tuple(faults.values()), named=named))
+    return _bump_revision_if_changed(incident, replace(incident, faults=tuple(faults.values()), named=named))
 
 
-def _revised(before: Incident, after: Incident) -> Incident:
+def _bump_revision_if_changed(before: Incident, after: Incident) -> Incident:
     return before if after == before else replace(after, revision=before.revision + 1)
 
 
@@ -121,11 +121,11 @@ def _explain_gaps(incidents: list[Incident], watch: Watch, sighting: Sighting) -
     if not any(each.explains_gaps for each in incidents):
         for index, incident in enumerate(incidents):
             if abs(incident.age - gap_seconds) < ONSET_SECONDS:
-                incidents[index] = _revised(incident, replace(incident, explains_gaps=True))
+                incidents[index] = _bump_revision_if_changed(incident, replace(incident, explains_gaps=True))
     return any(each.explains_gaps for each in incidents) or any(each.is_absence for each in sighting.progressing)
 
 
-def _ended(incidents: Sequence[Incident], watch: Watch) -> dict[str, Incident]:
+def _incidents_due_to_end(incidents: Sequence[Incident], watch: Watch) -> dict[str, Incident]:
     """The incidents whose end is due, by id."""
     waits = {}
     for incident in incidents:
@@ -144,15 +144,15 @@ def _without_ended_faults(incident: Incident, watch: Watch) -> Incident:
     The last faults stay until the incident ends.
     """
     remaining = tuple(each for each in incident.faults if watch.tracks[each.track].seconds_to_end > 0)
-    return _revised(incident, replace(incident, faults=remaining or incident.faults))
+    return _bump_revision_if_changed(incident, replace(incident, faults=remaining or incident.faults))
 
 
-def _compose(
+def _compose_message(
     begun: Sequence[Incident], over: Sequence[Incident], open_ones: Sequence[Incident], sender: Sender
 ) -> Message | None:
-    entries = [(f"FAULT {_describe(each)}", each.hint) for each in _faults_by_turns(begun)]
+    entries = [(f"FAULT {_describe(each)}", each.hint) for each in _interleave_faults_by_namespace(begun)]
     entries += dict.fromkeys((f"RESOLVED {key}", "") for incident in over for key in incident.named)
-    entries += dict.fromkeys((f"STILL {each.key}", "") for each in _faults_by_turns(open_ones))
+    entries += dict.fromkeys((f"STILL {each.key}", "") for each in _interleave_faults_by_namespace(open_ones))
     if not entries:
         return None
     counts = (
@@ -164,7 +164,7 @@ def _compose(
     return Message(title, sender.time, tuple(entries[:ENTRIES_MAX]), omitted=len(entries[ENTRIES_MAX:]))
 
 
-def _faults_by_turns(incidents: Sequence[Incident]) -> list[Fault]:
+def _interleave_faults_by_namespace(incidents: Sequence[Incident]) -> list[Fault]:
     return by_turns((each for incident in incidents for each in incident.faults), lambda each: each.namespace)
 
 

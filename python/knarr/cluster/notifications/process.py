@@ -14,7 +14,7 @@ from typing import Final, NoReturn
 
 from knarr.cluster.config import Config, load
 from knarr.cluster.notifications.check import UNFINISHED, Check, Host
-from knarr.cluster.notifications.faults import Sighting, sighting_of
+from knarr.cluster.notifications.faults import Sighting, sighting_from_verdict
 from knarr.cluster.notifications.ledger import DAMAGED
 from knarr.cluster.notifications.peers import Masters
 from knarr.cluster.notifications.receivers import receivers_of, send_heartbeat
@@ -61,7 +61,7 @@ def run_check(config: Config, memory: Path) -> float:
 
     masters = Masters(config)
     host = Host(
-        judge=partial(_judge, config),
+        judge=partial(_check_cluster, config),
         fetch=masters.fetch,
         share=masters.share,
         receivers=receivers_of(config),
@@ -79,10 +79,10 @@ def _read_state(config: Config, memory: Path) -> State:
         return first_state(config.node_name, author, config.paths.notifications)
 
 
-def _judge(config: Config) -> Sighting:
+def _check_cluster(config: Config) -> Sighting:
     supervisor = os.getppid()
     try:
-        sighting = sighting_of(within(VERDICT_SECONDS_MAX, partial(whole_verdict, config)))
+        sighting = sighting_from_verdict(within(VERDICT_SECONDS_MAX, partial(whole_verdict, config)))
     except TimeoutError:
         log.warning("the check for faults did not finish", extra={"seconds": VERDICT_SECONDS_MAX})
         sighting = UNFINISHED

@@ -35,8 +35,8 @@ class ServerHandover:
     def run(self) -> None:
         try:
             if self._has_other_masters():
-                self._pass_leadership()
-                self._pass_nodes()
+                self._hand_over_leadership()
+                self._hand_over_nodes()
         finally:
             with suppress(OSError):
                 self._marker.unlink()
@@ -48,7 +48,7 @@ class ServerHandover:
         own = self._store.standing()["member"]
         return any(each["id"] != own and each["voter"] and each["heard"] for each in self._store.members()[1])
 
-    def _pass_leadership(self) -> None:
+    def _hand_over_leadership(self) -> None:
         if self._store.standing()["leads"]:
             self._report("passing the leadership to another master")
         self._store.step_down()
@@ -56,7 +56,7 @@ class ServerHandover:
         while self._store.standing()["leads"] and time.monotonic() < end and self._pause():
             pass
 
-    def _pass_nodes(self) -> None:
+    def _hand_over_nodes(self) -> None:
         if nodes := self._gateway.drain():
             log.info("handing nodes over to the other masters", extra={"nodes": nodes})
             self._report(f"handing {nodes} nodes over to the other masters")

@@ -26,7 +26,9 @@ def warnings(config: Config) -> list[str]:
         paths += manifest_directories(config)
     if config.notify_command:
         paths.append(notify_settings.find_program(config.notify_command))
-    found = [f"{path} is not protected: {why}" for path in filter(None, paths) if (why := _exposure(Path(path)))]
+    found = [
+        f"{path} is not protected: {why}" for path in filter(None, paths) if (why := _describe_exposure(Path(path)))
+    ]
     return found + _readable_secrets(config)
 
 
@@ -38,7 +40,7 @@ def _readable_secrets(config: Config) -> list[str]:
     return []
 
 
-def _exposure(path: Path) -> str:
+def _describe_exposure(path: Path) -> str:
     with suppress(OSError):  # The reader of a file reports that it is missing.
         for name in ["", *sorted(os.listdir(path) if path.is_dir() else ())]:
             if why := find_exposure(path, name):

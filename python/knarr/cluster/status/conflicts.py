@@ -14,7 +14,7 @@ from knarr.network.virtual.pool import parse_pool
 NAMES_MAX: Final = 5
 
 
-def name_some(names: Sequence[str]) -> str:
+def format_some_names(names: Sequence[str]) -> str:
     return ", ".join(names[:NAMES_MAX]) + (" and others" if names[NAMES_MAX:] else "")
 
 
@@ -51,7 +51,7 @@ def _other_local_path(config: Config) -> str:
         ):
             defaults[name] = each["provisioner"] == "knarr.dev/local-path"
     if len(set(defaults.values())) > 1:
-        return f"the StorageClasses {name_some(list(defaults))} are all default, so the newest one is used"
+        return f"the StorageClasses {format_some_names(list(defaults))} are all default, so the newest one is used"
     if find(config, "/apis/rbac.authorization.k8s.io/v1/clusterroles/local-path-provisioner-role"):
         return "Rancher's local-path-provisioner is installed, but has no StorageClass"
     return ""

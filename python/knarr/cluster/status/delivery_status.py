@@ -78,10 +78,10 @@ def judge_report(config: Config, report: DeliveryReport, now: float) -> list[Fin
         hint = f"see {config.paths.log('supervisor')} or, under systemd, `journalctl -u knarr`"
         message = f"{config.node_name} reports no faults, because its checks do not finish"
         return [NOTIFIER_STALLED.finding(host_ref(config.node_name), message, hint)]
-    return [_failing(config, setting, failure) for setting, failure in report.failures.items()]
+    return [_failure_finding(config, setting, failure) for setting, failure in report.failures.items()]
 
 
-def _failing(config: Config, setting: str, failure: Failure) -> Finding:
+def _failure_finding(config: Config, setting: str, failure: Failure) -> Finding:
     fault = HEARTBEAT_FAILING if setting == HEARTBEAT else NOTIFICATIONS_FAILING
     return fault.finding(
         host_ref(config.node_name),

@@ -11,7 +11,7 @@ from knarr.cluster.ipv6_ranges import read_ranges
 from knarr.cluster.pod_ranges import WARNING_SHARE
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.dual_stack import configured_ranges
-from knarr.cluster.status.conflicts import name_some
+from knarr.cluster.status.conflicts import format_some_names
 from knarr.cluster.status.findings import CLUSTER, from_problem
 from knarr.cluster.status.reads import list_all
 from knarr.conventions import ipv6
@@ -74,11 +74,11 @@ def find_problem(wanted: Ipv6Ranges, stored: Ipv6Ranges, nodes: Sequence[Object]
     if not stored.pods:
         return None
     if problems := {each["metadata"]["name"]: why for each in nodes if (why := ipv6.node_problem(each))}:
-        message = f"pods get only IPv4 on {name_some(list(problems))}: {next(iter(problems.values()))}"
+        message = f"pods get only IPv4 on {format_some_names(list(problems))}: {next(iter(problems.values()))}"
         return Refusal(message, "upgrade or repair that host, and restart knarr there; see `knarr check` on it")
     if waiting := [each["metadata"]["name"] for each in nodes if ipv6.awaits_range(each)]:
         hint = "see `knarr ranges list`; add a range if they are full, or else add the same one again"
-        return Refusal(f"pods get only IPv4 on {name_some(waiting)}, for lack of an IPv6 range", hint)
+        return Refusal(f"pods get only IPv4 on {format_some_names(waiting)}, for lack of an IPv6 range", hint)
     if not stored.services:
         hint = f"run `knarr ranges add {stored.pods[0]} --services CIDR` on a master"
         return Refusal("pods have IPv6, but Services have no IPv6 range", hint)

@@ -11,7 +11,7 @@ from knarr.cluster.config import DEFAULTS, Config
 from knarr.cluster.pod_ranges import KNARR_NODE
 from knarr.cluster.settings import registration, synced
 from knarr.cluster.settings.parsing import PARTS
-from knarr.cluster.status.conflicts import FINDERS, name_some
+from knarr.cluster.status.conflicts import FINDERS, format_some_names
 from knarr.cluster.status.findings import CLUSTER
 from knarr.cluster.status.reads import list_all
 from knarr.conventions import node_reports
@@ -83,7 +83,9 @@ def _node_conflicts(nodes: list[Object]) -> dict[str, str]:
             for part, text in json.loads(node["metadata"]["annotations"][CONFLICTS]).items():
                 by_part.setdefault(part, {})[node["metadata"]["name"]] = str(text)
     by_part.pop(POD_TRAFFIC, None)
-    return {part: f"on {name_some(list(texts))}, {next(iter(texts.values()))}" for part, texts in by_part.items()}
+    return {
+        part: f"on {format_some_names(list(texts))}, {next(iter(texts.values()))}" for part, texts in by_part.items()
+    }
 
 
 def _pod_traffic(nodes: list[Object], own_name: str) -> Problem:
@@ -93,7 +95,7 @@ def _pod_traffic(nodes: list[Object], own_name: str) -> Problem:
         return {}
     name = own_name if own_name in reports else next(iter(reports))
     message, hint = reports.pop(name)
-    others = f"; also see {name_some(list(reports))}" if reports else ""
+    others = f"; also see {format_some_names(list(reports))}" if reports else ""
     return {"message": f"on node {name}, {message}{others}", "hint": hint}
 
 
@@ -120,9 +122,9 @@ def lines(parts: Parts) -> Iterator[str]:
     if "podTraffic" in parts:
         yield f"network     {parts['podTraffic']['message']}"
     if parts["pending"]:
-        yield f"settings    not yet in effect on {name_some(parts['pending'])}"
+        yield f"settings    not yet in effect on {format_some_names(parts['pending'])}"
     if parts["tooOld"]:
-        yield f"settings    ignored by the earlier release on {name_some(parts['tooOld'])}"
+        yield f"settings    ignored by the earlier release on {format_some_names(parts['tooOld'])}"
 
 
 def _describe_conflict(parts: Parts, part: str) -> tuple[str, str]:
@@ -136,7 +138,9 @@ def faults(parts: Parts, host: ObjectRef) -> Iterator[Finding]:
     for part in parts["conflicts"]:
         yield PART_REPLACED.finding(CLUSTER, *_describe_conflict(parts, part), fields={"part": part})
     if parts["tooOld"]:
-        message = f"the release on {name_some(parts['tooOld'])} cannot obey the cluster's settings, such as `disable`"
+        message = (
+            f"the release on {format_some_names(parts['tooOld'])} cannot obey the cluster's settings, such as `disable`"
+        )
         yield RELEASE_TOO_OLD.finding(CLUSTER, message, "upgrade knarr there")
     if parts["logsNotSent"]:
         hint = "remove log-store from `disable`, or set logs.store and logs.forward to none"

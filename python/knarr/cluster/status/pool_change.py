@@ -8,7 +8,7 @@ from knarr.client.errors import ApiError
 from knarr.client.resources import SERVICES
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.status.conflicts import name_some
+from knarr.cluster.status.conflicts import format_some_names
 from knarr.cluster.status.reads import list_all
 from knarr.cluster.waiting import Say
 from knarr.kits.objects import Object
@@ -25,7 +25,7 @@ def report(config: Config, former_pool: tuple[str, ...], say: Say) -> None:
     if lost := lost_addresses(services, parse_pool(former_pool), parse_pool(config.load_balancer_pool)):
         count = "1 Service loses its address" if len(lost) == 1 else f"{len(lost)} Services lose their address"
         undo = f"run `knarr down`, then `knarr up --load-balancer-pool {','.join(former_pool)}`"
-        say(f"warning: with the new --load-balancer-pool, {count}: {name_some(lost)}\n  to undo that, {undo}")
+        say(f"warning: with the new --load-balancer-pool, {count}: {format_some_names(lost)}\n  to undo that, {undo}")
 
 
 def lost_addresses(services: Iterable[Object], before: Collection[str], after: Collection[str]) -> list[str]:

@@ -54,7 +54,7 @@ def status(config: Config, masters: Sequence[Master], survey: VolumeSurvey) -> V
     stall = _why_backups_have_stopped(owners, masters) if working.isdisjoint(owners) else ""
     counts = Counter(each.verdict for each in states)
     failure = _describe_fault(states, owners, stall, now)
-    if failure is None and _expects_backups(config, states) and _have_left(owners, masters):
+    if failure is None and _expects_backups(config, states) and _have_all_owners_left(owners, masters):
         failure = _stopped_error(owners)
     gone = {each.host for each in states if each.host} - set(map(host_name, survey.nodes))
     listed = sorted(states, key=lambda each: each.host not in gone)[:LISTED_MAX]
@@ -75,7 +75,7 @@ def stopped_backups(config: Config, survey: VolumeSurvey) -> list[Finding]:
         return []
     owners = _masters_that_back_up(config)
     listed = admin_client.call(config, "GET", MASTERS_PATH, seconds=SECONDS_MAX).get("masters") if owners else None
-    if not _have_left(owners, listed or ()):
+    if not _have_all_owners_left(owners, listed or ()):
         return []
     error = _stopped_error(owners)
     return [BACKUPS_STOPPED.finding(host_ref(owners[0]), error.message, error.hint)]
@@ -111,14 +111,14 @@ def _masters_that_back_up(config: Config) -> list[str]:
     return sorted(names)
 
 
-def _have_left(owners: Sequence[str], masters: Sequence[Master]) -> bool:
+def _have_all_owners_left(owners: Sequence[str], masters: Sequence[Master]) -> bool:
     return bool(owners and masters) and not any(each["name"] in owners for each in masters)
 
 
 def _why_backups_have_stopped(owners: Sequence[str], masters: Sequence[Master]) -> str:
     if not owners:
         return f"backups of volumes are off; to turn them on, {_TURN_ON}"
-    if _have_left(owners, masters):
+    if _have_all_owners_left(owners, masters):
         return f"no backups are made, because {owners[0]} has left the cluster; {_takeover_hint(owners[0])}"
     return f"no master that backs up volumes works; start {' or '.join(owners)}, or {_TURN_ON}"
 

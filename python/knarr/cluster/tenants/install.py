@@ -182,7 +182,7 @@ def _without_new_subjects(client: HttpClient, bindings: list[Object]) -> Iterato
 
 def _problems(client: HttpClient, tenant: Tenant, route_resources: list[Resource]) -> Iterator[str]:
     name = tenant.namespace
-    wait_until("the namespace", lambda: _unfinished(client, name), Deadline(_WAIT_SECONDS), "see `knarr status`")
+    wait_until("the namespace", lambda: _why_not_ready(client, name), Deadline(_WAIT_SECONDS), "see `knarr status`")
     if missing := dry_runs.missing_pod_guard(client, tenant):
         yield missing
     yield from _host_conflicts(client, name, tenant.hosts, route_resources)
@@ -203,7 +203,7 @@ def _problems(client: HttpClient, tenant: Tenant, route_resources: list[Resource
     yield from dry_runs.broken_rules(client, resources.PODS, running)
 
 
-def _unfinished(client: HttpClient, name: str) -> str:
+def _why_not_ready(client: HttpClient, name: str) -> str:
     if _find(client, resources.SERVICE_ACCOUNTS, "default", name) is None:
         return "it has no ServiceAccount `default`"
     quota = finish(client.get(RESOURCE_QUOTAS, NAME, name))

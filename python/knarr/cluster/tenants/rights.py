@@ -39,7 +39,9 @@ def excessive_rights(tenant: Tenant, bindings: Iterable[Object], roles: Iterable
         if has_account and namespace != tenant.namespace:
             yield f"{name} gives a ServiceAccount of {tenant.namespace} rights outside it"
         elif namespace in ("", tenant.namespace) and (has_account or any(_is_person(tenant, s) for s in subjects)):
-            excesses = (excess for rule in rules.get((role["kind"], role["name"]), ()) for excess in _excesses(rule))
+            excesses = (
+                excess for rule in rules.get((role["kind"], role["name"]), ()) for excess in _excessive_grants(rule)
+            )
             if excess := next(excesses, ""):
                 yield f"{name} lets the tenant {excess}, by the {role['kind']} {role['name']}"
 
@@ -62,7 +64,7 @@ def _is_person(tenant: Tenant, subject: Object) -> bool:
     return subject["kind"] == "User" and subject["name"] in tenant.users
 
 
-def _excesses(rule: Object) -> Iterator[str]:
+def _excessive_grants(rule: Object) -> Iterator[str]:
     verbs, groups = set(rule.get("verbs") or ()), rule.get("apiGroups") or ()
     for resource in rule.get("resources") or ():
         if verbs & _WRITES and _is_protected(groups, resource):

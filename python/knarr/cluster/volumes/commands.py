@@ -117,7 +117,10 @@ async def purge(client: Client, names: Sequence[str], confirm: Callable[[str], N
             raise _not_found(f"the bin has nothing called {name}", inventory)
     chosen = [entry for entry in inventory.bin if not names or {entry["name"], entry["claim"]} & set(names)]
     if chosen:
-        lines = (f"  {each['name']}: claim {each['claim'] or 'unknown'}, {_place(each)}\n" for each in chosen)
+        lines = (
+            f"  {each['name']}: claim {each['claim'] or 'unknown'}, {_describe_size_and_node(each)}\n"
+            for each in chosen
+        )
         confirm(f"This deletes for good:\n{''.join(lines)}Delete it?")
         by_node = {
             node: [each["name"] for each in chosen if each["node"] == node] for node in {e["node"] for e in chosen}
@@ -166,7 +169,7 @@ async def cancel(client: Client, claim: str) -> None:
         print(ended.state.error or f"the {task.request} had got too far to be cancelled, and is done")
 
 
-def _place(item: BinItem) -> str:
+def _describe_size_and_node(item: BinItem) -> str:
     return f"{format_bytes(item['used'] or 0)} on node {item['node']}"
 
 

@@ -78,7 +78,7 @@ async def follow(client: Client, task: Task) -> Task:
                 waited = time.monotonic() - began
                 is_untaken = task.state.phase == "waiting" and waited > UNTAKEN_SECONDS
                 text = await _why_waiting(client, task, waited) if is_untaken else task.state.progress
-                progress.show(_naming_claim(task.request, text))
+                progress.show(_with_claim_name(task.request, text))
             except NotFound:
                 raise Refusal(
                     f"the outcome of the {task.request} is no longer known", "see `knarr volume list`"
@@ -94,7 +94,7 @@ async def follow(client: Client, task: Task) -> Task:
         progress.show("")
 
 
-def _naming_claim(request: Request, text: str) -> str:
+def _with_claim_name(request: Request, text: str) -> str:
     """Put the claim's name into a message, because the restores of a lost host run side by side."""
     is_one_of_many = request.options.get("lost_host") and text and not text.startswith(request.claims[0])
     return f"{request.claims[0]}: {text}" if is_one_of_many else text

@@ -55,7 +55,7 @@ class Move:
                     plan.must_finish = True
                     await context.save()
                 else:
-                    await self._take_back()
+                    await self._revert_switch()
         for volume in plan.volumes.values():
             await binding.publish(self._client, volume)
         await pods.replace_stranded(context, self._claims, self._node)
@@ -63,18 +63,20 @@ class Move:
             with suppress(NodeUnreachable):  # The hold lapses, and the record only makes a pod wait.
                 old = await context.agent(plan.old_node)
                 await old.release({"volume": name, "claim": claim, "forget": True})
-            context.say(f"{claim} is now on node {self._node}; the old directory {await self._fate_of_old(name)}")
+            context.say(
+                f"{claim} is now on node {self._node}; the old directory {await self._describe_old_directory(name)}"
+            )
             await context.record_event(claim, "Normal", "VolumeMoved", f"Moved from {plan.old_node} to {self._node}")
 
     async def undo(self) -> None:
         """Leave the volumes on their old node, and let their pods start there."""
         if not self._plan.old_node:
             return
-        await self._take_back()
+        await self._revert_switch()
         entries = [self._context.entry_id("copy", name) for name in self._plan.claims]
         await (await self._context.agent(self._node)).purge({"entries": entries, "own": True})
 
-    async def _fate_of_old(self, name: str) -> str:
+    async def _describe_old_directory(self, name: str) -> str:
         node = self._plan.old_node
         entry_id = self._context.entry_id("moved", name)
         try:
@@ -204,7 +206,7 @@ class Move:
         }
         return (await agent.install(request))["installed"]
 
-    async def _take_back(self) -> None:
+    async def _revert_switch(self) -> None:
         """Give the old node its directories back, and turn the new node's directories back into copies."""
         context = self._context
         plan = self._plan

@@ -39,27 +39,31 @@ async def find_partners(context: Context, inventory: Inventory, choice: SourceCh
 
     Adds to the warnings of `choice`. Raises Refusal if a part of the group is lost, and ResticError.
     """
-    on_nodes = sources.on_nodes(inventory)
+    local_sources = sources.find_local(inventory)
     bound = {objects.claim_of(each): each for each in inventory.volumes if objects.claim_of(each)}
     neighbors = await _neighbors(context, inventory, choice, source)
     if source.kind != "backup":
-        partners = _on_node(source, on_nodes, neighbors)
+        partners = _partners_on_node(source, local_sources, neighbors)
         missing = neighbors - bound.keys() - {each.claim for each in partners}
-        await _require_none_missing(context, source, missing, on_nodes)
+        await _require_none_missing(context, source, missing, local_sources)
         if not source.group_claims and not neighbors and not partners:
-            _require_deleted_alone(source, on_nodes)
+            _require_deleted_alone(source, local_sources)
     elif source.group:
-        partners = [await _by_tag(context, source, claim) for claim in source.group_claims if claim != source.claim]
+        partners = [
+            await _backup_of_same_group(context, source, claim)
+            for claim in source.group_claims
+            if claim != source.claim
+        ]
     else:
         partners = []
         for claim in sorted(neighbors | _recorded_together(source.claim, inventory)):
             theirs = (await sources.backups_of(context.config, claim)).readable
             partners += filter(None, [from_same_run(source, choice.backups.readable, theirs)])
     for partner in partners:
-        choice.name_newer(partner, on_nodes)
+        choice.name_newer(partner, local_sources)
     unchanged = {each["claim"] for each in inventory.claimed.values() if each.get("pod_uid") == source.group != ""}
     excluded = {claim for claim, each in bound.items() if annotations_of(each).get(DUE_ANNOTATION) == EXCLUDED}
-    local = neighbors & {*bound, *(each.claim for each in on_nodes)}
+    local = neighbors & {*bound, *(each.claim for each in local_sources)}
     if source.note == "deleted":  # No pod has used both claims since, or the other claim would name that pod.
         local -= unchanged
     if left := sorted(local - excluded - {each.claim for each in partners}):
@@ -69,21 +73,23 @@ async def find_partners(context: Context, inventory: Inventory, choice: SourceCh
 
 async def _neighbors(context: Context, inventory: Inventory, choice: SourceChoice, source: Source) -> set[str]:
     """The other claims of the source's pods, present or past."""
-    on_nodes = sources.on_nodes(inventory)
-    local = {*map(objects.claim_of, inventory.volumes), *(each.claim for each in on_nodes)}
+    local_sources = sources.find_local(inventory)
+    local = {*map(objects.claim_of, inventory.volumes), *(each.claim for each in local_sources)}
     pods = await objects.pods_near(context.client, [source.claim])
     (group,) = objects.group_by_pods([source.claim], local, pods)
     recorded = set(source.group_claims)
     if not recorded or source.kind == "backup":  # A backup that was made while no pod ran names only its own claim.
-        known = (*choice.backups.readable, *on_nodes, *map(Source.of_directory, inventory.claimed.values()))
+        known = (*choice.backups.readable, *local_sources, *map(Source.of_directory, inventory.claimed.values()))
         same_data = (each for each in known if (each.claim, each.origin) == (source.claim, source.origin))
         recorded.update(*(each.group_claims for each in same_data))
     # A claim that two pods share names only the later pod, but the other claims of the earlier pod name it.
-    near = (each for each in on_nodes if _is_same_deletion(source, each))
+    near = (each for each in local_sources if _is_same_deletion(source, each))
     return {*group, *recorded, *(each.claim for each in near if source.claim in each.group_claims)} - {source.claim}
 
 
-async def _require_none_missing(context: Context, source: Source, claims: set[str], on_nodes: Sequence[Source]) -> None:
+async def _require_none_missing(
+    context: Context, source: Source, claims: set[str], local_sources: Sequence[Source]
+) -> None:
     """Refuse a restore after which a pod would get empty volumes.
 
     claims: the neighbors with neither a local volume nor data of that moment.
@@ -93,18 +99,18 @@ async def _require_none_missing(context: Context, source: Source, claims: set[st
         if at(found, "status", "phase") == "Bound":
             continue  # Another storage system has this claim's volume.
         message = f"{source.claim} was used together with {claim}, which has no volume, and no data of the same moment"
-        if others := [each for each in on_nodes if each.claim == claim]:
+        if others := [each for each in local_sources if each.claim == claim]:
             message += f", only {others[-1]}"
         hint = "take backups of both with --from backup; or restore each with --only, and the two may not match"
         raise Refusal(message, hint)
 
 
-def _require_deleted_alone(source: Source, on_nodes: Sequence[Source]) -> None:
+def _require_deleted_alone(source: Source, local_sources: Sequence[Source]) -> None:
     """Refuse a source that was deleted with other claims, if its pod is unknown.
 
     A bin of release 0.5 does not record the pod.
     """
-    unknown = (each for each in on_nodes if each.note == "deleted" and not each.group_claims)
+    unknown = (each for each in local_sources if each.note == "deleted" and not each.group_claims)
     if names := ", ".join(sorted({each.claim for each in unknown if _is_same_deletion(source, each)})):
         message = f"{source.claim} was deleted together with {names}, and it is not known whether one pod used them"
         raise Refusal(message, "restore each claim that you need with --only, before its pod starts")
@@ -133,7 +139,7 @@ def from_same_run(backup: Source, own: Sequence[Source], theirs: Sequence[Source
     return nearest if all(gap(each, nearest) >= gap(backup, nearest) for each in own) else None
 
 
-async def _by_tag(context: Context, source: Source, claim: str) -> Source:
+async def _backup_of_same_group(context: Context, source: Source, claim: str) -> Source:
     backups = await sources.backups_of(context.config, claim)
     if found := next((each for each in backups.readable if each.group == source.group), None):
         return found
@@ -156,7 +162,7 @@ def _recorded_together(claim: str, inventory: Inventory) -> set[str]:
     return {name for name, run in runs.items() if name != claim and run == runs.get(claim)}
 
 
-def _is_beside(source: Source, other: Source) -> bool:
+def _shares_namespace_and_node(source: Source, other: Source) -> bool:
     """Whether `other` is another claim's data, of the same namespace and on the same node."""
     is_near = objects.split_claim(other.claim)[0] == objects.split_claim(source.claim)[0]
     return is_near and other.node == source.node and other.claim != source.claim
@@ -164,15 +170,17 @@ def _is_beside(source: Source, other: Source) -> bool:
 
 def _is_same_deletion(source: Source, other: Source) -> bool:
     is_alike = source.note in ("deleted", "moved") and other.note == source.note
-    return is_alike and _is_beside(source, other) and abs(other.time - source.time) <= BIN_GAP_SECONDS_MAX
+    return (
+        is_alike and _shares_namespace_and_node(source, other) and abs(other.time - source.time) <= BIN_GAP_SECONDS_MAX
+    )
 
 
-def _on_node(source: Source, on_nodes: Sequence[Source], neighbors: set[str]) -> list[Source]:
+def _partners_on_node(source: Source, local_sources: Sequence[Source], neighbors: set[str]) -> list[Source]:
     def has_same_pod(other: Source) -> bool:
         return other.group == source.group != ""
 
     def is_partner(other: Source) -> bool:
-        if not _is_beside(source, other):
+        if not _shares_namespace_and_node(source, other):
             return False
         if "replaced" in (source.note, other.note):
             return other.note == source.note and other.id[:SHARED_ID_CHARACTERS] == source.id[:SHARED_ID_CHARACTERS]
@@ -181,5 +189,5 @@ def _on_node(source: Source, on_nodes: Sequence[Source], neighbors: set[str]) ->
     def closeness(other: Source) -> tuple[bool, float]:
         return has_same_pod(other), -abs(other.time - source.time)
 
-    nearest_last = sorted(filter(is_partner, on_nodes), key=closeness)
+    nearest_last = sorted(filter(is_partner, local_sources), key=closeness)
     return sorted({each.claim: each for each in nearest_last}.values(), key=lambda each: each.claim)

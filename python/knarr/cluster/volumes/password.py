@@ -89,11 +89,11 @@ def _is_own(secret: str) -> bool:
 def read_password(config: Config, location: str, storage: Storage) -> tuple[str, str]:
     """The password, and where it is from."""
     if path := config.volume_backup_password_file:
-        with _as_unknown():
+        with _translate_errors():
             return read_password_file(path), path
     source = f"{location.rstrip('/')}/{PASSWORD_FILE}"
     if (text := read_or_none(storage, PASSWORD_FILE)) is not None:
-        with _as_unknown():
+        with _translate_errors():
             return parse_password(text, source), source
     if not (name := read_note(storage).secret):
         hint = f"check that volume-backup-dir is the directory of the backups itself, or set {PASSWORD_FLAG}"
@@ -108,7 +108,7 @@ def read_password(config: Config, location: str, storage: Storage) -> tuple[str,
 
 
 @contextmanager
-def _as_unknown() -> Iterator[None]:
+def _translate_errors() -> Iterator[None]:
     try:
         yield
     except Refusal as refusal:

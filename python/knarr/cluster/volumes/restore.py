@@ -76,14 +76,14 @@ class Restore:
     def _on_other_nodes(self, parts: Sequence[Part]) -> list[Part]:
         return [part for part in parts if part.plan.old_node not in ("", self._plan.node)]
 
-    def _data_of(self, part: Part) -> str:
+    def _id_to_install(self, part: Part) -> str:
         """The entry or the directory that becomes the volume."""
         return part.source.id if part.is_renamed_on(self._plan.node) else part.copy_id
 
     async def _bring_data(self, parts: Sequence[Part], agent: Agent) -> None:
         context = self._context
         copied = [part for part in parts if not part.is_renamed_on(agent.name)]
-        entries = [self._data_of(part) for part in parts if part in copied or part.source.kind == "bin"]
+        entries = [self._id_to_install(part) for part in parts if part in copied or part.source.kind == "bin"]
         async with copies.keeping(agent, entries):
             for part in copied:
                 if not part.plan.is_copied:
@@ -96,7 +96,7 @@ class Restore:
                 if part.plan.volume is None:
                     await self._bind(part)
             elsewhere = self._on_other_nodes(parts)
-            for node, group in _by_old_node(elsewhere).items():
+            for node, group in _group_by_old_node(elsewhere).items():
                 await self._stop_pods(await context.agent(node), group)
             if len(parts) > 1:
                 await self._retire(parts, [part for part in parts if part.plan.old_node == agent.name])
@@ -146,7 +146,7 @@ class Restore:
     async def _install(self, parts: Sequence[Part], part: Part, agent: Agent) -> None:
         context = self._context
         request: InstallRequest = {
-            "source": self._data_of(part),
+            "source": self._id_to_install(part),
             "volume": part.name,
             "record": binding.record_of(part.volume, part.claim, context.task.id, part.source.origin),
             "replaced": part.replaced_id,
@@ -162,7 +162,7 @@ class Restore:
     async def _retire(self, parts: Sequence[Part], leaving: Sequence[Part]) -> None:
         """Put the old directories of `leaving` into their bins."""
         context = self._context
-        for node, group in _by_old_node(leaving).items():
+        for node, group in _group_by_old_node(leaving).items():
             while pending := [part for part in group if not part.plan.is_retired]:
                 old = await context.agent(node)
                 tokens = await self._stop_pods(old, pending)
@@ -201,7 +201,7 @@ class Restore:
         for part in parts:
             with suppress(NodeUnreachable, ApiError):  # A hold lapses, and `knarr volume list` shows what is left.
                 await self._tidy_up(part)
-                await self._say_what_it_had(part, is_alone=len(parts) == 1)
+                await self._report_replaced_data(part, is_alone=len(parts) == 1)
         for part in parts:
             await backup_lookup.look_up(context, part.name)
 
@@ -238,7 +238,7 @@ class Restore:
         elif source.kind == "directory" and source.id != part.name:
             await binding.remove_unclaimed_volume(self._client, source.id, await self._client.get(NODES, node))
 
-    async def _say_what_it_had(self, part: Part, is_alone: bool) -> None:
+    async def _report_replaced_data(self, part: Part, is_alone: bool) -> None:
         holder = part.plan.old_node or self._plan.node
         what = "what it had" if is_alone else f"what {part.claim} had"
         if part.claim in self._plan.forfeited:
@@ -252,7 +252,7 @@ class Restore:
             )
 
 
-def _by_old_node(parts: Sequence[Part]) -> dict[str, list[Part]]:
+def _group_by_old_node(parts: Sequence[Part]) -> dict[str, list[Part]]:
     groups: dict[str, list[Part]] = {}
     for part in parts:
         groups.setdefault(part.plan.old_node, []).append(part)

@@ -44,7 +44,7 @@ def select_expired(
     by_id = {snapshot.id: snapshot for snapshot in snapshots}
     if (made := by_id.pop(newest, None)) is None:
         return []
-    alike = sorted((each for each in by_id.values() if _kind(each) == _kind(made)), key=_order)
+    alike = sorted((each for each in by_id.values() if _comparison_key(each) == _comparison_key(made)), key=_order)
     # If some snapshots seem newer than the new one, a clock was or is wrong. Apply the retention to both sets
     # separately.
     earlier = [each for each in alike if each.moment <= made.moment]
@@ -53,7 +53,7 @@ def select_expired(
     return [each for each in alike if each.id not in kept]
 
 
-def _kind(snapshot: Snapshot) -> tuple[object, ...]:
+def _comparison_key(snapshot: Snapshot) -> tuple[object, ...]:
     tags = snapshot.tags
     return tags.get("series"), tags.get("files") == "0", tags.get("consistency") == "live"
 

@@ -82,7 +82,7 @@ class Scheduler:
             return lookup, 0.0
         if self._schedule is None:
             return None, math.inf
-        starts = {claim: schedule.start_time(volume, self._after, now) for claim, volume in volumes.items()}
+        starts = {claim: schedule.start_time(volume, self._next_run_after, now) for claim, volume in volumes.items()}
         hosts = {claim: objects.host_of(volume) for claim, volume in volumes.items()}
         retried = (claim for claim, start in starts.items() if now < start < math.inf)
         stranded = [claim for claim in retried if BackupResult.of(volumes[claim]).reason == NODE_ABSENT]
@@ -135,7 +135,7 @@ class Scheduler:
             name = objects.claim_of(volume)
             claim = self._claims.objects.get(objects.split_claim(name))
             interval = await self._interval_of(claim, volume) if claim else Interval()
-            after = schedule.with_interval(self._after, interval) if self._schedule else None
+            after = schedule.with_interval(self._next_run_after, interval) if self._schedule else None
             wanted = {
                 DUE_ANNOTATION: schedule.due_annotation(volume, claim, after, target, now),
                 INTERVAL_ANNOTATION: interval.annotation(),
@@ -180,7 +180,7 @@ class Scheduler:
                 gone = Refusal(f"its backups are gone from {location}", "mount its disk if that is missing")
                 await record_result(self._client, name_of(volumes[claim]), results[claim], gone)
 
-    def _after(self, instant: float) -> float:
+    def _next_run_after(self, instant: float) -> float:
         assert self._schedule is not None
         return self._schedule.after(int(instant)) or float(1 << 33)
 

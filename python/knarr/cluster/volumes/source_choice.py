@@ -64,7 +64,7 @@ class SourceChoice:
         return directory is not None and directory["is_present"]
 
     async def choose(self) -> Source:
-        available = sources.on_nodes(self._inventory)
+        available = sources.find_local(self._inventory)
         await self._read_backups(available)
         available += self.backups.readable
         present_backup = BackupResult.of(self._volume).id if self._volume else ""
@@ -104,10 +104,10 @@ class SourceChoice:
     def _silent_nodes(self) -> str:
         return "; ".join(f"node {name} was not asked, because {why}" for name, why in self._inventory.silent.items())
 
-    async def _read_backups(self, on_nodes: Sequence[Source]) -> None:
+    async def _read_backups(self, local_sources: Sequence[Source]) -> None:
         context = self._context
         wanted = self._wanted
-        is_on_node = wanted == "bin" or any(each.id == wanted.partition("@")[0] for each in on_nodes)
+        is_on_node = wanted == "bin" or any(each.id == wanted.partition("@")[0] for each in local_sources)
         unreachable = await unreachable_backups(context.client, context.config)
         if wanted == "backup" or ((context.config.volume_backup_dir or unreachable) and not is_on_node):
             try:
@@ -115,7 +115,7 @@ class SourceChoice:
                     raise unreachable
                 self.backups = await sources.backups_of(context.config, self._claim)
             except (Refusal, ResticError) as error:
-                if wanted or not any(each.claim == self._claim and each.note == "deleted" for each in on_nodes):
+                if wanted or not any(each.claim == self._claim and each.note == "deleted" for each in local_sources):
                     raise
                 self.warnings.append(f"the backups cannot be read: {error}")
 

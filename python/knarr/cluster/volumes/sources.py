@@ -117,7 +117,7 @@ class Backups(NamedTuple):
     damage: Refusal | None = None  # set if some backups are unreadable
 
 
-def on_nodes(inventory: Inventory) -> list[Source]:
+def find_local(inventory: Inventory) -> list[Source]:
     """The whole volumes in the bins, and the directories that no claim has."""
     entries = [entry for entry in inventory.bin if entry["reason"] != "copy"]
     return [*map(Source.of_entry, entries), *map(Source.of_directory, inventory.unclaimed)]
@@ -156,7 +156,7 @@ def choose(claim: str, wanted: str, sources: Sequence[Source], cluster: str, pre
     does not undo itself, and the backups that a copy of this `cluster` has made of the same data.
     """
     if wanted not in UNSPECIFIC:
-        return _named(claim, wanted, sources)
+        return _find_by_id(claim, wanted, sources)
     own = [each for each in sources if each.claim == claim and wanted in ("", each.kind)]
     own = [each for each in own if each.kind != "bin" or each.note in ("deleted", "discarded")]
     on_disk = [each for each in own if each.kind != "backup"]
@@ -167,7 +167,7 @@ def choose(claim: str, wanted: str, sources: Sequence[Source], cluster: str, pre
     candidates = on_disk + [each for each in backups if each.cluster == cluster or each.origin not in our_origins]
     latest_plausible = time.time() + CLOCK_SKEW_SECONDS_MAX
     candidates.sort(key=lambda each: (each.time <= latest_plausible, each.time))
-    newest = {_history_of(each, cluster): each for each in candidates}
+    newest = {_lineage_key(each, cluster): each for each in candidates}
     if len(newest) > 1:
         choices = "; ".join(map(str, sorted(newest.values(), key=lambda each: each.time)))
         message = f"{claim} has data from {len(newest)} different volumes or copies. The newest of each: {choices}"
@@ -198,7 +198,7 @@ def newer_moved_copy(backup: Source, sources: Sequence[Source], restored_at: flo
     return next((each for each in moved if each.time >= int(restored_at)), None)
 
 
-def _history_of(source: Source, cluster: str) -> tuple[str, str]:
+def _lineage_key(source: Source, cluster: str) -> tuple[str, str]:
     """A key that is equal for two sources if the later one continues the earlier one.
 
     The time of a directory's data is unknown.
@@ -207,7 +207,7 @@ def _history_of(source: Source, cluster: str) -> tuple[str, str]:
     return (source.id, source.node) if is_undated else (source.origin, source.cluster or cluster)
 
 
-def _named(claim: str, wanted: str, sources: Sequence[Source]) -> Source | None:
+def _find_by_id(claim: str, wanted: str, sources: Sequence[Source]) -> Source | None:
     name, _, node = wanted.partition("@")
     matches = [each for each in sources if name in (each.id, each.short_id) and node in ("", each.node)]
     if len(matches) > 1:

@@ -137,7 +137,7 @@ class StrandedPlanner:
                 self._plan.warnings.append(f"{claim} changed while it was backed up, so a database may not open")
             elif backup.note == "hook":
                 self._plan.warnings.append(f"{claim} was not frozen for its backup, so only its hook's dump is safe")
-            for newer in sources.newer_than(backup, sources.on_nodes(self._inventory))[:1]:
+            for newer in sources.newer_than(backup, sources.find_local(self._inventory))[:1]:
                 self._plan.warnings.append(f"{claim} also has data that may be newer than its backup: {newer}")
         return chosen
 

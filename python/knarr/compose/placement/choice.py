@@ -66,12 +66,12 @@ class Chooser:
         hosts = {claim: host for claim in sorted(group.claims) if (host := survey.host_of(claim))}
         binder = next((each for each in group.members if each.needs_this_machine), None)
         if binder and self._this_host in survey.nodes.keys() - allowed:
-            excluded = self._excluded(group, self._this_host)
+            excluded = self._why_excluded(group, self._this_host)
             problem = f"{binder.title} has a bind mount on the node {self._this_host}, {excluded}"
             raise Refusal(problem, "run the command on a node that is allowed, or remove the constraint")
         if not binder and not hosts:
             return ""
-        host = self._this_host if binder else self._gathering_host(allowed, hosts)
+        host = self._this_host if binder else self._host_for_volumes(allowed, hosts)
         if strays := {claim: other for claim, other in hosts.items() if other != host}:
             raise self._conflict(group, binder, hosts, strays, host)
         self._placed.append((group, host))
@@ -91,14 +91,14 @@ class Chooser:
                 raise Refusal(problem, _CONSTRAINT_WAY)
         return allowed
 
-    def _excluded(self, group: Group, host: str) -> str:
+    def _why_excluded(self, group: Group, host: str) -> str:
         member = next(each for each in group.members if host not in allowed_hosts(self._survey, each))
         owners = _address_owners(self._survey, member)
         if owners and host not in owners:
             return f"but {member.title} publishes a port on an address of {owners[0]}"
         return f"which the constraints of {member.title} exclude"
 
-    def _gathering_host(self, allowed: Sequence[str], hosts: dict[str, str]) -> str:
+    def _host_for_volumes(self, allowed: Sequence[str], hosts: dict[str, str]) -> str:
         """The node that has a group's volumes, or to which they should be moved.
 
         The volumes of a removed node stay where they are, and `why` tells how to restore them.
@@ -122,7 +122,7 @@ class Chooser:
             sibling = next(each for each in hosts if hosts[each] == host)
             problem += f", and the volume {sibling} on {host}"
         else:
-            problem += f", {self._excluded(group, other)}"
+            problem += f", {self._why_excluded(group, other)}"
         if len(group.members) > 1 or len(group.claims) > 1:
             problem += f". The volumes of {_titles(group)} must be on one node"
         hint = f"nothing was changed. {self._move_hint(group, strays, host)}"
@@ -180,7 +180,7 @@ class Chooser:
         for is_preferred in self._preferences(group, whole):
             if hosts := [host for host in narrowed[-1] if is_preferred(host)]:
                 narrowed.append(hosts)
-        host = usable[0] if len(usable) == 1 else self._roomiest(group, narrowed[::-1])
+        host = usable[0] if len(usable) == 1 else self._best_fitting_host(group, narrowed[::-1])
         self._placed.append((group, host))
         return host
 
@@ -203,7 +203,7 @@ class Chooser:
             yield set(map(survey.host_of_local_ports, publishers)).__contains__
             yield self._this_host.__eq__
 
-    def _roomiest(self, group: Group, tiers: Sequence[Sequence[str]]) -> str:
+    def _best_fitting_host(self, group: Group, tiers: Sequence[Sequence[str]]) -> str:
         """The scheduler's choice for the whole group, from the first tier in which it fits. Raises Refusal."""
         from knarr.scheduler import Snapshot
 

@@ -16,7 +16,7 @@ ERROR_LINES_MAX: Final = 200
 OOM_SCORE: Final = 1000  # If memory runs out, the kernel kills the program before any pod or part of knarr.
 
 
-class Ended(NamedTuple):
+class ProgramResult(NamedTuple):
     code: int  # negative for a signal
     errors: list[str]  # the last lines of standard error
 
@@ -30,7 +30,7 @@ async def run_program(
     directory: Path | None = None,
     stdin: int = asyncio.subprocess.DEVNULL,
     grace_seconds: float = 0.0,
-) -> Ended:
+) -> ProgramResult:
     """Run a program with only PATH and `variables` in its environment, and pass on each line of its two outputs.
     It is killed if this process dies, or `grace_seconds` after a SIGTERM if this call is cancelled. Raises OSError."""
     environment = {"PATH": os.environ.get("PATH", os.defpath), **(variables or {})}
@@ -53,7 +53,7 @@ async def run_program(
     try:
         _prefer_for_oom_kill(process.pid)
         await asyncio.gather(_read_lines(process.stdout, on_line), _read_lines(process.stderr, add_error))
-        return Ended(await process.wait(), list(errors))
+        return ProgramResult(await process.wait(), list(errors))
     finally:
         if process.returncode is None and grace_seconds:
             with suppress(ProcessLookupError, TimeoutError):

@@ -12,7 +12,7 @@ from knarr.agent.runtime import ExecResult, RuntimeCallError
 from knarr.agent.volume_jobs import changes
 from knarr.agent.volume_jobs.job import JobError
 from knarr.kits.restic import Restic
-from knarr.kits.system.programs import ERROR_LINES_MAX, Ended
+from knarr.kits.system.programs import ERROR_LINES_MAX, ProgramResult
 
 from tests.support.jumping_clock import elapsed, on_jumping_clock
 from tests.unit.agent.volume_jobs.host import CLAIM
@@ -51,10 +51,10 @@ class FakeRestic:
         if self.makes_snapshot:
             on_line(json.dumps({"snapshot_id": f"{name} {consistency}"}))
         on_line(json.dumps({"message_type": "status", "bytes_done": 3}))
-        code, errors = self.ended.get(consistency, Ended(0, []))
+        code, errors = self.ended.get(consistency, ProgramResult(0, []))
         for line in errors:
             on_error(line)
-        return Ended(code, errors[-ERROR_LINES_MAX:])
+        return ProgramResult(code, errors[-ERROR_LINES_MAX:])
 
 
 @pytest.fixture
@@ -212,15 +212,15 @@ def without_cause(item):
 @pytest.mark.parametrize(
     ("ended", "error"),
     [
-        (Ended(3, [DELETED, DELETED_BY_NUMBER, "Warning"]), ""),
-        (Ended(3, [without_cause("pvc-1/gone"), without_cause("pvc-1/file/was-a-directory")]), ""),
-        (Ended(3, [DELETED, without_cause("pvc-1/file"), "Warning"]), "cannot read pvc-1/file"),
-        (Ended(3, [without_cause("pvc-1/not-utf-8-\ufffd")]), "cannot read pvc-1/not-utf-8"),
-        (Ended(3, [without_cause("pvc-1")]), "cannot read pvc-1"),
-        (Ended(3, [without_cause("/elsewhere")]), "cannot read /elsewhere"),
-        (Ended(3, [DENIED, *[DELETED] * ERROR_LINES_MAX]), "permission denied"),
-        (Ended(3, ["Warning"]), "Warning"),
-        (Ended(1, [DELETED]), "no such file"),
+        (ProgramResult(3, [DELETED, DELETED_BY_NUMBER, "Warning"]), ""),
+        (ProgramResult(3, [without_cause("pvc-1/gone"), without_cause("pvc-1/file/was-a-directory")]), ""),
+        (ProgramResult(3, [DELETED, without_cause("pvc-1/file"), "Warning"]), "cannot read pvc-1/file"),
+        (ProgramResult(3, [without_cause("pvc-1/not-utf-8-\ufffd")]), "cannot read pvc-1/not-utf-8"),
+        (ProgramResult(3, [without_cause("pvc-1")]), "cannot read pvc-1"),
+        (ProgramResult(3, [without_cause("/elsewhere")]), "cannot read /elsewhere"),
+        (ProgramResult(3, [DENIED, *[DELETED] * ERROR_LINES_MAX]), "permission denied"),
+        (ProgramResult(3, ["Warning"]), "Warning"),
+        (ProgramResult(1, [DELETED]), "no such file"),
     ],
 )
 @on_jumping_clock
@@ -244,7 +244,7 @@ async def test_a_file_that_was_created_again_may_be_missed_but_not_one_that_was_
 
     monkeypatch.setattr(Restic, "run", write_and_run)
     host.add_pod(hook="dump")
-    restic.ended["hook"] = Ended(3, [without_cause(host.directory / "journal")])
+    restic.ended["hook"] = ProgramResult(3, [without_cause(host.directory / "journal")])
     assert (await back_up(host))["consistency"] == "hook"
     with pytest.raises(JobError, match="journal"):
         await back_up(host)
@@ -254,9 +254,9 @@ async def test_a_file_that_was_created_again_may_be_missed_but_not_one_that_was_
 @on_jumping_clock
 async def test_a_file_that_the_first_pass_misses_must_be_read_by_the_frozen_one(host, restic, error):
     host.add_pod()
-    restic.ended["unchanged"] = Ended(3, [error])
+    restic.ended["unchanged"] = ProgramResult(3, [error])
     assert (await back_up(host))["snapshots"] == {"pvc-1": "pvc-1 frozen"}
-    restic.ended["frozen"] = Ended(3, [error])
+    restic.ended["frozen"] = ProgramResult(3, [error])
     with pytest.raises(JobError, match="restic backup"):
         await back_up(host)
     assert host.log.count("thaw") == host.log.count("freeze db") == 2
@@ -268,7 +268,7 @@ async def test_a_restic_that_fails_early_or_makes_no_snapshot_fails_the_backup(h
     host.add_pod()
     restic.changed = [True]
     restic.reads_index = False
-    restic.ended["frozen"] = Ended(1, ["Fatal: locked"])
+    restic.ended["frozen"] = ProgramResult(1, ["Fatal: locked"])
     with pytest.raises(JobError, match="on node a, restic backup: locked"):
         await back_up(host)
     restic.makes_snapshot = False
@@ -276,7 +276,7 @@ async def test_a_restic_that_fails_early_or_makes_no_snapshot_fails_the_backup(h
         await back_up(host)
 
 
-@pytest.mark.parametrize("ended", [Ended(3, ["Warning"]), Ended(1, [DELETED])])
+@pytest.mark.parametrize("ended", [ProgramResult(3, ["Warning"]), ProgramResult(1, [DELETED])])
 @on_jumping_clock
 async def test_a_fatal_or_unexplained_error_in_the_first_pass_fails_the_backup(host, restic, ended):
     host.add_pod()

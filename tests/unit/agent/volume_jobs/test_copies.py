@@ -11,7 +11,7 @@ import pytest
 from knarr.agent.volume_jobs import changes, fetch, transfer
 from knarr.agent.volume_jobs.job import Job, JobError
 from knarr.kits.restic import Restic
-from knarr.kits.system.programs import ERROR_LINES_MAX, Ended
+from knarr.kits.system.programs import ERROR_LINES_MAX, ProgramResult
 
 from tests.support.jumping_clock import on_jumping_clock
 from tests.unit.agent.volume_jobs.host import CLAIM
@@ -27,7 +27,7 @@ class Program:
 
     def __init__(self, host):
         self._host = host
-        self.ended = Ended(0, [])
+        self.ended = ProgramResult(0, [])
         self.files = {"pvc-old/file": 4}
         self.arguments = None
 
@@ -37,7 +37,7 @@ class Program:
         ended = await self._work()
         for line in ended.errors:
             on_error(line)
-        return Ended(ended.code, ended.errors[-ERROR_LINES_MAX:])
+        return ProgramResult(ended.code, ended.errors[-ERROR_LINES_MAX:])
 
     def _create_files(self, target):
         for name, size in self.files.items():
@@ -89,7 +89,7 @@ async def test_a_restore_starts_afresh_and_syncs_its_copy(host, program):
     for entry in (ENTRY, SCRATCH):
         (host.volumes.begin_copy(entry, CLAIM) / "half-written").touch()
         host.volumes.holds.renew(entry, "restored")
-    program.ended = Ended(0, ["Load() returned error, retrying after 1s", "a note"])
+    program.ended = ProgramResult(0, ["Load() returned error, retrying after 1s", "a note"])
     await restore(host, length=10**6)
     assert (files_of(host), host.log) == ({ENTRY: ["file"]}, ["copied held", "sync"])
     assert "--sparse" in program.arguments and set(host.progress) == {"restoring 4 B: 0 B received"}
@@ -123,10 +123,10 @@ async def test_an_old_restic_needs_room_for_the_holes_which_are_dug_afterwards(h
 @pytest.mark.parametrize(
     ("fault", "error", "hint"),
     [
-        ({"ended": Ended(1, ["write: no space left"])}, "no space left", "free some space on node a"),
-        ({"ended": Ended(0, ["ignoring Error for x"])}, "ignoring Error", ""),
-        ({"ended": Ended(0, ["ignoring error for x", *RETRIES])}, "ignoring error", ""),
-        ({"ended": Ended(1, ["write: no space left", *RETRIES])}, "no space left", "free some space on node a"),
+        ({"ended": ProgramResult(1, ["write: no space left"])}, "no space left", "free some space on node a"),
+        ({"ended": ProgramResult(0, ["ignoring Error for x"])}, "ignoring Error", ""),
+        ({"ended": ProgramResult(0, ["ignoring error for x", *RETRIES])}, "ignoring error", ""),
+        ({"ended": ProgramResult(1, ["write: no space left", *RETRIES])}, "no space left", "free some space on node a"),
         ({"files": {"one/x": 1, "two/x": 1}}, "not the backup of a volume", "restore it with restic itself"),
         ({"files": {"plain": 1}}, "not the backup of a volume", "restore it with restic itself"),
     ],
@@ -164,12 +164,12 @@ async def test_files_that_may_have_changed_unseen_are_dated_back_for_rsync(host,
 
 @on_jumping_clock
 async def test_vanished_files_are_accepted_only_before_the_last_pass(host, program):
-    program.ended = Ended(24, [])
+    program.ended = ProgramResult(24, [])
     await receive(host, final=False, since=0)
     with pytest.raises(JobError, match="on node a, rsync failed: exit code 24") as failure:
         await receive(host)
     assert failure.value.hint == ""
-    program.ended = Ended(11, ["write: No space left on device"])
+    program.ended = ProgramResult(11, ["write: No space left on device"])
     with pytest.raises(JobError) as failure:
         await receive(host, final=False, since=0)
     assert failure.value.hint.startswith("free some space on node a")
@@ -233,7 +233,7 @@ async def test_the_sender_offers_only_its_directory_to_whoever_has_the_token(hos
         assert (Path(settings["path"]).resolve(), settings["read only"]) == (host.directory, "yes")
         assert (secrets.read_text(), secrets.stat().st_mode & 0o777) == ("knarr:t\n", 0o600)
         assert (settings["use chroot"], os.get_blocking(stdin), host.is_held()) == (chroot, True, True)
-        return Ended(5, [])
+        return ProgramResult(5, [])
 
     monkeypatch.setattr(Job, "open_channel", open_channel)
     monkeypatch.setattr(transfer, "run_program", daemon)

@@ -8,7 +8,7 @@ from dataclasses import asdict, dataclass, field, replace
 
 from knarr.cluster.notifications import formats
 from knarr.cluster.notifications.check import UNFINISHED, Check, Host
-from knarr.cluster.notifications.faults import Sighting, sighting_of
+from knarr.cluster.notifications.faults import Sighting, sighting_from_verdict
 from knarr.cluster.notifications.ledger import Ledger, Message
 from knarr.cluster.notifications.peers import Exchange, Peer
 from knarr.cluster.notifications.state import State
@@ -140,7 +140,7 @@ class Simulation:
             checked={"Node": 1} if master.is_serving else {},
             unchecked=tuple(self.unchecked),
         )
-        return sighting_of(verdict)
+        return sighting_from_verdict(verdict)
 
     def _fetch(self, master: Master) -> Exchange:
         reached = [each for each in self.masters if each.is_running and each.is_serving]

@@ -21,7 +21,7 @@ from knarr.cluster.status.volume_survey import VolumeSurvey
 from knarr.cluster.supervision import host_watch
 from knarr.cluster.volumes import binding, masters, objects, runner, service
 from knarr.conventions.volume_verdicts import VolumeFacts, claim_ref, judge_claim
-from knarr.kits.system.programs import Ended
+from knarr.kits.system.programs import ProgramResult
 from knarr.kits.text.timestamps import format_micro_time
 
 from tests.support.jumping_clock import on_jumping_clock, running
@@ -347,7 +347,7 @@ async def lose_with_the_backups(scene):
 async def test_a_running_master_takes_over_the_backups_with_their_retention(world, new_scene, monkeypatch):
     async def run_task(arguments, **_):
         await runner.run_task(load(world.config.data_dir), world.api, arguments[-1])
-        return Ended(0, [])
+        return ProgramResult(0, [])
 
     monkeypatch.setattr(service, "run_program", run_task)
     scene = new_scene()

@@ -15,7 +15,7 @@ from knarr.cluster.volumes.tasks import Request, State
 from knarr.conventions.volume_backups import DUE_ANNOTATION, RESULT_ANNOTATION, BackupResult
 from knarr.kits.objects import annotations_of
 from knarr.kits.system.paths import short_id
-from knarr.kits.system.programs import Ended
+from knarr.kits.system.programs import ProgramResult
 from knarr.kits.text.timestamps import format_time
 
 from tests.support.jumping_clock import EPOCH, elapsed, on_jumping_clock, running
@@ -42,7 +42,7 @@ class Runners:
             await asyncio.sleep(self.seconds)
             if self.ended is None:
                 await runner.run_task(self._world.config, self._world.api, arguments[-1])
-            return self.ended or Ended(0, [])
+            return self.ended or ProgramResult(0, [])
         finally:
             self.alive.remove(arguments[-1])
 
@@ -184,7 +184,7 @@ async def test_an_idle_master_without_backups_asks_nothing_until_there_is_a_task
 async def test_a_runner_that_keeps_failing_is_given_up_unless_its_task_must_finish(
     world, runners, code, plan, gives_up
 ):
-    runners.ended = Ended(code, ["Traceback", "KeyError"])
+    runners.ended = ProgramResult(code, ["Traceback", "KeyError"])
     await create(world, CLAIM, State("running", plan=plan))
     async with serving(world):
         await asyncio.sleep(35)
@@ -221,7 +221,7 @@ async def test_a_claim_waits_until_the_runner_of_its_ended_task_has_exited(world
     async with serving(world):
         await asyncio.sleep(1)
         world.api.remove(CONFIG_MAPS, first.name, tasks.NAMESPACE)
-        runners.ended = Ended(0, [])
+        runners.ended = ProgramResult(0, [])
         await asyncio.sleep(21)
     assert runners.started == [2, 22.1]
 

@@ -16,7 +16,7 @@ from knarr.cluster.volumes import commands, runner, service, tasks
 from knarr.cluster.volumes.tasks import Request
 from knarr.conventions.volume_directories import DIRECTORIES_ANNOTATION, LEFT_BEHIND_ANNOTATION
 from knarr.kits.objects import annotations_of
-from knarr.kits.system.programs import Ended
+from knarr.kits.system.programs import ProgramResult
 from knarr.kits.tasks import Latch
 from knarr.kits.text.timestamps import format_time
 
@@ -246,7 +246,7 @@ def masters(world, monkeypatch):
 
     async def run_program(arguments, **_options):
         await runner.run_task(world.config, world.api, arguments[-1])
-        return Ended(0, [])
+        return ProgramResult(0, [])
 
     monkeypatch.setattr(service, "run_program", run_program)
     world.config = replace(world.config, volume_backup_schedule_cron="none")
