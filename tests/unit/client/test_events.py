@@ -6,36 +6,40 @@ import asyncio
 
 import pytest
 from knarr.client import events
-from knarr.client.errors import Forbidden, NotFound
+from knarr.client.errors import ApiError, Forbidden, NotFound
 from knarr.client.events import Correlator, Event, Recorder
 from knarr.client.http import Written
+from knarr.client.resources import EVENTS
 
 from tests.support.jumping_clock import on_jumping_clock
+from tests.support.memory_api import MemoryApi
 
 
 def event(name="p", namespace="n", message="m", reason="Why"):
     return Event({"kind": "Pod", "namespace": namespace, "name": name}, reason, message)
 
 
-class Server:
+class Server(MemoryApi):
+    """Counts the calls of `execute`. A refusal replaces the outcome of the next step."""
+
     def __init__(self):
-        self.events = {}
+        super().__init__()
         self.refusals = []
         self.calls = 0
 
     async def execute(self, steps):
         self.calls += 1
-        return [self.refusals.pop() if self.refusals else self._store(*step[1:4]) for step in steps]
+        return [self.refusals.pop() if self.refusals else await self._execute(*step[1:4]) for step in steps]
 
-    def _store(self, method, path, body):
-        name = body["metadata"]["name"] if method == "POST" else path.rpartition("/")[2]
-        if method == "PATCH" and name not in self.events:
-            return NotFound(404, "NotFound", name)
-        self.events[name] = self.events.get(name, {"path": path}) | body
-        return Written(name)
+    async def _execute(self, method, path, body):
+        try:
+            stored = await self.call(method, path, body=body)
+        except ApiError as error:
+            return error
+        return Written(stored["metadata"]["name"])
 
     def counts(self):
-        return [(each["involvedObject"]["name"], each["count"]) for each in self.events.values()]
+        return [(each["involvedObject"]["name"], each["count"]) for each in self.objects.values()]
 
 
 async def send(recorder, *given):
@@ -48,8 +52,8 @@ async def send(recorder, *given):
 async def test_an_event_names_its_source(host, namespace, stored_in):
     server = Server()
     await send(Recorder(server, "kubelet", host), event(namespace=namespace))
-    [stored] = server.events.values()
-    assert stored["path"] == f"/api/v1/namespaces/{stored_in}/events"
+    [stored] = server.all(EVENTS)
+    assert server.requests == [f"POST /api/v1/namespaces/{stored_in}/events"]
     assert stored["reportingComponent"] == stored["source"]["component"] == "kubelet"
     assert stored.get("reportingInstance") == stored["source"].get("host") == (host or None)
 
@@ -60,7 +64,7 @@ async def test_a_repeated_event_is_counted_and_created_again_once_it_has_expired
     await send(recorder, event(), event())
     await send(recorder, event(), event("other"))
     assert (server.counts(), server.calls) == ([("p", 3), ("other", 1)], 2)
-    server.events.clear()
+    server.objects.clear()
     await send(recorder, event())
     assert (server.counts(), recorder.dropped) == ([("p", 1)], 0)
 

@@ -11,6 +11,7 @@ from knarr.client.wire import finish
 from knarr.kits.text.timestamps import format_micro_time
 
 from tests.support.history_pages import HistoryPages, moment, record
+from tests.support.memory_api import MemoryApi
 
 INTERLEAVED = [record(revision, entry) for revision, entry in enumerate("abcddcbbca", 1)]
 
@@ -74,13 +75,10 @@ DENIED = Forbidden(403, "Forbidden", 'User "a" cannot get resource "history"', {
     ],
 )
 def test_a_cluster_without_history_is_told_from_other_errors(answer, expected):
-    async def request(*_arguments, **_options):
-        if isinstance(answer, Exception):
-            raise answer
-        return answer
-
+    api = MemoryApi()
+    api.responses["/knarr/v1/history"] = answer
     with pytest.raises(expected) as caught:
-        finish(read_history(SimpleNamespace(request=request)))
+        finish(read_history(api))
     assert ("knarr:history-reader" in permission_hint(caught.value)) == (answer is DENIED)
 
 

@@ -5,10 +5,11 @@ import json
 from datetime import UTC, datetime
 
 import pytest
-from knarr.client.errors import NotFound
 from knarr.client.history import Change, Gap, History, group_entries
 from knarr.client.wire import finish
 from knarr.dashboard.timeline import LINES_MAX, read_timeline, timeline_json
+
+from tests.support.memory_api import MemoryApi
 
 
 def time(seconds):
@@ -78,9 +79,5 @@ def test_a_secret_shows_no_value_even_if_the_server_sends_one():
 
 
 def test_another_cluster_gets_a_note():
-    class Kubernetes:
-        async def request(self, *_arguments, **_options):
-            raise NotFound(404, "NotFound", "the server could not find the requested resource")
-
-    found = finish(read_timeline(Kubernetes(), {}))
+    found = finish(read_timeline(MemoryApi(), {}))
     assert "keeps no history" in found["unavailable"] and not found["items"]

@@ -5,19 +5,19 @@ import json
 import re
 from datetime import datetime, timedelta
 from types import SimpleNamespace
-from unittest.mock import AsyncMock
 
 import pytest
 from knarr.agent.local_volumes import VolumeUnavailable
 from knarr.agent.node.status import conditions
 from knarr.client.errors import Forbidden
-from knarr.client.resources import NODES, PODS
+from knarr.client.resources import EVENTS, NODES, PODS
 from knarr.client.wire import finish
 from knarr.conventions.pod_causes import PodCause
 from knarr.diagnosis import diagnose, run
 
 from tests.peers.kubelet.cases.base import TIME
 from tests.peers.kubelet.compare import recorded
+from tests.support.memory_api import MemoryApi
 
 EXPECTED = {
     "cgroup-out-of-memory": "OutOfMemory",
@@ -38,23 +38,18 @@ EXPECTED = {
 }
 
 
-class Recorded:
-    """A client that responds with one observation."""
-
-    wire = None
+class Recorded(MemoryApi):
+    """Serves the pod and the Events of one observation, and denies every other request."""
 
     def __init__(self, observation):
-        self.pod, self.events = observation["pod"], observation["events"]
-
-    async def request(self, _method, path, **_options):
-        if path.endswith("/pods/recorded"):
-            return json.dumps(self.pod)
-        if path.endswith("/events"):
-            return json.dumps({"items": list(map(self.event, self.events))})
-        raise Forbidden(403, "Forbidden", path)
+        super().__init__()
+        self.pod = observation["pod"]
+        self.responses[PODS.path("cases", "recorded")] = self.pod
+        self.responses[EVENTS.path("cases")] = {"items": list(map(self.event, observation["events"]))}
+        self.failures = {"(?<!/pods/recorded)(?<!/events)$": Forbidden(403, "Forbidden", "denied")}
 
     def event(self, text):
-        type_, reason, field, message = re.fullmatch(r"(\w+) (\w+) ?(\S*): (.*)", text, re.S).groups()
+        type_, reason, field, message = re.fullmatch(r"(\w+) ([\w-]+) ?(\S*): (.*)", text, re.S).groups()
         about = {"uid": self.pod["metadata"]["uid"], "fieldPath": field}
         return {
             "metadata": {},
@@ -166,16 +161,16 @@ def test_an_eviction_for_the_disk_share_gets_its_cure():
 
 def test_a_node_names_the_namespace_that_is_beyond_its_disk_share():
     status = {"conditions": conditions((), "", ["db"])}
-    node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n", "uid": "u"}, "status": status}
-    client = SimpleNamespace(wire=None, request=AsyncMock(return_value=json.dumps(node)))
+    client = MemoryApi()
+    client.put(NODES, "n", status=status)
     (finding,) = finish(diagnose(client, NODES, "n", "")).findings
     assert finding.reason == "NamespaceBeyondShare" and finding.evidence[0].endswith("share: db")
 
 
 def test_a_node_with_a_short_disk_names_its_unused_images():
     status = {"conditions": conditions(["DiskPressure"], "", unused_images="2 GiB")}
-    node = {"apiVersion": "v1", "kind": "Node", "metadata": {"name": "n", "uid": "u"}, "status": status}
-    client = SimpleNamespace(wire=None, request=AsyncMock(return_value=json.dumps(node)))
+    client = MemoryApi()
+    client.put(NODES, "n", status=status)
     (finding,) = finish(diagnose(client, NODES, "n", "")).findings
     assert finding.evidence[0].endswith("unused loaded images take 2 GiB") and "knarr image prune" in finding.hint
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import json
 from contextlib import asynccontextmanager
-from copy import deepcopy
 from types import SimpleNamespace
 
 from knarr._core import View
@@ -18,44 +17,40 @@ from knarr.controllers.runtime.sources import Source
 from knarr.operators import running
 
 from tests.support.jumping_clock import elapsed
+from tests.support.memory_api import MemoryApi
 
 LATENCY = 0.001
 
 
-class Server:
-    """Stores objects, and sends each change to the views. A write replaces the top-level fields that it names."""
+class Server(MemoryApi):
+    """Sends each change to the views. Every write of the operator is merged into its object."""
 
     transport = SimpleNamespace(warnings=list)
 
     def __init__(self, controller):
-        self.objects = {}
-        self.revision = 0
-        self.writes = []  # When the operator has changed which object.
+        super().__init__()
+        self.written = []  # When the operator has changed which object.
         self.events = []
-        self.failures = []
+        self.reconcile_errors = []
         self.sources = {
             resource: Source(self, resource, View(fields, indexes=indexes, label_index=labels))
             for resource, (fields, indexes, labels) in view_requirements([controller]).items()
         }
 
     def put(self, resource, name, namespace="default", **fields):
-        key = (resource, namespace if resource.namespaced else "", name)
-        before = self.objects.get(key)
-        item = deepcopy(before) or {"metadata": {"name": name, "namespace": key[1], "uid": f"u{self.revision}"}}
-        item |= fields | {"metadata": item["metadata"] | fields.get("metadata", {})}
-        if item != before:
-            self.objects[key] = item
-            self._send(resource, "MODIFIED" if before else "ADDED", item)
-        return self.objects[key]
+        return super().put(resource, name, namespace, **fields)
 
     def remove(self, resource, name, namespace="default"):
-        self._send(resource, "DELETED", self.objects.pop((resource, namespace, name)))
+        super().remove(resource, name, namespace)
 
-    def _send(self, resource, kind, item):
-        self.revision += 1
-        item["metadata"]["resourceVersion"] = str(self.revision)
-        line = json.dumps({"type": kind, "object": item}).encode() + b"\n"
-        self.sources[resource].view.chunk(line)
+    def _announce(self, resource, before, after):
+        super()._announce(resource, before, after)
+        _, before, after = self._history[-1]
+        if after:
+            event = {"type": "MODIFIED" if before else "ADDED", "object": after}
+        else:
+            event = {"type": "DELETED", "object": before}
+        self.sources[resource].view.chunk(json.dumps(event).encode() + b"\n")
         asyncio.get_running_loop().call_later(LATENCY, self.sources[resource].dispatch)
 
     async def execute(self, steps):
@@ -68,17 +63,17 @@ class Server:
             self.events.append(body)
             return Written("event", "event", 1)
         [resource] = (each for each in self.sources if each.plural == plural)
-        name = name or body["metadata"].get("name") or f"generated-{self.revision}"
-        before = self.revision
+        revision = len(self._history)
+        name = name or body["metadata"].get("name") or f"generated-{revision}"
         if method != "DELETE":
-            metadata = self.put(resource, name, namespace, **deepcopy(body))["metadata"]
-        elif item := self.objects.get((resource, namespace, name)):
-            metadata = item["metadata"]
+            self.put(resource, name, namespace, **body)
+        elif self.find(resource, name, namespace):
             self.remove(resource, name, namespace)
         else:
             return NotFound(404, "NotFound", name)
-        if self.revision != before:
-            self.writes.append((elapsed(), name))
+        if len(self._history) != revision:
+            self.written.append((elapsed(), name))
+        metadata = (self.find(resource, name, namespace) or self._history[-1][1])["metadata"]
         return Written(name, metadata["uid"], int(metadata["resourceVersion"]))
 
 
@@ -87,7 +82,7 @@ async def operating(controller):
     """Yields the server."""
     server = Server(controller)
     operator = running.Operator([controller], Connection(("http://127.0.0.1:1",)), "")
-    operator.on_failure = lambda _controller, _key, error: server.failures.append(str(error))
+    operator.on_failure = lambda _controller, _key, error: server.reconcile_errors.append(str(error))
     server.operator = operator
     views = {resource: source.view for resource, source in server.sources.items()}
 

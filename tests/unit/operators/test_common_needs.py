@@ -99,12 +99,13 @@ async def test_the_guides_operator_keeps_one_password_and_one_copy(monkeypatch):
     async with operating(example.apps) as server:
         server.put(APPS, "shop", spec={"config": "settings"})
         await asyncio.sleep(1)
-        assert server.objects[APPS, "default", "shop"]["status"]["conditions"][0]["reason"] == "ConfigMissing"
-        secret = server.objects[SECRETS, "default", "shop"]
+        assert server.find(APPS, "shop", "default")["status"]["conditions"][0]["reason"] == "ConfigMissing"
+        secret = server.find(SECRETS, "shop", "default")
+        assert secret
         for value in "12":
             server.put(CONFIG_MAPS, "settings", data={"a": value})
             await asyncio.sleep(1)
             copies = [item["data"] for (_, _, name), item in server.objects.items() if name.startswith("shop-")]
             assert copies == [{"a": value}]
-    assert server.objects[APPS, "default", "shop"]["status"]["conditions"][0]["status"] == "True"
-    assert (server.objects[SECRETS, "default", "shop"], server.failures) == (secret, [])
+    assert server.find(APPS, "shop", "default")["status"]["conditions"][0]["status"] == "True"
+    assert (server.find(SECRETS, "shop", "default"), server.reconcile_errors) == (secret, [])

@@ -89,11 +89,11 @@ async def test_endless_writes_are_reported_and_slow_down_to_one_a_minute(case):
     async with operating(operator(plan)) as server:
         server.put(WEBS, "shop")
         await asyncio.sleep(400)
-    first, second = server.failures
+    first, second = server.reconcile_errors
     assert f"woken it {LIMIT} times in a row" in first and named in first and "requeue_after=0" in first
     assert f"woken it {2 * LIMIT} times in a row" in second
     assert [event["reason"] for event in server.events] == ["ReconcileFailed"] * 2
-    times = sorted({at for at, _ in server.writes})
+    times = sorted({at for at, _ in server.written})
     assert LIMIT < len(times) < MANY
     assert times[-1] - times[-2] == pytest.approx(60, abs=0.5)
 
@@ -108,10 +108,10 @@ async def test_a_slowed_key_answers_a_change_by_others_at_once_and_other_keys_ar
             lambda: server.put(WEBS, "shop", spec={"size": 2}),
             lambda: server.remove(SECRETS, "shop"),
         ):
-            server.writes.clear()
+            server.written.clear()
             change()
             await asyncio.sleep(0.09)
-            assert len(server.writes) >= LIMIT
+            assert len(server.written) >= LIMIT
             await asyncio.sleep(200)
 
 
@@ -149,7 +149,7 @@ async def test_an_operator_that_converges_is_left_alone(case):
     async with operating(operator(plan)) as server:
         server.put(WEBS, "shop")
         await asyncio.sleep(0.15 * writes)
-    assert (server.failures, len(server.writes)) == ([], writes)
+    assert (server.reconcile_errors, len(server.written)) == ([], writes)
 
 
 def copy_source(web, views, _new):
@@ -186,11 +186,11 @@ async def test_an_operator_that_others_wake_answers_each_change(case):
         server.put(WEBS, "shop")
         await asyncio.sleep(1)
         for number in range(MANY):
-            server.writes.clear()
+            server.written.clear()
             change(server, number)
             await asyncio.sleep(0.2)
-            assert server.writes
-    assert server.failures == []
+            assert server.written
+    assert server.reconcile_errors == []
 
 
 class Account(Row, resource=SERVICE_ACCOUNTS):
@@ -222,7 +222,7 @@ async def test_settling_after_the_first_write_finds_endless_writes(case, latency
         stop = asyncio.Event()
         server.operator.on_failure = lambda *_: stop.set()
         server.put(WEBS, "shop")
-        while not server.writes:  # noqa: ASYNC110 - time is skipped
+        while not server.written:  # noqa: ASYNC110 - time is skipped
             await asyncio.sleep(0.001)
         await settle(server.operator, stop)
         assert stop.is_set()

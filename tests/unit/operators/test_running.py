@@ -4,7 +4,6 @@ discovery, in skipped time."""
 from __future__ import annotations
 
 import asyncio
-import json
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Annotated
@@ -19,6 +18,7 @@ from knarr.operators import Controller, Itself, Plan, Resource, Row, Watch, Writ
 from knarr.operators.election import ElectionWithSubstitute
 
 from tests.support.jumping_clock import elapsed, on_jumping_clock
+from tests.support.memory_api import MemoryApi
 
 WEBS = Resource("example.com", "v1", "webs", "Web")
 
@@ -34,37 +34,26 @@ class Misspelled(Row):
 C = Controller("c", "c", (Watch(WEBS, Row, (Itself(),)),), (), lambda *_: Plan())
 
 
-class Server:
-    """It has pods, and from the second `webs_from` on also webs."""
+class Server(MemoryApi):
+    """Serves pods, and from the second `webs_from` on also webs, with their schema and a status subresource."""
 
     def __init__(self, webs_from=0, error=None):
+        super().__init__()
+        self.served = [PODS, WEBS]
         self.webs_from = webs_from
-        self.error = error
         self.discoveries = []
-        self.lists = 0
-
-    async def __aenter__(self):
-        pass
-
-    async def __aexit__(self, *_):
-        pass
-
-    async def request(self, _method, path, **_):
-        self.lists += path.endswith("webs")
-        if path == "/api":
-            self.discoveries.append(elapsed())
-        if self.error:
-            raise self.error
-        resource = PODS if path == "/api" else WEBS
-        entry = {"resource": resource.plural, "responseKind": {"kind": resource.kind}, "scope": "Namespaced"}
-        entry["subresources"] = [{"subresource": "status"}] if resource == WEBS else []
-        group = {"metadata": {"name": resource.group}, "versions": [{"version": "v1", "resources": [entry]}]}
-        return json.dumps({"items": [group] if resource == PODS or elapsed() >= self.webs_from else []})
-
-    async def call(self, _method, _path):
+        self.failures = {".*": error} if error else {}
         kind = {"group": "example.com", "version": "v1", "kind": "Web"}
         web = {"type": "object", "properties": {"image": {}}, "x-kubernetes-group-version-kind": [kind]}
-        return {"components": {"schemas": {"other": {}, "web": web}}}
+        self.responses["/openapi/v3/apis/example.com/v1"] = {"components": {"schemas": {"other": {}, "web": web}}}
+
+    def _discovery(self, is_core):
+        document = super()._discovery(is_core)
+        if is_core:
+            self.discoveries.append(elapsed())
+            return document
+        document["items"][0]["versions"][0]["resources"][0]["subresources"] = [{"subresource": "status"}]
+        return document if elapsed() >= self.webs_from else {"items": []}
 
 
 def operator(controller=C, server=None, namespace=""):
@@ -109,10 +98,11 @@ async def test_a_kind_that_is_installed_later_is_compared_then():
 
 @on_jumping_clock
 async def test_a_bug_in_the_comparison_is_a_failure_and_ends_it():
-    subject = operator(server=Server(error=KeyError("bug")))
+    bug = KeyError("bug")
+    subject = operator(server=Server(error=bug))
     subject.on_failure = Mock()
     await subject._compare_until_served()
-    subject.on_failure.assert_called_once_with("c", "", subject._client.error)
+    subject.on_failure.assert_called_once_with("c", "", bug)
 
 
 @pytest.mark.parametrize(
@@ -169,9 +159,9 @@ async def test_an_operator_is_ready_if_it_works_or_could_take_over():
     assert await subject._why_unready() == ""
     subject.election = None
     subject.queues["c"] = Mock()
-    assert (await subject._why_unready(), server.lists) == ("", 1)
+    assert (await subject._why_unready(), server.requests.count(f"GET {WEBS.path()}")) == ("", 1)
     subject.sources[WEBS] = SimpleNamespace(informer=SimpleNamespace(failures=1))
-    server.error = Forbidden(403, "", "denied")
+    server.failures[".*"] = Forbidden(403, "", "denied")
     assert (await subject._why_unready()).startswith("webs.example.com cannot be listed: ")
 
 

@@ -14,6 +14,8 @@ from knarr.planning.cleaning import UNKNOWN_OWNER, Cleaner
 from knarr.planning.kinds import COPIED, COPIED_FOR_TESTS, Coverage
 from knarr.planning.snapshot import OBJECTS_MAX, PODS_MAX, Snapshot
 
+from tests.support.memory_api import MemoryApi
+
 LAST_APPLIED = "kubectl.kubernetes.io/last-applied-configuration"
 VALUE = "hunter2-hunter2"
 ENCODED = base64.b64encode(VALUE.encode()).decode()
@@ -79,15 +81,20 @@ def test_owners_and_finalizers_that_the_copy_lacks_hold_nothing_up():
     assert cleaned["finalizers"] == ["kubernetes.io/pvc-protection"]
 
 
-class Counting:
+class Counting(MemoryApi):
+    """Each list is empty, and claims that the given number of objects remains."""
+
     def __init__(self, counts):
+        super().__init__()
+        self.served += COPIED
         self.counts = counts
         self.limits = set()
 
-    async def request(self, method, path, params):
-        self.limits.add(params["limit"])
-        remaining = self.counts.get(path.rpartition("/")[2], 0)
-        return json.dumps({"items": [], "metadata": {"remainingItemCount": remaining}})
+    def _list(self, resource, namespace, query):
+        self.limits.add(query["limit"])
+        page = super()._list(resource, namespace, query)
+        page["metadata"]["remainingItemCount"] = self.counts.get(resource.plural, 0)
+        return page
 
 
 @pytest.mark.parametrize(

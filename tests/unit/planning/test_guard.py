@@ -10,6 +10,8 @@ from knarr.planning import PlanError
 from knarr.planning.dry_runs import DryRuns
 from knarr.planning.guard import ReadOnly, Target, parse_path
 
+from tests.support.memory_api import MemoryApi
+
 POD = "/api/v1/namespaces/n/pods/p"
 DRY = {"dryRun": ["All"]}
 
@@ -67,12 +69,10 @@ def test_what_has_no_dry_run_is_not_sent(method, path):
         finish(ReadOnly(Recording()).do(method, "POST", path, {}))
 
 
-class Refusing:
-    def __init__(self, error):
-        self.error = error
-
-    async def call(self, *arguments):
-        raise self.error
+def refusing(error):
+    api = MemoryApi()
+    api.failures[".*"] = error
+    return api
 
 
 def target(plural, namespace="n", name="x", subresource=""):
@@ -107,7 +107,7 @@ REFUSALS = {
 @pytest.mark.parametrize("case", REFUSALS)
 def test_which_refusals_count(case):
     error, written, earlier, counts = REFUSALS[case]
-    dry_runs = DryRuns(Refusing(error))
+    dry_runs = DryRuns(refusing(error))
     if earlier:
         dry_runs.note(earlier, is_deletion=False)
     if counts:
@@ -119,4 +119,4 @@ def test_which_refusals_count(case):
 
 @pytest.mark.parametrize(("error", "verdict"), [(QUOTA, {}), (NO_RIGHT, {}), (WEBHOOK, {"refusal": WEBHOOK.message})])
 def test_the_real_quota_does_not_refuse_a_controllers_pod(error, verdict):
-    assert DryRuns(Refusing(error)).admit({"metadata": {"namespace": "n"}}) == verdict
+    assert DryRuns(refusing(error)).admit({"metadata": {"namespace": "n"}}) == verdict

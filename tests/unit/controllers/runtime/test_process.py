@@ -4,15 +4,14 @@ fakes of the server, in skipped time."""
 from __future__ import annotations
 
 import asyncio
-import json
 from datetime import UTC, datetime, timedelta
 from unittest.mock import AsyncMock, Mock
 
 import pytest
 from knarr._core import View
-from knarr.client.errors import AlreadyExists, ConnectionFailed, Forbidden, NotFound
+from knarr.client.errors import ConnectionFailed, Forbidden, NotFound
 from knarr.client.kubeconfig import Connection
-from knarr.client.resources import NAMESPACES, PODS
+from knarr.client.resources import NAMESPACES, PODS, SERVICE_ACCOUNTS
 from knarr.controllers.runtime import credentials, main
 from knarr.controllers.runtime.credentials import Credentials
 from knarr.controllers.runtime.declare import META_PATHS
@@ -22,31 +21,31 @@ from knarr.controllers.runtime.sources import CatalogSources, Source
 from knarr.controllers.runtime.steps import write_to_step
 
 from tests.support.jumping_clock import elapsed, on_jumping_clock
+from tests.support.memory_api import MemoryApi
 
 MISSING = NotFound(404, "NotFound", "missing")
 NOW = datetime(2026, 1, 1, tzinfo=UTC)
 
 
-class Accounts:
-    """A server that issues tokens for the ServiceAccounts that exist."""
+class Accounts(MemoryApi):
+    """Issues tokens for the ServiceAccounts that exist. An account cannot be created before its namespace."""
 
-    def __init__(self, *existing):
-        self.existing = set(existing)
+    def __init__(self, namespace="", *accounts):
+        super().__init__()
         self.issued = []
-        self.is_down = False
+        if namespace:
+            self.put(NAMESPACES, namespace)
+        for name in accounts:
+            self.put(SERVICE_ACCOUNTS, name, namespace)
 
-    async def create(self, resource, body, _namespace="", *, name="", subresource=""):
-        await asyncio.sleep(0)
-        if self.is_down:
-            raise ConnectionFailed("down")
-        if resource != NAMESPACES and (name or "kube-system") not in self.existing:
-            raise MISSING
-        if subresource:
-            self.issued.append(round(elapsed(), -1))
-            return {"status": {"token": f"t{len(self.issued)}", "expirationTimestamp": "in an hour"}}
-        if body["metadata"]["name"] in self.existing:
-            raise AlreadyExists(409, "AlreadyExists", "")
-        return self.existing.add(body["metadata"]["name"])
+    async def create(self, resource, body, namespace="", *, name="", subresource=""):
+        if namespace:
+            await self.get(NAMESPACES, namespace)
+        if subresource != "token":
+            return await super().create(resource, body, namespace)
+        await self.get(resource, name, namespace)
+        self.issued.append(round(elapsed(), -1))
+        return {"status": {"token": f"t{len(self.issued)}", "expirationTimestamp": "in an hour"}}
 
 
 @pytest.fixture
@@ -83,11 +82,11 @@ async def test_a_token_is_renewed_before_it_expires_and_at_once_after_its_accoun
     subject._on_account(("kube-system", "a"), {})
     subject._on_account(("kube-system", "other"), None)
     await asyncio.sleep(2000)
-    server.existing.remove("a")
-    server.is_down = True
+    server.remove(SERVICE_ACCOUNTS, "a", "kube-system")
+    server.failures[".*"] = ConnectionFailed("down")
     subject._on_account(("kube-system", "a"), None)
     await asyncio.sleep(18)
-    server.is_down = False
+    server.failures.clear()
     await asyncio.sleep(100)
     assert (server.issued, client.set_token.call_args.args) == ([0, 2880, 3020], ("t3",))
 
@@ -169,58 +168,55 @@ async def test_a_deferred_kind_is_watched_once_the_server_has_it(last):
     assert (elapsed(), source.informer.run.call_count) == (4, 1)
 
 
-class Kinds:
+class Kinds(MemoryApi):
     """A server with the given verbs for each kind, and a catalog of it."""
 
     def __init__(self, **verbs):
+        super().__init__()
         self.verbs = verbs
-        self.is_down = False
         self.unlistable = set()
-        self.changes = []
-        self.watches = {}
+        self.catalog_changes = []
+        self.tasks = {}
         self.sources = CatalogSources(self, {}, self.on_new, self.on_gone, self.spawn, AsyncMock())
 
-    async def request(self, _method, path, **_):
-        if self.is_down:
-            raise ConnectionFailed("down")
+    def _discovery(self, is_core):
         entries = [
             {"resource": name, "responseKind": {"kind": name}, "verbs": v.split()} for name, v in self.verbs.items()
         ]
-        return json.dumps(
-            {"items": [{"versions": [{"version": "v1", "resources": entries}]}] if path == "/api" else []}
-        )
+        return {"items": [{"versions": [{"version": "v1", "resources": entries}]}] if is_core else []}
 
     def on_new(self, source):
-        self.changes.append((elapsed(), f"+{source.resource.plural}"))
+        self.catalog_changes.append((elapsed(), f"+{source.resource.plural}"))
 
     def on_gone(self, resource):
-        self.changes.append((elapsed(), f"-{resource.plural}"))
+        self.catalog_changes.append((elapsed(), f"-{resource.plural}"))
 
     def spawn(self, source):
         what = "failed" if source.resource.plural in self.unlistable else "synced"
         asyncio.get_running_loop().call_later(1, source.informer._on_notification, what, "why")
-        return self.watches.setdefault(source.resource.plural, Mock(source=source))
+        return self.tasks.setdefault(source.resource.plural, Mock(source=source))
 
 
 @on_jumping_clock
 async def test_the_catalog_follows_the_servers_kinds():
     all_verbs = "list watch delete deletecollection"
     server = Kinds(a=all_verbs, b="list watch delete", events=all_verbs, fixed="list watch", posted="create")
-    server.is_down, server.unlistable = True, {"b"}
+    server.failures[".*"] = ConnectionFailed("down")
+    server.unlistable = {"b"}
     catalog, task = server.sources.catalog, asyncio.create_task(server.sources.run())
     await asyncio.sleep(0.5)
     assert (catalog.complete, len(catalog.failures), server.sources.synced.is_set()) == (False, 1, False)
-    server.is_down = False
+    server.failures.clear()
     await server.sources.synced.wait()
     assert (catalog.complete, catalog.unlisted) == (False, ["b cannot be listed: why"])
     assert [each.plural for each in catalog.unseen] == ["events"]
     assert {each.plural for each in catalog.singly_deleted} == {"b", "fixed", "posted"}
-    server.watches["b"].source.informer.synced.set()
+    server.tasks["b"].source.informer.synced.set()
     await asyncio.sleep(10)
     del server.verbs["a"]
     await asyncio.sleep(100)
     assert (catalog.complete, list(catalog.former)) == (True, [("", "a")])
     await asyncio.sleep(600)
     task.cancel()
-    assert (server.changes, catalog.former) == ([(2, "+a"), (4, "+b"), (34, "-a")], {})
-    assert {name: each.cancel.called for name, each in server.watches.items()} == {"a": True, "b": False}
+    assert (server.catalog_changes, catalog.former) == ([(2, "+a"), (4, "+b"), (34, "-a")], {})
+    assert {name: each.cancel.called for name, each in server.tasks.items()} == {"a": True, "b": False}
