@@ -43,7 +43,7 @@ async def bin_problems(client: HttpClient, volume_names: Iterable[str]) -> dict[
         host = host_of(volume)
         if host not in inventories:
             inventories[host] = await _read_inventory(client, host)
-        if problem := _judge(name, host, inventories[host]):
+        if problem := _problem_in_inventory(name, host, inventories[host]):
             problems[name] = problem
     return problems
 
@@ -53,7 +53,7 @@ def _is_meant_for_bin(volume: Object) -> bool:
     return is_deleted and is_local_path(volume) and annotations_of(volume).get("knarr.dev/bin") != "false"
 
 
-def _judge(name: str, host: str, inventory: Object) -> BinProblem | None:
+def _problem_in_inventory(name: str, host: str, inventory: Object) -> BinProblem | None:
     if "has_bin" not in inventory:  # The node did not answer, or has release 0.5.
         return BinProblem("unknown", host)
     if not inventory["has_bin"]:

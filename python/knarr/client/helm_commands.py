@@ -86,7 +86,7 @@ def is_helm_itself(program: str) -> bool:
     return program.startswith("Helm/")
 
 
-def may_be_helms(change: Change) -> bool:
+def may_be_by_helm(change: Change) -> bool:
     if change.command or not change.entry or change.category != "edit":
         return False
     item = change.after or change.before
@@ -96,7 +96,7 @@ def may_be_helms(change: Change) -> bool:
 def find_commands(changes: Iterable[Change]) -> list[Command]:
     """The commands that have written the records among these changes, oldest first."""
     writes: dict[tuple[str, str, Release], list[Change]] = {}
-    for change in sorted(filter(may_be_helms, changes), key=lambda each: each.revision):
+    for change in sorted(filter(may_be_by_helm, changes), key=lambda each: each.revision):
         if record := record_of(change):
             writes.setdefault((change.user, change.program, record.release), []).append(change)
     commands = (each for (_, _, release), own in writes.items() for each in _split(release, own))
@@ -114,7 +114,7 @@ def _split(release: Release, writes: Sequence[Change]) -> list[Command]:
         verb = _verb_of(write)
         if last is not None and _rolls_back(last, write, verb):
             last.has_rolled_back = True
-        elif last is None or not _continues(last, write, verb):
+        elif last is None or not _continues_command(last, write, verb):
             if not verb:  # Another program has edited a record, or the command began before these writes.
                 continue
             last = Command(release, verb, write)
@@ -162,7 +162,7 @@ def _rolls_back(command: Command, write: Change, verb: str) -> bool:
     return (command.verb, verb) == ("install", "uninstall") and not command.has_ended and pause < _TIMEOUT_MAX
 
 
-def _continues(command: Command, write: Change, verb: str) -> bool:
+def _continues_command(command: Command, write: Change, verb: str) -> bool:
     pause = write.time - command.writes[-1].time
     is_uninstalling = command.verb == "uninstall" or (command.verb == "install" and command.has_rolled_back)
     if write.operation == "create" or write.time - command.first.time > DURATION_MAX:
@@ -181,7 +181,7 @@ def _has_ended(command: Command) -> bool:
 
 def candidates(commands: Sequence[Command], change: Change) -> list[Command]:
     """The commands that may have made a change, the likeliest first. commands: oldest first."""
-    if not may_be_helms(change):
+    if not may_be_by_helm(change):
         return []
     sender = (change.user, change.program)
     near = [each for each in commands if (each.first.user, each.first.program) == sender]
@@ -196,8 +196,8 @@ def candidates(commands: Sequence[Command], change: Change) -> list[Command]:
         return own[-1:]
     # The remaining changes are hooks, CRDs, the namespace, and Secrets whose annotations are hidden.
     possible = [each for each in near if _may_write(each, commands, change)]
-    best = max((_likeness(each, change) for each in possible), default=None)
-    alike = (each for each in possible if _likeness(each, change) == best)
+    best = max((_release_match_score(each, change) for each in possible), default=None)
+    alike = (each for each in possible if _release_match_score(each, change) == best)
     return sorted(alike, key=lambda each: _steps_from_record(each, change))
 
 
@@ -229,7 +229,7 @@ def _may_write(command: Command, commands: Sequence[Command], change: Change) ->
     return not command.has_ended or (is_cleanup and command.distance(change) < _STEP)
 
 
-def _likeness(command: Command, change: Change) -> tuple[bool, ...]:
+def _release_match_score(command: Command, change: Change) -> tuple[bool, ...]:
     """How much a changed object looks like a part of the command's release.
 
     Charts usually put the name of the release into a label, and into the names of their objects.

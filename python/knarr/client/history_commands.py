@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from typing import Unpack
 
 from knarr.client.errors import Forbidden
-from knarr.client.helm_commands import DURATION_MAX, Command, candidates, find_commands, first_revisions, may_be_helms
+from knarr.client.helm_commands import DURATION_MAX, Command, candidates, find_commands, first_revisions, may_be_by_helm
 from knarr.client.history import Change, Entry, Filters, History, group_entries, read_changes, read_history
 from knarr.client.protocol import Client
 from knarr.conventions.helm import RECORD_PLURALS, RECORD_SELECTOR
@@ -41,7 +41,7 @@ async def read_commands(client: Client, *, limit: int | None = None, **filters: 
         size *= 2
     kept = history.entries[:limit]
     if history.more:  # A command may have begun before the oldest entry that was read.
-        kept = tuple([await _completed(client, each, filters) for each in kept])
+        kept = tuple([await _read_whole_entry(client, each, filters) for each in kept])
     return replace(history, entries=kept, more=history.more or len(kept) < len(history.entries))
 
 
@@ -51,7 +51,7 @@ async def join_commands(client: Client, history: History) -> History:
     commands, is_stale = await _commands_near(client, changes)
     if not commands:
         return history
-    return replace(history, entries=_regrouped(changes, commands), stale=history.stale or is_stale)
+    return replace(history, entries=_group_by_command(changes, commands), stale=history.stale or is_stale)
 
 
 def _changes_of(history: History) -> list[Change]:
@@ -63,7 +63,7 @@ def _changes_of(history: History) -> list[Change]:
 async def _commands_near(client: Client, changes: Iterable[Change]) -> tuple[list[Command], bool]:
     """The commands that may have made these changes, and whether the history is stale. Their records are read without
     the user's filters, so that a command has the same id in every view."""
-    suspects = list(filter(may_be_helms, changes))
+    suspects = list(filter(may_be_by_helm, changes))
     records: list[Change] = []
     is_stale = False
     for user in {each.user for each in suspects}:
@@ -78,7 +78,7 @@ async def _commands_near(client: Client, changes: Iterable[Change]) -> tuple[lis
     return find_commands(records), is_stale
 
 
-def _regrouped(changes: Sequence[Change], commands: Sequence[Command]) -> tuple[Entry, ...]:
+def _group_by_command(changes: Sequence[Change], commands: Sequence[Command]) -> tuple[Entry, ...]:
     """Group the changes into entries by command. changes: newest first."""
     makers = {each.revision: found for each in changes if (found := candidates(commands, each))}
     disputed = [each for each in reversed(changes) if len(makers.get(each.revision, ())) > 1]
@@ -109,7 +109,7 @@ def _regrouped(changes: Sequence[Change], commands: Sequence[Command]) -> tuple[
     return tuple(entries)
 
 
-async def _completed(client: Client, entry: Entry, filters: Filters) -> Entry:
+async def _read_whole_entry(client: Client, entry: Entry, filters: Filters) -> Entry:
     if not isinstance(entry, HelmEntry):
         return entry
     return next(iter((await _read_command(client, entry.helm, filters)).entries), entry)

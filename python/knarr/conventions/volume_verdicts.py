@@ -94,12 +94,17 @@ def judge_claim(claim: ObjectRef, volume: Object | None, facts: VolumeFacts, now
     """The verdict on a claim, which need not exist. volume: its PersistentVolume, or None if it has none."""
     found: list[tuple[State, Finding | None]] = []
     if volume is not None and facts.knows_nodes:
-        found.append(("stranded", _node_missing(claim, volume, facts) or _node_not_ready(claim, volume, facts, now)))
+        found.append(
+            (
+                "stranded",
+                _missing_node_finding(claim, volume, facts) or _unready_node_finding(claim, volume, facts, now),
+            )
+        )
         if is_local_path(volume):
-            found.append(("missing", _missing_directory(claim, volume, facts, now)))
+            found.append(("missing", _missing_directory_finding(claim, volume, facts, now)))
             is_available = not any(finding for _, finding in found)
-            found.append(("diverged", _diverged(claim, volume, facts, is_available)))
-    found.append(("restore-failed", _restore_failed(claim, volume, facts, now)))
+            found.append(("diverged", _divergence_finding(claim, volume, facts, is_available)))
+    found.append(("restore-failed", _failed_restore_finding(claim, volume, facts, now)))
     states = (state for state, finding in found if finding and finding.severity != "warning")
     return ClaimVerdict(next(states, "present"), tuple(finding for _, finding in found if finding))
 
@@ -137,7 +142,7 @@ def _volume_ref(volume: Object) -> ObjectRef:
     return ObjectRef("v1", "PersistentVolume", "", name_of(volume))
 
 
-def _node_missing(claim: ObjectRef, volume: Object, facts: VolumeFacts) -> Finding | None:
+def _missing_node_finding(claim: ObjectRef, volume: Object, facts: VolumeFacts) -> Finding | None:
     def missing_nodes(term: Object) -> str:
         for each in _node_name_requirements(volume, term):
             if not any((each["key"], value) in facts.labels for value in each["values"]):
@@ -161,7 +166,7 @@ def _node_missing(claim: ObjectRef, volume: Object, facts: VolumeFacts) -> Findi
     return NODE_MISSING.finding(_volume_ref(volume), text, hint, evidence=evidence, fields=fields)
 
 
-def _node_not_ready(claim: ObjectRef, volume: Object, facts: VolumeFacts, now: float) -> Finding | None:
+def _unready_node_finding(claim: ObjectRef, volume: Object, facts: VolumeFacts, now: float) -> Finding | None:
     node = facts.nodes.get(host_of(volume)) if is_local_path(volume) else None
     if node is None or (ready := condition(node, "Ready")).get("status") == "True":
         return None
@@ -175,7 +180,7 @@ def _node_not_ready(claim: ObjectRef, volume: Object, facts: VolumeFacts, now: f
     return NODE_NOT_READY.finding(_volume_ref(volume), text, hint, age_seconds=now - since, fields=fields)
 
 
-def _missing_directory(claim: ObjectRef, volume: Object, facts: VolumeFacts, now: float) -> Finding | None:
+def _missing_directory_finding(claim: ObjectRef, volume: Object, facts: VolumeFacts, now: float) -> Finding | None:
     host = host_of(volume)
     name = name_of(volume)
     if (node := facts.nodes.get(host)) is None:
@@ -227,7 +232,7 @@ def _missing_hint(claim: ObjectRef, report: DirectoryReport) -> str:
     )
 
 
-def _diverged(claim: ObjectRef, volume: Object, facts: VolumeFacts, is_available: bool) -> Finding | None:
+def _divergence_finding(claim: ObjectRef, volume: Object, facts: VolumeFacts, is_available: bool) -> Finding | None:
     """The findings about old copies of a claim's data that were written later.
 
     is_available: whether the claim's own directory can be used.
@@ -258,7 +263,7 @@ def _diverged(claim: ObjectRef, volume: Object, facts: VolumeFacts, is_available
     return DIVERGED.finding(claim, text, hint, evidence=evidence, fields={"volume": name, "node": newest.node})
 
 
-def _restore_failed(claim: ObjectRef, volume: Object | None, facts: VolumeFacts, now: float) -> Finding | None:
+def _failed_restore_finding(claim: ObjectRef, volume: Object | None, facts: VolumeFacts, now: float) -> Finding | None:
     fault, task = RESTORE_FAILED, facts.failed_restores.get(_full_name(claim))
     if task is None and volume is None:
         fault, task = RESTORE_REFUSED, facts.refused_restores.get(_full_name(claim))

@@ -44,10 +44,10 @@ def resources_card(node: Object, related: Object) -> Object:
         allocatable = resource_amount(at(node, "status", "allocatable"), name)
         requested = value("unknown", tone="warning")
         if requests is not None:
-            requested = _share(name, resource_amount(requests, name), allocatable)
+            requested = _amount_with_percent(name, resource_amount(requests, name), allocatable)
         used = None
         if at(related, "usage", name):
-            used = _share(name, resource_amount(related["usage"], name), allocatable)
+            used = _amount_with_percent(name, resource_amount(related["usage"], name), allocatable)
         return name, requested, used, _format(name, allocatable), _format(name, resource_amount(capacity, name))
 
     names = {name for amounts in (capacity, requests or {}) for name in amounts if resource_amount(amounts, name)}
@@ -58,7 +58,7 @@ def resources_card(node: Object, related: Object) -> Object:
     return card
 
 
-def _share(name: str, amount: Fraction, allocatable: Fraction) -> Object:
+def _amount_with_percent(name: str, amount: Fraction, allocatable: Fraction) -> Object:
     if not allocatable:
         return value(_format(name, amount))
     percent = round(100 * amount / allocatable)

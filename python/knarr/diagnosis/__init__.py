@@ -7,8 +7,9 @@ Start reading at run.py, which has the check of each kind. A check gets an `Inqu
 returns a `Verdict`. reader.py sends their requests, and report.py has the result. Afterwards, last_edit.py looks in the
 history for the edit before each fault.
 
-Anybody can write its input. So `Inquiry.check` turns an exception into a finding about that object. No check may
-compare all pairs of two lists: it uses an index (`Inquiry.once`, labels.py), or pays for the pairs first (budget.py).
+Anybody can write the objects that a diagnosis reads. So `Inquiry.check` turns an exception into a finding about that
+object. No check may compare all pairs of two lists: it uses an index (`Inquiry.once`, labels.py), or pays for the pairs
+first (budget.py).
 """
 
 from typing import TYPE_CHECKING

@@ -1,6 +1,6 @@
 """The backups of knarr's local volumes: their age as notes, and failing or overdue backups as causes.
 
-This runs after the checks, and only for the subject itself, because a backup never explains another fault.
+Backups are examined after the checks, and only for the subject itself, because a backup never explains another fault.
 """
 
 from __future__ import annotations

@@ -59,7 +59,7 @@ async def service_policy_causes(inquiry: Inquiry, service: Object) -> list[Cause
             continue
         if mistake := next(_port_mistakes(table, row, used), None):
             causes[backend] = _mismatch_cause(inquiry, row, mistake)
-        elif not (end := _policy_end(row)):
+        elif not (end := _policy_obstacle(row)):
             continue
         elif row.key.kind == "service" and (user := users.get(backend.port) or (None if working else users.get(0))):
             causes[backend] = _blocked_cause(inquiry, "error", row, end, user)
@@ -85,7 +85,7 @@ async def route_policy_causes(inquiry: Inquiry, route: Object) -> list[Cause]:
         return []
     causes: dict[tuple[Backend, ...], Cause] = {}  # The first URL represents all URLs with the same backends.
     for row in table.rows_of(route):
-        if not (end := _policy_end(row)) or row.backends in causes:
+        if not (end := _policy_obstacle(row)) or row.backends in causes:
             continue
         if _is_service_port_mistake(row, end, set()):
             causes[row.backends] = _mismatch_cause(inquiry, row, end)
@@ -94,7 +94,7 @@ async def route_policy_causes(inquiry: Inquiry, route: Object) -> list[Cause]:
     return list(causes.values())
 
 
-def _policy_end(row: Entrance) -> Obstacle | None:
+def _policy_obstacle(row: Entrance) -> Obstacle | None:
     return row.way.end if row.way.end and row.way.end.link == "policy" else None
 
 
@@ -103,7 +103,7 @@ def _port_mistakes(table: Entrances, row: Entrance, used: set[int]) -> Iterator[
 
     used: the ports of the pods that the Service leads to.
     """
-    ends = [_policy_end(row)]
+    ends = [_policy_obstacle(row)]
     if row.key.kind == "service" and isinstance(port := row.backends[0].port, int):
         ends += (table.policies.misled_client(each, port) for each in row.way.targets)
     return (each for each in ends if each and _is_service_port_mistake(row, each, used))
@@ -130,14 +130,15 @@ def _policies_of(end: Obstacle) -> tuple[str, list[str]]:
     return end.fields["namespace"], end.fields["policies"].split(",")
 
 
-def _services_of(row: Entrance) -> str:
+def _format_service_names(row: Entrance) -> str:
     return format_names(dict.fromkeys(each.name for each in row.backends))
 
 
 def _mismatch_cause(inquiry: Inquiry, row: Entrance, end: Obstacle) -> Cause:
     namespace, (name, *_) = _policies_of(end)
     wrong, right = end.fields["servicePort"], end.fields["port"]
-    text = f"NetworkPolicy {name} allows port {wrong} of Service {_services_of(row)} instead of its pods' port {right}"
+    services = _format_service_names(row)
+    text = f"NetworkPolicy {name} allows port {wrong} of Service {services} instead of its pods' port {right}"
     evidence = f"policies see only the pod's port, so {end.fields.get('client', 'no client')} "
     evidence += "does not reach" if "client" in end.fields else "reaches"
     edit = command("knarr edit networkpolicy/{} -n {}", name, namespace)

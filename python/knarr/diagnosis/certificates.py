@@ -66,7 +66,7 @@ async def name_causes(inquiry: Inquiry, route: Object, hosts: Iterable[str], nam
     A controller may choose among the certificates of all Ingresses. A wildcard host is not checked, because its real
     names are unknown.
     """
-    names = await inquiry.once(_hosts_in, namespace, name)
+    names = await inquiry.once(_certificate_hosts, namespace, name)
     lacking = [each for each in hosts if "*" not in each and not is_covered(each, names)]
     if not names or not lacking:
         return []
@@ -85,7 +85,7 @@ async def name_causes(inquiry: Inquiry, route: Object, hosts: Iterable[str], nam
     return [inquiry.cause(severity, "CertificateNameMismatch", text, where, evidence, hint=hint)]
 
 
-async def _hosts_in(inquiry: Inquiry, namespace: str, name: str) -> frozenset[str]:
+async def _certificate_hosts(inquiry: Inquiry, namespace: str, name: str) -> frozenset[str]:
     secret = await inquiry.reader.get(SECRETS, name, namespace, optional=True, likely=_TLS_SECRETS)
     parsed = _parse(secret["certificates"][:1]) if secret else []
     return parsed[0].hosts if parsed else frozenset()
@@ -95,10 +95,10 @@ async def _hosts_of_all_ingresses(inquiry: Inquiry) -> set[str] | None:
     if (ingresses := await inquiry.reader.objects_if_allowed(INGRESSES)) is None:
         return None
     secrets = [(namespace_of(each), name) for each in ingresses for name in secrets_of(each)]
-    return {host for each in secrets for host in await inquiry.once(_hosts_in, *each)}
+    return {host for each in secrets for host in await inquiry.once(_certificate_hosts, *each)}
 
 
-def unless_renewal_fails(
+def merge_with_renewal_failure(
     dates: Mapping[str, list[Cause]], faults: Iterable[Fault], reported: list[Cause]
 ) -> list[Cause]:
     """The causes in `dates`, which maps each Secret to its causes.

@@ -16,7 +16,7 @@ from knarr.client.resources import SECRETS
 from knarr.codec import json_dumps
 from knarr.conventions.faults import MAY_BE_BOOTING, Severity
 from knarr.conventions.pod_causes import PodCause, cause_in
-from knarr.diagnosis import crash_slips, mounts, references
+from knarr.diagnosis import compose_habits, mounts, references
 from knarr.diagnosis.inquiry import REACTION_SECONDS, START_SECONDS, Cause, Inquiry
 from knarr.diagnosis.mount_causes import hidden_file_hint, relative_path_cause
 from knarr.diagnosis.pod_index import PodIndex, has_restarted_recently, is_crash_loop, probed_port
@@ -202,7 +202,7 @@ async def _termination_cause(container: Container, ended: Object, severity: Seve
     if reason in ("StartError", "ContainerCannotRun"):
         if mount_cause := await _mount_cause(container, severity, ended.get("message") or ""):
             return mount_cause
-        hint = crash_slips.start_hint(container.spec, ended.get("message") or "")
+        hint = compose_habits.start_hint(container.spec, ended.get("message") or "")
         evidence = f"the runtime of pod {name_of(container.pod)} reports: {ended.get('message') or reason}"
         return await container.cause(severity, "CannotStart", f"{container} cannot start", evidence, hint=hint)
     if reason == "OOMKilled":
@@ -226,19 +226,19 @@ async def _termination_cause(container: Container, ended: Object, severity: Seve
         cause = await container.cause(severity, "ContainerExited", text, history, message, hint=hint)
     await container.add_log(cause, previous=previous)
     if cause.is_new and cause.reason == "ContainerExited":
-        await _explain_slip(container, cause)
+        await _explain_compose_habit(container, cause)
         _explain_hidden_argument(container, cause)
     return cause
 
 
-async def _explain_slip(container: Container, cause: Cause) -> bool:
-    """Explain a failure by a habit from Compose. Returns whether the cause is now certain."""
-    slip = await crash_slips.explain_exit(container.inquiry, container.pod, container.spec, cause.logs)
-    if slip is None:
+async def _explain_compose_habit(container: Container, cause: Cause) -> bool:
+    """Explain a failure by a setting that works only in Compose. Returns whether the cause is now certain."""
+    explanation = await compose_habits.explain_exit(container.inquiry, container.pod, container.spec, cause.logs)
+    if explanation is None:
         return False
-    cause.evidence.append(slip.evidence)
-    cause.hint = slip.hint if slip.is_certain else f"{slip.hint}. Otherwise, {cause.hint}"
-    return slip.is_certain
+    cause.evidence.append(explanation.evidence)
+    cause.hint = explanation.hint if explanation.is_certain else f"{explanation.hint}. Otherwise, {cause.hint}"
+    return explanation.is_certain
 
 
 def _explain_hidden_argument(container: Container, cause: Cause) -> None:
@@ -264,8 +264,8 @@ async def _out_of_memory_cause(container: Container, severity: Severity, history
 
 
 async def _stopped_by_node_cause(container: Container, ended: Object, severity: Severity, history: str) -> Cause | None:
-    """Detect that the node stopped the container. Only Events distinguish this from a crash. Nodes drop most repeated
-    Events, so an earlier one also counts if the exit code matches."""
+    """Detect that the node stopped the container. Only Events distinguish a stop from a crash. Nodes drop most
+    repeated Events, so an earlier one also counts if the exit code matches."""
     can_fail = any(field in container.spec for field in ("livenessProbe", "startupProbe", "lifecycle"))
     if not can_fail and ended["exitCode"] not in _STOPPED_CODES:
         return None
@@ -281,7 +281,7 @@ async def _stopped_by_node_cause(container: Container, ended: Object, severity: 
             text = f"{container} was stopped after its {probe} probe failed"
             hint = "correct the probe or the application; if it starts slowly, "
             hint += "add a startupProbe" if probe == "liveness" else "raise failureThreshold"
-            hint = crash_slips.probe_hint(container.spec.get(f"{probe}Probe") or {}) or hint
+            hint = compose_habits.probe_hint(container.spec.get(f"{probe}Probe") or {}) or hint
             evidence = _probe_evidence(container, probe, events)
             return await container.cause(severity, "ProbeFailed", text, *evidence, history, hint=hint)
     started, finished = seconds_or_zero(ended.get("startedAt")), seconds_or_zero(ended.get("finishedAt"))
@@ -324,7 +324,7 @@ async def _running_causes(container: Container, running: Object, last: Object | 
         severity = "progressing" if is_task else inquiry.severity(since, START_SECONDS)
         cause = await container.cause(severity, "Initializing", f"{container} has not finished", runs, hint=hint)
         await container.add_log(cause, previous=False)
-        is_explained = cause.is_new and await _explain_slip(container, cause)
+        is_explained = cause.is_new and await _explain_compose_habit(container, cause)
         if is_explained and inquiry.seconds_since(since) >= _HOPELESS_WAIT_SECONDS:
             cause.severity = "error"
         return [*causes, cause]
@@ -347,10 +347,10 @@ async def _running_causes(container: Container, running: Object, last: Object | 
         cause.fields = {MAY_BE_BOOTING: "true"} if may_be_booting and are_others_booting else {}
         await container.add_log(cause, previous=False)
         if cause.is_new:
-            await _explain_slip(container, cause)
+            await _explain_compose_habit(container, cause)
     if cause.is_new:
         cause.evidence[:0] = [*_probe_evidence(container, probe, await container.events()), runs]
-        cause.hint = crash_slips.probe_hint(settings) or cause.hint
+        cause.hint = compose_habits.probe_hint(settings) or cause.hint
         await _explain_closed_port(container, probe, cause)
     return [*causes, cause]
 

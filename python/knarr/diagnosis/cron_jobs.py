@@ -45,7 +45,7 @@ class _Run(NamedTuple):
 
 
 @dataclass(frozen=True, slots=True)
-class _Record:
+class _RunHistory:
     """What a CronJob and its Jobs show of its runs. Times are Unix seconds, and 0 means never."""
 
     item: Object
@@ -66,23 +66,23 @@ class _Record:
 async def check_cron_job(inquiry: Inquiry, item: Object) -> Verdict:
     jobs = await inquiry.reader.grouped(JOBS, namespace_of(item), controller_uid, uid_or_name(item))
     inquiry.covered.add(uid_or_name(item))
-    jobs = sorted(jobs or (), key=lambda job: (_created(job), name_of(job)))
-    record = _record_of(item, jobs)
+    jobs = sorted(jobs or (), key=lambda job: (_creation_time(job), name_of(job)))
+    record = _run_history(item, jobs)
     active = [job for job in jobs if not _is_finished(job)]
-    latest = [job for job in jobs if _is_finished(job) and _created(job) >= record.succeeded][-1:]
+    latest = [job for job in jobs if _is_finished(job) and _creation_time(job) >= record.succeeded][-1:]
     failures = await inquiry.causes_of(latest)
     known = {(each.reason, each.message) for each in failures}
-    # Starts and retries are the routine of a CronJob. If they last, the run hangs.
+    # Starts and retries are normal for a CronJob. If they take too long, the run counts as hung.
     current = [each for each in await inquiry.causes_of(active) if each.severity != "progressing"]
     current = [each for each in current if (each.reason, each.message) not in known]
     if item["spec"].get("suspend"):
         return Verdict("it is suspended", inquiry.softened([*failures, *current], "warning"), conclusive=False)
-    if failures and _created(latest[0]) < item["resumed"]:
+    if failures and _creation_time(latest[0]) < item["resumed"]:
         failures = inquiry.softened(failures, "warning")
     causes = await creation_causes(inquiry, item)
     if has_error(causes) or (has_error(failures) and _keeps_evidence(item, failures)):
         causes = [*failures, *current, *causes]
-    elif lapse := _lapse_cause(inquiry, record, failures, current):
+    elif lapse := _overdue_cause(inquiry, record, failures, current):
         return Verdict("its runs do not succeed", [lapse, *inquiry.softened(current, "warning"), *causes])
     else:
         causes = [*failures, *current, *causes]
@@ -100,7 +100,7 @@ async def check_cron_job(inquiry: Inquiry, item: Object) -> Verdict:
     return Verdict("it has not run yet", causes, conclusive=False)
 
 
-def _created(job: Object) -> float:
+def _creation_time(job: Object) -> float:
     return seconds_or_zero(job["metadata"]["creationTimestamp"])
 
 
@@ -108,7 +108,7 @@ def _is_finished(job: Object) -> bool:
     return bool(condition(job, "Complete", "True") or failure_condition(job))
 
 
-def _record_of(item: Object, jobs: list[Object]) -> _Record:
+def _run_history(item: Object, jobs: list[Object]) -> _RunHistory:
     status = item.get("status") or {}
     times = [
         (seconds_or_zero(at(job, "status", "startTime")), seconds_or_zero(at(job, "status", "completionTime")))
@@ -122,10 +122,10 @@ def _record_of(item: Object, jobs: list[Object]) -> _Record:
         # The controller appends the minute at which a Job is due. Other Jobs were created by hand.
         minute, job = name.removeprefix(f"{name_of(item)}-"), by_name.get(name)
         if minute.isdecimal() and not (job and _is_finished(job)):
-            active.append(_Run(name, int(minute) * 60, _created(job) if job else int(minute) * 60))
+            active.append(_Run(name, int(minute) * 60, _creation_time(job) if job else int(minute) * 60))
     if item["spec"].get("concurrencyPolicy") != "Forbid":  # An earlier run delays no later one.
         active = [each for each in active if each.started >= succeeded]
-    return _Record(
+    return _RunHistory(
         item=item,
         scheduled=seconds_or_zero(status.get("lastScheduleTime")),
         succeeded=succeeded,
@@ -141,7 +141,7 @@ def _keeps_evidence(item: Object, failures: list[Cause]) -> bool:
     return is_kept and all(each.object.kind != "Job" for each in failures)
 
 
-def _lapse_cause(inquiry: Inquiry, record: _Record, failures: list[Cause], current: list[Cause]) -> Cause | None:
+def _overdue_cause(inquiry: Inquiry, record: _RunHistory, failures: list[Cause], current: list[Cause]) -> Cause | None:
     """The one cause for all ways in which a success is overdue. `current` are the causes of the active Jobs."""
     item, now = record.item, inquiry.now
     last_run = record.scheduled if record.scheduled > item["scheduleWritten"] else 0
@@ -159,7 +159,7 @@ def _lapse_cause(inquiry: Inquiry, record: _Record, failures: list[Cause], curre
         return None
     text = f"{title(item)} {'no longer succeeds' if record.succeeded else 'has never succeeded'}"
     cause = inquiry.cause("error", "NoRecentSuccess", text, ref_of(item))
-    _add_count(inquiry, cause, record, runs)
+    _add_due_run_count(inquiry, cause, record, runs)
     if reasons := [each for each in (*current, *failures) if each.severity == "error"]:
         cause.evidence += [f"in its last run, {reasons[0].message}", *reasons[0].evidence]
         cause.hint = reasons[0].hint
@@ -179,11 +179,11 @@ def _never_scheduled_cause(inquiry: Inquiry, item: Object, evidence: str) -> Cau
     return inquiry.cause("error", "NeverScheduled", text, ref_of(item), evidence, hint=hint)
 
 
-def _has_ended_without_success(record: _Record, now: float) -> bool:
+def _has_ended_without_success(record: _RunHistory, now: float) -> bool:
     return bool(max(record.succeeded, record.item["resumed"]) < record.scheduled < now - _STATUS_DELAY_SECONDS)
 
 
-def _hung_run(record: _Record, runs: DueRuns, now: float) -> _Run | None:
+def _hung_run(record: _RunHistory, runs: DueRuns, now: float) -> _Run | None:
     if not record.active:
         return None
     run = record.active[0]
@@ -197,8 +197,8 @@ def _hung_run(record: _Record, runs: DueRuns, now: float) -> _Run | None:
     return run if now - run.started > max(limit, _HANG_SECONDS_MIN) else None
 
 
-def _add_count(inquiry: Inquiry, cause: Cause, record: _Record, runs: DueRuns) -> None:
-    since = record.succeeded or _created(record.item)
+def _add_due_run_count(inquiry: Inquiry, cause: Cause, record: _RunHistory, runs: DueRuns) -> None:
+    since = record.succeeded or _creation_time(record.item)
     count = runs.count_between(since, inquiry.now)
     due = format_count(count, "run")
     if count == COUNTED_MAX:
@@ -209,7 +209,7 @@ def _add_count(inquiry: Inquiry, cause: Cause, record: _Record, runs: DueRuns) -
     cause.fields = {"runsDue": str(count)}
 
 
-def _explain_hang(inquiry: Inquiry, cause: Cause, record: _Record, run: _Run) -> None:
+def _explain_hang(inquiry: Inquiry, cause: Cause, record: _RunHistory, run: _Run) -> None:
     usual = "" if record.usual_seconds is None else f"; earlier runs took up to {duration(record.usual_seconds)}"
     cause.evidence.append(f"Job {run.name} has been active for {duration(inquiry.now - run.started)}{usual}")
     target = run.name, namespace_of(record.item)
@@ -218,7 +218,7 @@ def _explain_hang(inquiry: Inquiry, cause: Cause, record: _Record, run: _Run) ->
     cause.hint += ". With activeDeadlineSeconds, such runs end by themselves"
 
 
-def _explain_absence(cause: Cause, record: _Record, has_vanished: bool) -> None:
+def _explain_absence(cause: Cause, record: _RunHistory, has_vanished: bool) -> None:
     spec = record.item["spec"]
     if record.active:
         name = record.active[0].name
@@ -236,7 +236,7 @@ def _explain_absence(cause: Cause, record: _Record, has_vanished: bool) -> None:
         cause.hint += "check that the controllers run"
 
 
-async def _skipped_run_causes(inquiry: Inquiry, record: _Record) -> list[Cause]:
+async def _skipped_run_causes(inquiry: Inquiry, record: _RunHistory) -> list[Cause]:
     item = record.item
     for event in await inquiry.reader.events(item):
         if event.time <= record.scheduled:

@@ -29,7 +29,7 @@ from knarr.kits.objects import Object, at
 from knarr.kits.text.wording import format_names
 
 #: System directories. Every host has its own, and a pod wants those of whichever host it runs on.
-_OF_EACH_HOST: Final = re.compile(
+_SYSTEM_DIRECTORY: Final = re.compile(
     r"/|/(boot|dev|etc|lib|lib64|proc|run|sys|tmp|usr|var/(log|run|lib/(containerd|docker|kubelet)))(/.*)?"
 )
 
@@ -78,12 +78,16 @@ def data_losses(
         added.setdefault(ref.namespace, []).append(ref)
     losses: dict[tuple[ObjectRef, str], DataLoss] = {}
     for path, former in old.table.items():
-        if not former.is_lasting or former.claim_state == "unbound" or _is_of_each_host(former):
+        if not former.is_lasting or former.claim_state == "unbound" or _is_system_directory(former):
             continue
         ref = path.workload
-        text = _loss_in(ref, path, former, old, new) if ref in new.items else ""
+        text = _describe_workload_loss(ref, path, former, old, new) if ref in new.items else ""
         heirs = (takeovers or {}).get(ref, ()) if ref in new.items else added.get(ref.namespace, ())
-        texts = [_loss_in(each, path, former, old, new) for each in heirs if _is_heir(each, path, former, old, new)]
+        texts = [
+            _describe_workload_loss(each, path, former, old, new)
+            for each in heirs
+            if _is_renamed_workload(each, path, former, old, new)
+        ]
         if text := text or (texts[0] if texts and all(texts) else ""):
             losses.setdefault(
                 (ref, path.path), DataLoss(path, former, text, not _may_be_same(former, new.table.get(path)))
@@ -93,11 +97,11 @@ def data_losses(
 
 def is_bound_to_host(row: DataRow) -> bool:
     """Whether the row is a directory whose data a pod would miss on another node."""
-    return row.source == "host" and not _is_of_each_host(row)
+    return row.source == "host" and not _is_system_directory(row)
 
 
-def _is_of_each_host(row: DataRow) -> bool:
-    return row.source == "host" and _OF_EACH_HOST.fullmatch(row.directory) is not None
+def _is_system_directory(row: DataRow) -> bool:
+    return row.source == "host" and _SYSTEM_DIRECTORY.fullmatch(row.directory) is not None
 
 
 def _is_running_workload(item: Object) -> bool:
@@ -114,7 +118,7 @@ def _repository(image: str) -> str:
     return re.sub(r"(:[^/:@]+)?(@.*)?$", "", image)
 
 
-def _is_heir(ref: ObjectRef, path: DataPath, former: DataRow, old: _Workloads, new: _Workloads) -> bool:
+def _is_renamed_workload(ref: ObjectRef, path: DataPath, former: DataRow, old: _Workloads, new: _Workloads) -> bool:
     """Whether a new workload looks like the earlier workload under another name."""
     repository = _repository(old.containers[path.workload][path.container].image)
     return any(
@@ -123,7 +127,7 @@ def _is_heir(ref: ObjectRef, path: DataPath, former: DataRow, old: _Workloads, n
     )
 
 
-def _loss_in(ref: ObjectRef, path: DataPath, former: DataRow, old: _Workloads, new: _Workloads) -> str:
+def _describe_workload_loss(ref: ObjectRef, path: DataPath, former: DataRow, old: _Workloads, new: _Workloads) -> str:
     """A sentence about the data at an earlier path that the workload `ref` has lost, or ""."""
     containers, earlier = new.containers[ref], old.containers[path.workload]
     ordinal = path.ordinal
@@ -141,13 +145,13 @@ def _loss_in(ref: ObjectRef, path: DataPath, former: DataRow, old: _Workloads, n
     role = "gets its requests" if path.workload in new.items else "takes its place"
     subject = "it" if ref == path.workload else f"{ref.kind} {ref.name} {role}, but"
     texts = [
-        _loss_at(path, former, earlier[path.container], each, ordinal, may_move=ref.kind == "DaemonSet")
+        _describe_container_loss(path, former, earlier[path.container], each, ordinal, may_move=ref.kind == "DaemonSet")
         for each in candidates or containers.values()
     ]
     return f"{subject} {texts[-1]}" if texts and all(texts) else ""
 
 
-def _loss_at(
+def _describe_container_loss(
     path: DataPath, former: DataRow, earlier: _Container, container: _Container, ordinal: int | None, *, may_move: bool
 ) -> str:
     what = f"{_describe(former)} at {path.path}"
@@ -165,12 +169,14 @@ def _loss_at(
     if former.source == "host" and left and entered and not may_move:
         return f"moves to {format_names(sorted(entered))}, while {what} stays on {format_names(sorted(left))}"
     for inner in sorted(container.mounts.keys() - earlier.mounts.keys()):
-        if _covers(container, ordinal, inner, path.path, former):
+        if _inner_mount_hides_data(container, ordinal, inner, path.path, former):
             return f"gets a new mount at {inner}, which covers that part of {what}"
     return ""
 
 
-def _covers(container: _Container, ordinal: int | None, inner: str, outer: str, former: DataRow) -> bool:
+def _inner_mount_hides_data(
+    container: _Container, ordinal: int | None, inner: str, outer: str, former: DataRow
+) -> bool:
     if not inner.startswith(outer.rstrip("/") + "/"):
         return False
     part = posixpath.relpath(inner, outer)

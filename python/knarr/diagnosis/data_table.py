@@ -51,7 +51,7 @@ class DataPath(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DataRow:
-    """Where a path leads. What is unknown or does not apply is empty."""
+    """The storage behind a path. A field is empty if it is unknown or does not apply."""
 
     source: Source
     directory: str = ""  # the path on the host, or the subPath in a volume
@@ -62,7 +62,7 @@ class DataRow:
     volume: str = ""  # the name of the PersistentVolume
     identity: str = ""  # The identity of the volume's data. Unlike a claim's name, it is never given to other data.
     nodes: frozenset[str] = frozenset()  # the host name of a local volume, or the nodes of the pods
-    pod_uids: frozenset[str] = frozenset()  # the uids of the pods that the data goes with
+    pod_uids: frozenset[str] = frozenset()  # the uids of the pods whose deletion deletes the data
     backup: BackupResult = _NO_BACKUP  # the newest backup
     bin_entry: str = ""  # ID@NODE
 
@@ -223,35 +223,35 @@ def _rows(
             if mount["name"] in templates:
                 for ordinal in ordinals_of(workload):
                     own = index.row_of_claim(ref.namespace, f"{mount['name']}-{ref.name}-{ordinal}")
-                    own = replace(own, directory=_joined(part), is_from_template=True, is_read_only=is_read_only)
+                    own = replace(own, directory=_join_path(part), is_from_template=True, is_read_only=is_read_only)
                     yield DataPath(ref, ordinal, container["name"], path), own
             elif row := _volume_row(volume, part, ref.namespace, index, of_pods):
                 yield DataPath(ref, None, container["name"], path), replace(row, is_read_only=is_read_only)
-        for path in map(_joined, image_volumes.get(container.get("image", ""), ())):
+        for path in map(_join_path, image_volumes.get(container.get("image", ""), ())):
             if path not in mounts:  # The runtime covers the path with a new directory, even inside a mounted volume.
                 yield DataPath(ref, None, container["name"], path), replace(of_pods, source="image")
 
 
 def mounts_of(container: Object) -> dict[str, Object]:
     """The mounts and block devices, by their paths."""
-    mounts = {_joined("/", each["mountPath"]): each for each in container.get("volumeMounts") or ()}
-    return mounts | {_joined("/", each["devicePath"]): each for each in container.get("volumeDevices") or ()}
+    mounts = {_join_path("/", each["mountPath"]): each for each in container.get("volumeMounts") or ()}
+    return mounts | {_join_path("/", each["devicePath"]): each for each in container.get("volumeDevices") or ()}
 
 
 def _volume_row(volume: Object, part: str, namespace: str, index: _Index, of_pods: DataRow) -> DataRow | None:
     """The row of a volume; None for a volume without data of its own, such as a ConfigMap or a socket."""
     if claim := at(volume, "persistentVolumeClaim", "claimName"):
-        return replace(index.row_of_claim(namespace, claim), directory=_joined(part))
+        return replace(index.row_of_claim(namespace, claim), directory=_join_path(part))
     if (directory := at(volume, "hostPath", "path")) and at(volume, "hostPath", "type") not in _SPECIAL_FILES:
-        return DataRow(source="host", directory=_joined(directory, part), nodes=of_pods.nodes)
+        return DataRow(source="host", directory=_join_path(directory, part), nodes=of_pods.nodes)
     if "emptyDir" in volume:
-        return replace(of_pods, directory=_joined(part))
+        return replace(of_pods, directory=_join_path(part))
     if "ephemeral" in volume:
-        return replace(of_pods, source="ephemeral", directory=_joined(part))
+        return replace(of_pods, source="ephemeral", directory=_join_path(part))
     return None
 
 
-def _joined(*parts: str) -> str:
+def _join_path(*parts: str) -> str:
     """A path in its shortest form; "" for the top of a volume."""
     path = posixpath.normpath(posixpath.join(*parts))
     return "" if path == "." else path

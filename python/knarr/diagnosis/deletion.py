@@ -95,7 +95,7 @@ async def check_namespace(inquiry: Inquiry, namespace: Object) -> Verdict:
         hint = "remove what remains" if any(evidence) else "check that the namespace controller runs"
         hint *= severity != "progressing"
         causes.append(inquiry.cause(severity, "NamespaceTerminating", text, ref_of(namespace), *evidence, hint=hint))
-    # These come before any hint that ends a pod.
+    # These causes come before any hint that ends a pod.
     causes = [*await deleted_claims.causes_in_namespace(inquiry, namespace), *causes]
     return Verdict(f"it was deleted {inquiry.age(deleted)} ago, and still exists", causes)
 

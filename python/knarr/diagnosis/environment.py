@@ -51,7 +51,7 @@ class Address(NamedTuple):
         return {self.port} if self.port else set(_DATABASE_PORTS.values())
 
 
-class Unfilled(NamedTuple):
+class UnexpandedVariable(NamedTuple):
     """An unexpanded reference to another variable. The name is left out, because it may be a password."""
 
     container: str
@@ -59,11 +59,11 @@ class Unfilled(NamedTuple):
     kind: Literal["shell", "path", "later", "undefined"]  # The last two have the right form, `$(NAME)`.
 
 
-def read_environment(spec: Object, containers: Iterable[Object]) -> Iterator[Address | Unfilled]:
+def read_environment(spec: Object, containers: Iterable[Object]) -> Iterator[Address | UnexpandedVariable]:
     for container in containers:
         if container.get("env"):
             yield from (each for each in addresses(container) if not has_own_lookup(spec, each.host))
-            yield from _unfilled(container)
+            yield from _unexpanded_variables(container)
 
 
 def has_own_lookup(spec: Object, host: str) -> bool:
@@ -104,7 +104,7 @@ def _database_variable(name: str) -> re.Match[str] | None:
     return _DATABASE_HOST.fullmatch(name) if len(name) < _VALUE_LENGTH_MAX else None
 
 
-def _unfilled(container: Object) -> Iterator[Unfilled]:
+def _unexpanded_variables(container: Object) -> Iterator[UnexpandedVariable]:
     values = _values(container)
     if not any("$" in each for each in values.values()) or any(map(_EVALUATES.search, command_words(container))):
         return
@@ -114,16 +114,16 @@ def _unfilled(container: Object) -> Iterator[Unfilled]:
         later.remove(name)
         is_template = _TEMPLATE.search(name)
         if name.endswith("PATH") and _EXTENDS_PATH.search(value):
-            yield Unfilled(container["name"], name, "path")
+            yield UnexpandedVariable(container["name"], name, "path")
         elif shell_variable(value) and not is_template:
-            yield Unfilled(container["name"], name, "shell")
+            yield UnexpandedVariable(container["name"], name, "shell")
         if container.get("envFrom"):  # `envFrom` may define any variable.
             continue
         used = re.findall(r"(?<!\$)\$\((\w+)\)", value)
         if later.intersection(used):
-            yield Unfilled(container["name"], name, "later")
+            yield UnexpandedVariable(container["name"], name, "later")
         elif not is_template and any(_is_undefined(each, name, names) for each in used):
-            yield Unfilled(container["name"], name, "undefined")
+            yield UnexpandedVariable(container["name"], name, "undefined")
 
 
 def _is_undefined(used: str, user: str, names: list[str]) -> bool:

@@ -8,7 +8,7 @@ from typing import Final, NamedTuple
 from knarr.client.protocol import Object
 from knarr.client.resources import DEPLOYMENTS, SERVICES, STATEFUL_SETS
 from knarr.conventions.faults import ref_of
-from knarr.diagnosis.environment import DOCKER_HOST, LOOPBACK_HOSTS, Address, Unfilled
+from knarr.diagnosis.environment import DOCKER_HOST, LOOPBACK_HOSTS, Address, UnexpandedVariable
 from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry
 from knarr.diagnosis.object_refs import ref_to
 from knarr.diagnosis.pod_index import Pod
@@ -24,7 +24,7 @@ NO_SERVICE_HINT: Final = (
 DOCKER_HOST_EVIDENCE: Final = f"only Docker defines the name {DOCKER_HOST}"
 DOCKER_HOST_HINT: Final = "use the host's address; a variable gets that of its node from the fieldRef status.hostIP"
 _PORTS_MAX: Final = 100  # the most ports per Service
-#: The evidence and the hint for each kind of `Unfilled`.
+#: The evidence and the hint for each kind of `UnexpandedVariable`.
 _UNFILLED: Final = {
     "shell": (
         "it has the form $NAME or ${NAME}; unlike Compose, nothing takes values from your shell or from .env",
@@ -58,14 +58,14 @@ async def _causes_of_pod(inquiry: Inquiry, pod: Pod) -> list[Cause]:
     causes = []
     warning: _Warning | None
     for entry in pod.environment:
-        if isinstance(entry, Unfilled):
+        if isinstance(entry, UnexpandedVariable):
             warning = _Warning("UnfilledVariable", "has a reference that is not filled in", *_UNFILLED[entry.kind])
         elif entry.host == DOCKER_HOST:
             warning = _Warning("DockerHostAddress", f"names {DOCKER_HOST}", DOCKER_HOST_EVIDENCE, DOCKER_HOST_HINT)
         elif entry.host in LOOPBACK_HOSTS:
-            warning = await _own_address(inquiry, pod, entry)
+            warning = await _localhost_warning(inquiry, pod, entry)
         else:
-            warning = await _other_address(inquiry, pod, entry)
+            warning = await _remote_host_warning(inquiry, pod, entry)
         if warning:
             reason, clause, evidence, hint = warning
             text = f"the variable {entry.variable} of container {entry.container} {clause}"
@@ -75,7 +75,7 @@ async def _causes_of_pod(inquiry: Inquiry, pod: Pod) -> list[Cause]:
     return causes
 
 
-async def _own_address(inquiry: Inquiry, pod: Pod, entry: Address) -> _Warning | None:
+async def _localhost_warning(inquiry: Inquiry, pod: Pod, entry: Address) -> _Warning | None:
     """The warning for an address that leads to the pod itself.
 
     Only the pod's sockets tell whether the server is one of its own containers.
@@ -89,10 +89,10 @@ async def _own_address(inquiry: Inquiry, pod: Pod, entry: Address) -> _Warning |
     return _Warning("LocalhostAddress", clause, describe_listeners(pod, facts.listeners), LOCALHOST_HINT)
 
 
-async def _other_address(inquiry: Inquiry, pod: Pod, entry: Address) -> _Warning | None:
+async def _remote_host_warning(inquiry: Inquiry, pod: Pod, entry: Address) -> _Warning | None:
     service = await inquiry.reader.get(SERVICES, entry.host, pod.namespace, optional=True)
     if service is not MISSING:
-        return _missing_port(service, entry) if service else None
+        return _missing_port_warning(service, entry) if service else None
     # Without such a workload, the name may be a host outside the cluster.
     for resource in (DEPLOYMENTS, STATEFUL_SETS):
         workload = await inquiry.reader.get(resource, entry.host, pod.namespace, optional=True)
@@ -104,7 +104,7 @@ async def _other_address(inquiry: Inquiry, pod: Pod, entry: Address) -> _Warning
     return None
 
 
-def _missing_port(service: Object, entry: Address) -> _Warning | None:
+def _missing_port_warning(service: Object, entry: Address) -> _Warning | None:
     spec = service["spec"]
     ports = spec.get("ports") or ()
     if not entry.port or spec.get("type") == "ExternalName" or spec.get("clusterIP") == "None":

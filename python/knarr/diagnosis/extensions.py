@@ -40,7 +40,9 @@ async def _down_causes(inquiry: Inquiry, configuration: Object, webhook: Object)
     service = target and await inquiry.reader.get(SERVICES, target["name"], target["namespace"])
     selector = at(service, "spec", "selector")
     pods = await inquiry.reader.pods(target["namespace"], {"matchLabels": selector}) if selector else None
-    if (pods and all(pod.is_hollow for pod in pods)) or not (error := await _try(inquiry, configuration, webhook)):
+    if (pods and all(pod.is_hollow for pod in pods)) or not (
+        error := await _call_error(inquiry, configuration, webhook)
+    ):
         return []
     causes = list((await inquiry.check(service)).causes) if service else []
     # An installer often adds the caBundle, and a new server its certificate, a moment later.
@@ -51,9 +53,9 @@ async def _down_causes(inquiry: Inquiry, configuration: Object, webhook: Object)
     return [_down_cause(inquiry, configuration, webhook, severity, evidence, _hint_for(error)), *causes]
 
 
-async def _try(inquiry: Inquiry, configuration: Object, webhook: Object) -> str:
+async def _call_error(inquiry: Inquiry, configuration: Object, webhook: Object) -> str:
     """Why a master cannot call a webhook, or "". Webhooks that differ only in their path are tried once."""
-    errors, config = await inquiry.once(_trial_errors), webhook["clientConfig"]
+    errors, config = await inquiry.once(_new_error_cache), webhook["clientConfig"]
     key = str((config.get("url"), (config.get("service") or {}) | {"path": ""}, config.get("caBundle")))
     if key not in errors and inquiry.reader.allow_costly_request("webhooks were tried"):
         resource = f"{configuration['kind'].lower()}s"
@@ -63,7 +65,7 @@ async def _try(inquiry: Inquiry, configuration: Object, webhook: Object) -> str:
     return errors.get(key, "")
 
 
-async def _trial_errors(_inquiry: Inquiry) -> dict[str, str]:
+async def _new_error_cache(_inquiry: Inquiry) -> dict[str, str]:
     return {}
 
 

@@ -38,7 +38,7 @@ async def _down_node_cause(inquiry: Inquiry, claim: Object) -> Cause | None:
         hint = "ask an administrator to start that host, or to remove it if it is lost for good"
         evidence = f"its Event {WAITING.code} names the node"
         return inquiry.adopt(WAITING.finding(ref_of(claim), text, hint, evidence=[evidence]))
-    down = sorted(name_of(each) for each in nodes if _owes_report(each) and not is_ready(each))
+    down = sorted(name_of(each) for each in nodes if _is_report_pending(each) and not is_ready(each))
     class_name = at(claim, "spec", "storageClassName")
     if not down or not class_name:
         return None
@@ -50,7 +50,7 @@ async def _down_node_cause(inquiry: Inquiry, claim: Object) -> Cause | None:
     return inquiry.adopt(WAITING.finding(ref_of(claim), text, hint, evidence=[evidence]))
 
 
-def _owes_report(node: Object) -> bool:
+def _is_report_pending(node: Object) -> bool:
     annotations = annotations_of(node)
     return annotations.get(REPORT_REQUEST, "") not in ("", annotations.get(REPORT_ANSWER))
 
@@ -73,20 +73,20 @@ async def _forgotten_by_claim(inquiry: Inquiry) -> dict[tuple[str, str], Unconfi
         return None
     found: dict[tuple[str, str], UnconfirmedVolume] = {}
     for node in nodes:
-        for each in await _forgotten_on(inquiry, node):
+        for each in await _forgotten_volumes_on(inquiry, node):
             found.setdefault((each.namespace, each.claim), each)
     return found
 
 
 async def node_causes(inquiry: Inquiry, node: Object) -> list[Cause]:
     causes = []
-    for each in await _forgotten_on(inquiry, node):
+    for each in await _forgotten_volumes_on(inquiry, node):
         fields = {"volume": each.name, "namespace": each.namespace, "claim": each.claim}
         causes.append(inquiry.adopt(FORGOTTEN.finding(ref_of(node), each.problem, each.cure, fields=fields)))
     return causes
 
 
-async def _forgotten_on(inquiry: Inquiry, node: Object) -> list[UnconfirmedVolume]:
+async def _forgotten_volumes_on(inquiry: Inquiry, node: Object) -> list[UnconfirmedVolume]:
     found = []
     for each in unconfirmed_volumes(name_of(node), at(node, "metadata", "annotations")):
         volume = await inquiry.reader.get(PERSISTENT_VOLUMES, each.name)

@@ -7,7 +7,7 @@ from typing import Final
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import SECRETS, SERVICES
 from knarr.conventions.faults import ref_of
-from knarr.diagnosis.certificates import certificate_causes, name_causes, unless_renewal_fails
+from knarr.diagnosis.certificates import certificate_causes, merge_with_renewal_failure, name_causes
 from knarr.diagnosis.entrances.objects import ROUTE_KINDS
 from knarr.diagnosis.entrances.routes import listener_secrets, rule_backends
 from knarr.diagnosis.entrances.rows import Backend
@@ -44,7 +44,7 @@ async def check_gateway_or_route(inquiry: Inquiry, item: Object) -> Verdict:
         secrets = listener_secrets(item, listener)
         if len(secrets) == 1 and listener.get("hostname"):
             dates[secrets[0][1]] += await name_causes(inquiry, item, [str(listener["hostname"])], *secrets[0])
-    causes += unless_renewal_fails(dates, faults, causes)
+    causes += merge_with_renewal_failure(dates, faults, causes)
     is_accepted = _is_accepted(item)
     causes += await _parent_causes(inquiry, item, is_accepted)
     if has_error(causes):

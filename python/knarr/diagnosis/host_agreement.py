@@ -26,7 +26,7 @@ SETTING_DIFFERS: Final = FaultType("SettingDiffers")
 MINOR_SETTING_DIFFERS: Final = FaultType("SettingDiffers", "warning")
 
 CLOCK_SECONDS_MAX: Final = 60.0
-"""A join allows this difference between clocks.
+"""The largest difference between clocks with which a host may join.
 
 Two Leases can differ by more, because they are renewed at different moments.
 """

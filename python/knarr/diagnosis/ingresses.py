@@ -12,7 +12,7 @@ from knarr.client.resources import INGRESS_CLASSES, SECRETS, SERVICES
 from knarr.conventions.faults import ref_of
 from knarr.diagnosis import traefik_rules
 from knarr.diagnosis.blocked_ports import route_policy_causes
-from knarr.diagnosis.certificates import certificate_causes, name_causes, unless_renewal_fails
+from knarr.diagnosis.certificates import certificate_causes, merge_with_renewal_failure, name_causes
 from knarr.diagnosis.entrances.routes import CLASS_ANNOTATION, ingress_paths
 from knarr.diagnosis.entrances.rows import Backend
 from knarr.diagnosis.ingress_ports import host_port_causes
@@ -150,7 +150,7 @@ async def _certificate_causes(inquiry: Inquiry, ingress: Object, faults: list[Fa
             evidence, hint = f"{title(ingress)} takes its certificate from it", "create it, or see why it is not issued"
             causes.append(inquiry.missing(SECRETS, name, namespace, evidence, hint=hint))
     causes += await fault_causes(inquiry, ingress, (each for each in faults if each not in explained))
-    return causes + unless_renewal_fails(dates, faults, causes)
+    return causes + merge_with_renewal_failure(dates, faults, causes)
 
 
 def _hosts_served(ingress: Object, secret: str) -> list[str]:

@@ -1,6 +1,6 @@
 """Looks in the cluster's history for the last edit before each fault. related_edits.py decides which one it is.
 
-This only adds to a finished diagnosis, so no failure here changes its status or its findings.
+The search only adds to a finished diagnosis, so a failed search changes neither the status nor the findings.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from knarr.conventions.faults import ObjectRef, ref_of
 from knarr.diagnosis.custom import is_custom
 from knarr.diagnosis.fault_times import crashes_began, fault_began, restart_count
 from knarr.diagnosis.inquiry import Absent, Cause, Inquiry
-from knarr.diagnosis.related_edits import Key, Related, choose, describe, key_of, used_by
+from knarr.diagnosis.related_edits import Key, Related, choose_suspect_edit, describe, key_of, used_by
 from knarr.kits.objects import at, controller_of, name_of, namespace_of, owners_of
 from knarr.kits.tasks import describe_error
 
@@ -88,7 +88,7 @@ async def add_last_edits(inquiry: Inquiry, http: HttpClient, faults: Sequence[Ca
         for cause in faults[:_FAULTS_MAX]:
             try:
                 gaps += await _add_last_edit(inquiry, history, cause)
-            except Exception as error:  # noqa: BLE001 - an odd object costs only this addition
+            except Exception as error:  # noqa: BLE001 - a malformed object loses only its last edit
                 _log.debug("cannot find the last edit", extra={"error": describe_error(error)})
             if not history.is_available:
                 break
@@ -119,7 +119,7 @@ async def _add_last_edit(inquiry: Inquiry, history: _HistoryReader, cause: Cause
     changes = [change for each in found for change in _changes_of(each) if related.includes(change)]
     missing = cause.missing and cause.missing.ref
     deletion = cause.missing and await _deletion(history, cause.missing)
-    if chosen := choose(changes, missing.name if missing else "", deletion):
+    if chosen := choose_suspect_edit(changes, missing.name if missing else "", deletion):
         is_indirect = missing and chosen[0] is deletion and not Related({key_of(missing)}).includes(chosen[0])
         may_undo = not await _undo_may_delete_data(inquiry, chosen)
         cause.last_edit = describe(chosen, inquiry.now, may_undo=may_undo, taken_along=missing if is_indirect else None)

@@ -17,7 +17,7 @@ from knarr.conventions.pod_claims import claim_names
 from knarr.conventions.pod_needs import Need, pod_needs
 from knarr.diagnosis import mounts
 from knarr.diagnosis.budget import Budget
-from knarr.diagnosis.environment import Address, Unfilled, read_environment
+from knarr.diagnosis.environment import Address, UnexpandedVariable, read_environment
 from knarr.diagnosis.labels import LabelIndex, Labelled
 from knarr.kits.objects import at, condition, controller_of
 from knarr.kits.text.timestamps import seconds_or_zero
@@ -64,12 +64,12 @@ class Pod:
     controller: tuple[str, ...]  # apiVersion, kind and name; empty without one
     started: float  # when the pod's oldest running container started, or 0
     is_hollow: bool  # whether the pod lacks real containers
-    read_once: tuple[tuple[str, str, bool], ...]  # as from `_objects_read_once`
-    environment: tuple[Address | Unfilled, ...]
+    read_once: tuple[tuple[str, str, bool], ...]  # the result of `_objects_read_once`
+    environment: tuple[Address | UnexpandedVariable, ...]
     needs: tuple[Need, ...]
     runs_once: bool  # whether neither the node nor a controller would start the pod again
     claims: tuple[str, ...]
-    requests: tuple[tuple[str, int], ...]  # as from `pod_total`
+    requests: tuple[tuple[str, int], ...]  # the result of `pod_total`
     size: int  # about how many steps a check takes for the pod
     encoded: bytes  # the whole object as JSON, if it shows any sign of trouble
 
@@ -92,7 +92,7 @@ class _SpecSummary(NamedTuple):
     host_ports: tuple[tuple[str, int, int, str], ...]
     probed_ports: frozenset[int]
     read_once: tuple[tuple[str, str, bool], ...]
-    environment: tuple[Address | Unfilled, ...]
+    environment: tuple[Address | UnexpandedVariable, ...]
     needs: tuple[Need, ...]
     requests: tuple[tuple[str, int], ...]
     size: int
@@ -281,7 +281,7 @@ def is_crash_loop(status: Object, now: float) -> bool:
     for twice as long as last time."""
     last = at(status, "lastState", "terminated")
     if not last or last.get("reason") in ("RestartingAllContainers", "ContainerStatusUnknown", "Unknown"):
-        return False  # These ends have no times, or are restarts of the host.
+        return False  # These terminations have no timestamps, or come from a reboot.
     ended = seconds_or_zero(last.get("finishedAt"))
     lasted = ended - (seconds_or_zero(last.get("startedAt")) or ended)
     is_oom = last.get("reason") == "OOMKilled"

@@ -140,8 +140,8 @@ async def _is_shared(inquiry: Inquiry, pod: Pod, claim: str) -> bool:
 async def _stray_data_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause:
     """The cause for data beside a claim.
 
-    It is only a warning for a Job, which may store just its result, and for a shared claim, which another workload may
-    fill.
+    The cause is only a warning for a Job, which may store just its result, and for a shared claim, which another
+    workload may fill.
     """
     is_certain = trouble.state == "data-beside-claim" and not pod.runs_once and pod.controller[1:2] != ("Job",)
     severity: Severity = "error" if is_certain and not await _is_shared(inquiry, pod, trouble.claim) else "warning"
@@ -171,7 +171,7 @@ def _image_volume_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: Obj
 async def _killed_process_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause:
     """The cause for a process that was killed for memory.
 
-    A single victim may have been a command that was to run only once.
+    A single killed process may have been a command that was to run only once.
     """
     text = f"container {trouble.container} runs on, but a process of it was killed because memory ran out"
     evidence = f"the kernel has killed {trouble.detail or 'a process'} in pod {pod.name}"
@@ -188,7 +188,7 @@ async def _killed_process_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, wh
 async def _unwritable_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause | None:
     """The cause for a claim that the container cannot write to.
 
-    That is no fault if the container only reads the claim, as is likely if another workload shares it.
+    Nothing is wrong if the container only reads the claim, as is likely if another workload shares it.
     """
     is_shared = await _is_shared(inquiry, pod, trouble.claim)
     if is_shared and trouble.state == "unwritable":

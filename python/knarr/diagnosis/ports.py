@@ -220,7 +220,7 @@ class _PortCheck:
         if bound:
             clause = f"where the server listens only on {bound[0].address}"
             return [self._cause(severity, "LoopbackOnly", clause, *evidence, hint=LOOPBACK_HINT)]
-        hint = self._correction(pod, facts.listeners or [])
+        hint = self._retarget_hint(pod, facts.listeners or [])
         if not hint and self._inquiry.now - pod.started < _LISTEN_SECONDS:
             severity = "progressing"
         hint = hint or "check targetPort and the pod's log; if the server starts slowly, add a readinessProbe"
@@ -234,7 +234,7 @@ class _PortCheck:
         hint = "make the server listen on [::] too, or give the Service only IPv4"
         return [self._cause(severity, "ListensOnlyOnIPv4", clause, evidence, hint=hint)]
 
-    def _correction(self, pod: Pod, listeners: list[Listener]) -> str:
+    def _retarget_hint(self, pod: Pod, listeners: list[Listener]) -> str:
         """How to point the port at a socket of the pod that the Service does not use yet; "" if there is none."""
         if pod.uses_host_network:  # The sockets may belong to any program, such as the API server.
             return ""

@@ -92,8 +92,8 @@ def _sources(holders: Iterable[Object]) -> Iterator[tuple[str, str]]:
             yield _SOURCE_KINDS[name], holder[name].get("secretName") or holder[name].get("name")
 
 
-def choose(changes: Iterable[Change], missing: str = "", deletion: Change | None = None) -> list[Change]:
-    """The changes of the entry to name, newest first. `changes` are the changes that concern the fault.
+def choose_suspect_edit(changes: Iterable[Change], missing: str = "", deletion: Change | None = None) -> list[Change]:
+    """The changes of the most suspect entry, newest first. `changes` are the changes that concern the fault.
 
     missing: the name of the object whose absence is the fault.
     deletion: the edit that deleted it. The fault began with that deletion, however late it shows, unless a later edit
@@ -142,7 +142,7 @@ def describe(changes: Sequence[Change], now: float, *, may_undo: bool, taken_alo
     the undo is limited to the named objects. taken_along: the missing object, if it went with a deleted object.
     """
     newest = changes[0]
-    lines = [_line(each) for each in changes[:_LINES_MAX]]
+    lines = [_describe_change(each) for each in changes[:_LINES_MAX]]
     if len(changes) > _LINES_MAX:
         lines.append(f"and {format_count(len(changes) - _LINES_MAX, 'more change')}")
     if taken_along:
@@ -178,7 +178,7 @@ def _undo_effects(changes: Sequence[Change]) -> Iterator[str]:
         yield f"an undo may open pods to traffic that NetworkPolicy {name} now blocks"
 
 
-def _line(change: Change) -> str:
+def _describe_change(change: Change) -> str:
     _, kind, _, name = _key_of_change(change)
     action = action_of(change)
     if action != "changed" or not (fields := change.fields):

@@ -87,11 +87,11 @@ def _annotation_problems(item: Object) -> Iterator[tuple[str, str]]:
         if name in (at(item, "spec", "template", "metadata", "annotations") or {}):
             yield name, rollouts.WRONG_PLACE
     for name in annotations:
-        if name not in rollouts.SWITCHES and (meant := _meant_switch(name)):
+        if name not in rollouts.SWITCHES and (meant := _intended_annotation(name)):
             yield name, f"has no effect; did you mean {meant}?"
 
 
-def _meant_switch(name: str) -> str:
+def _intended_annotation(name: str) -> str:
     """The annotation that `name` is probably a misspelling of, or "".
 
     Other programs' annotations have their own prefix.

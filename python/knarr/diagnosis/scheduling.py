@@ -1,7 +1,7 @@
 """Why a pod has no node.
 
 The scheduler's verdict is in the condition PodScheduled, since only the scheduler knows its own configuration. This
-adds what that message lacks: which taints and labels, and how much of a resource is missing.
+module adds what that message lacks: which taints and labels, and how much of a resource is missing.
 """
 
 from __future__ import annotations

@@ -60,10 +60,10 @@ async def external_name_causes(inquiry: Inquiry, service: Object) -> list[Cause]
 async def pod_name_causes(inquiry: Inquiry, stateful_set: Object) -> list[Cause]:
     """The causes for pods that have no DNS names.
 
-    Many StatefulSets have no Service and need none. The lack counts only if a workload uses the name of a pod.
+    Many StatefulSets have no Service and need none. A missing Service counts only if a workload uses the name of a pod.
     """
     namespace, domain = namespace_of(stateful_set), stateful_set["spec"].get("serviceName") or ""
-    if not stateful_set["spec"]["replicas"] or not (flaw := await _why_nameless(inquiry, stateful_set, domain)):
+    if not stateful_set["spec"]["replicas"] or not (flaw := await _why_no_dns_names(inquiry, stateful_set, domain)):
         return []
     pod_name = re.compile(rf"{re.escape(name_of(stateful_set))}-\d+")
     for user, labels in await inquiry.once(_uses, namespace):
@@ -81,7 +81,7 @@ async def pod_name_causes(inquiry: Inquiry, stateful_set: Object) -> list[Cause]
     return []
 
 
-async def _why_nameless(inquiry: Inquiry, stateful_set: Object, domain: str) -> str:
+async def _why_no_dns_names(inquiry: Inquiry, stateful_set: Object, domain: str) -> str:
     """Why a StatefulSet's pods have no DNS names, or "".
 
     The Service need not be headless: a Service with a cluster IP gives names to its pods too.
@@ -101,7 +101,7 @@ async def _why_nameless(inquiry: Inquiry, stateful_set: Object, domain: str) -> 
 async def _uses(inquiry: Inquiry, namespace: str) -> list[_Use]:
     """The hosts in the arguments and variables of a namespace's workloads.
 
-    This costs requests, so call it only on suspicion.
+    The search costs requests, so call it only when a fault is suspected.
     """
     if not inquiry.reader.allow_costly_request("namespaces were searched for host names"):
         return []

@@ -107,7 +107,7 @@ async def _missing_pods_causes(inquiry: Inquiry, service: Object, ended: list[Po
         await inquiry.once(_index_workloads, each, where.namespace) for each in workload_resources(ROLLOUT_KINDS)
     ]
     if workloads := [item for index in indexes for item in index.selected(selector)]:
-        return await _workload_causes(inquiry, service, min(workloads, key=_is_parked))
+        return await _workload_causes(inquiry, service, min(workloads, key=_is_scaled_to_zero))
     # A headless Service may only give names to the pods of a Job while they run.
     if service["spec"].get("clusterIP") == "None":
         jobs = await inquiry.once(_index_workloads, JOBS, where.namespace)
@@ -133,7 +133,7 @@ async def _missing_pods_causes(inquiry: Inquiry, service: Object, ended: list[Po
     return [inquiry.cause(severity, "SelectorMismatch", text, where, *details, hint=hint)]
 
 
-def _is_parked(workload: Object) -> bool:
+def _is_scaled_to_zero(workload: Object) -> bool:
     """Whether a workload is meant to have no pods."""
     return bool(workload["spec"].get("replicas", at(workload, "status", "desiredNumberScheduled")) == 0)
 
@@ -146,7 +146,7 @@ async def _workload_causes(inquiry: Inquiry, service: Object, workload: Object) 
     text, evidence = f"{title(service)} has no pods", f"it selects those of {title(workload)}"
     evidence += f": {verdict.summary}" if verdict.summary else ""
     severity: Severity = "error"
-    if _is_parked(workload):
+    if _is_scaled_to_zero(workload):
         severity = "warning"
     elif verdict.summary and await inquiry.reader.pods(namespace_of(workload), workload["spec"]["selector"]) == []:
         severity = "progressing"  # The workload's last pod went after its status was written.

@@ -87,10 +87,10 @@ def is_forwarded(bridge: str, source: IPv4Address, destination: IPv4Address) -> 
             connection = stack.enter_context(socket.socket(socket.AF_PACKET, socket.SOCK_RAW, 0))
             connection.bind((LINK, ETHERNET_IPV4))
         run_batch("ip", [f"link set {port} master {bridge} up", f"link set {port} type bridge_slave hairpin on"])
-        return any(_returns(connection, source, destination) for _ in range(ATTEMPTS))
+        return any(_probe_comes_back(connection, source, destination) for _ in range(ATTEMPTS))
 
 
-def _returns(connection: socket.socket, source: IPv4Address, destination: IPv4Address) -> bool:
+def _probe_comes_back(connection: socket.socket, source: IPv4Address, destination: IPv4Address) -> bool:
     """Whether a probe frame comes back.
 
     The frame is addressed to its sender, so the bridge returns it and floods no pod.
@@ -151,14 +151,14 @@ class ForwardingWatch:
     async def step(self, now: float) -> None:
         """One round. If it raises, the last result stays."""
         attached = self._attachments()
-        chains = await asyncio.to_thread(self._suspects, attached, now) if attached else None
+        chains = await asyncio.to_thread(self._suspect_chains, attached, now) if attached else None
         self._losses = 0 if chains is None else self._losses + 1
         if chains is None:
             self._report([])
         elif self._losses >= ROUNDS:
             self._report([{"chains": ", ".join(chains[:CHAINS_NAMED_MAX]), "ranges": self._ranges()}])
 
-    def _suspects(self, attached: Sequence[Attachment], now: float) -> list[str] | None:
+    def _suspect_chains(self, attached: Sequence[Attachment], now: float) -> list[str] | None:
         """The chains that may have dropped the probe; None if packets pass."""
         legacy = ["iptables-legacy FORWARD"] if _has_legacy_filter() else []
         network = attached[-1].gateway.network

@@ -57,7 +57,7 @@ async def reconcile(
             reason = describe_error(error)[:REASON_CHARACTERS_MAX]
             log.error("could not configure the network: error=%s", reason)
             if failures > FAILURES_TOLERATED:
-                report_failure(f"{reason} (hint: {_own_hint(error) or hint})")
+                report_failure(f"{reason} (hint: {_hint_for_host_error(error) or hint})")
             await asyncio.sleep(backoff.next())
             continue
         failures = 0
@@ -73,7 +73,7 @@ async def reconcile(
             gather_seconds = GATHER_SECONDS
 
 
-def _own_hint(error: OSError | NftError) -> str:
+def _hint_for_host_error(error: OSError | NftError) -> str:
     """The hint for an error that has nothing to do with the step, or "". Libraries and other programs pass on only the
     text of an errno."""
     if shortage := next((hint for number, hint in SHORTAGE_HINTS.items() if os.strerror(number) in str(error)), ""):

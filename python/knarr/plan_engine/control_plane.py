@@ -67,7 +67,7 @@ def _has_contention(before: State, after: State) -> bool:
 class ControlPlane:
     """Call `open`, `load` and `start` first, and `finish` last.
 
-    The two functions that the constructor gets ask the real cluster.
+    The constructor's two callbacks query the real cluster.
     """
 
     def __init__(
@@ -186,7 +186,7 @@ class ControlPlane:
     def deleted_volumes(self) -> list[str]:
         """Let the copy come to rest, and return the volumes that are to go to a bin."""
         self._steps.settle()
-        return list(harms.binned_volumes(self._course.before, self._inventory.state))
+        return list(harms.volumes_going_to_bin(self._course.before, self._inventory.state))
 
     def finish(self, blocked_pods: list[list[str]], bin_problems: dict[str, str]) -> Object:
         """Return the parts of the report, after `deleted_volumes`. bin_problems: the texts, by volume."""

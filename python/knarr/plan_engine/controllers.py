@@ -43,7 +43,7 @@ def controller_names(*, is_knarr: bool) -> tuple[str, ...]:
 class PodCreation(Hooks):
     """Passes the controllers' new pods through the real cluster's admission, and records which are refused.
 
-    `admit` gets a pod, and returns `{"pod": ...}`, `{"refusal": ...}` or `{}`. It is asked once for each revision.
+    `admit` gets a pod, and returns `{"pod": ...}`, `{"refusal": ...}` or `{}`. It is called once for each revision.
     """
 
     def __init__(self, admit: Callable[[Object], Object], state: State) -> None:

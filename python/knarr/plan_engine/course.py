@@ -38,9 +38,9 @@ def _update(table: dict[K, V], changes: dict[K, V | None]) -> None:
 
 
 class Course:
-    """The course of a change.
+    """The timeline of a change.
 
-    It begins with the state at rest before the change. Call `observe` with each later state.
+    The first state is the idle cluster before the change. Call `observe` with each later state.
     """
 
     def __init__(self, state: State) -> None:

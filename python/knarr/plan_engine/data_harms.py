@@ -22,7 +22,7 @@ from knarr.planning.report import Harm, Unknown
 
 
 @dataclass(frozen=True, slots=True)
-class Moment:
+class WorkloadState:
     """The cluster before or after the change. pods: the live pods on nodes that are not lost, by their workload."""
 
     state: State
@@ -30,7 +30,7 @@ class Moment:
     pods: dict[Ref, dict[Key, Pod]]
 
     @classmethod
-    def of(cls, course: Course, state: State, outlines: Outlines) -> Moment:
+    def of(cls, course: Course, state: State, outlines: Outlines) -> WorkloadState:
         pods: dict[Ref, dict[Key, Pod]] = {}
         for key, pod in state.pods.items():
             if pod.is_live and state.node_state(pod.node) != "Unknown":
@@ -53,14 +53,14 @@ class Moment:
                 yield {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": {"nodeName": pod.node}}
 
 
-def touched_workloads(before: Moment, after: Moment) -> set[Ref]:
+def touched_workloads(before: WorkloadState, after: WorkloadState) -> set[Ref]:
     """The workloads that were created, edited or deleted, or have other pods."""
     old, new = before.outlines.workloads, after.outlines.workloads
     return {ref for ref in {*old, *new} if old.get(ref) != new.get(ref) or before.uids(ref) != after.uids(ref)}
 
 
 def path_harms(
-    before: Moment, after: Moment, touched: set[Ref], takeovers: dict[Ref, list[Ref]]
+    before: WorkloadState, after: WorkloadState, touched: set[Ref], takeovers: dict[Ref, list[Ref]]
 ) -> Iterator[Harm | Unknown]:
     """The harms to the data at the workloads' paths.
 
@@ -85,8 +85,8 @@ def path_harms(
         yield from _possible_move(before, after, ref)
 
 
-def _object_ref(moment: Moment, ref: Ref) -> ObjectRef:
-    return ref_of(moment.outlines.workload(ref))
+def _object_ref(view: WorkloadState, ref: Ref) -> ObjectRef:
+    return ref_of(view.outlines.workload(ref))
 
 
 def _has_kept_claim(before: State, after: State, key: Key) -> bool:
@@ -97,7 +97,7 @@ def _has_kept_claim(before: State, after: State, key: Key) -> bool:
     return new is not None and new.uid == old.uid and not new.is_terminating
 
 
-def _possible_move(before: Moment, after: Moment, ref: Ref) -> Iterator[Unknown]:
+def _possible_move(before: WorkloadState, after: WorkloadState, ref: Ref) -> Iterator[Unknown]:
     """The unknown for a pod that may leave its hostPath.
 
     In the copy, the new pod stays on the node with the directory. The real scheduler may choose another node.
@@ -107,14 +107,16 @@ def _possible_move(before: Moment, after: Moment, ref: Ref) -> Iterator[Unknown]
         return
     workload = after.outlines.workload(ref)
     nodes = {pod.node for pod in before.pods[ref].values()}
-    others = list(islice((name for each in after.outlines.places(workload) if (name := name_of(each)) not in nodes), 1))
+    others = list(
+        islice((name for each in after.outlines.candidate_nodes(workload) if (name := name_of(each)) not in nodes), 1)
+    )
     directories = {path.path: row.directory for path, row in data_table([workload]).items() if is_bound_to_host(row)}
     for path, directory in directories.items() if others else ():
         text = f"nothing keeps its new pods on {format_names(sorted(nodes))}, which has the directory {directory}"
         yield unknown("data-at-risk", ref, f"{text}. On another node, they do not find their data at {path}")
 
 
-def claim_paths(before: Moment, claims: set[Key]) -> dict[Key, str]:
+def claim_paths(before: WorkloadState, claims: set[Key]) -> dict[Key, str]:
     """Which workload mounts each of these claims at which path, such as `Deployment web has it at /data`."""
     refs = {
         ref
@@ -127,7 +129,9 @@ def claim_paths(before: Moment, claims: set[Key]) -> dict[Key, str]:
     }
 
 
-def ended_pods(before: Moment, after: Moment, touched: set[Ref], restarted: set[str]) -> Iterator[EndedPod]:
+def ended_pods(
+    before: WorkloadState, after: WorkloadState, touched: set[Ref], restarted: set[str]
+) -> Iterator[EndedPod]:
     """The running pods that end, and so lose their own files.
 
     restarted: the uids of the pods that get another image.

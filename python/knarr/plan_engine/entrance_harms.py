@@ -16,7 +16,7 @@ from knarr.kits.objects import at
 from knarr.kits.text.wording import format_names
 from knarr.plan_engine.addresses import lost_address
 from knarr.plan_engine.course import Course
-from knarr.plan_engine.entrance_rows import CLOSED, DOUBTED, Comparison, Failure, Side, source_of
+from knarr.plan_engine.entrance_rows import CLOSED, DOUBTED, Comparison, EntranceState, Failure, source_of
 from knarr.plan_engine.entrance_tables import Scope, Scopes, Tables, rows_in
 from knarr.plan_engine.entrance_wording import describe
 from knarr.plan_engine.harms import lost_nodes
@@ -26,8 +26,8 @@ from knarr.planning.harm_types import Impact
 from knarr.planning.kinds import COPIED, Coverage
 from knarr.planning.report import Harm, Unknown
 
-_OF_MISSING_SERVICES: Final = ("MissingService", "ControllerDown")
-_OF_ENDPOINTS: Final = ("NoEndpoints", "NoReadyPod", "PortMismatch", "ControllerDown")
+_MISSING_SERVICE_CODES: Final = ("MissingService", "ControllerDown")
+_ENDPOINT_CODES: Final = ("NoEndpoints", "NoReadyPod", "PortMismatch", "ControllerDown")
 _ORDER: Final = ("route", "published", "service")
 
 
@@ -81,8 +81,8 @@ class _Replay:
     def _compare(self, state: State, scope: Scope, *, is_last: bool) -> None:
         table = self._tables.of(state, scope)
         rows = rows_in(table, state, scope)
-        before = Side(self._before, self._old_table, self._old_rows)
-        comparison = Comparison(self._course, self._tables, self._sockets, before, Side(state, table, rows))
+        before = EntranceState(self._before, self._old_table, self._old_rows)
+        comparison = Comparison(self._course, self._tables, self._sockets, before, EntranceState(state, table, rows))
         old_rows = [
             row
             for row in self._old_rows.values()
@@ -95,7 +95,7 @@ class _Replay:
                 failures = [Failure(DOUBTED, source_of(old), describe(obstacle("policy", "TooComplex")))]
             self._note(old.key, failures, is_last=is_last)
         for key in rows.keys() - self._old_rows.keys() if is_last else ():
-            if failure := comparison.capture(rows[key]):
+            if failure := comparison.takeover_failure(rows[key]):
                 self._note(key, [failure], is_last=True)
         for service in _served_services(old_rows) - _served_services(rows.values()):
             spec = at(state.routing.get(service), "spec") or {}
@@ -124,7 +124,7 @@ class _Replay:
         for group in groups:
             by_subject[group[0].subject].append(group)
 
-        def explained(service: Ref, codes: Collection[str], *, is_lasting: bool) -> list[Key]:
+        def take_closed_rows(service: Ref, codes: Collection[str], *, is_lasting: bool) -> list[Key]:
             """Remove and return the rows that close for this reason, so that they are not reported twice."""
             own = (each for each in by_subject[service] if each[0].code in codes and each[1] <= is_lasting)
             return [key for each in own for key in groups.pop(each, ())]
@@ -133,13 +133,13 @@ class _Replay:
         for ref, old in self._before.routing.items():
             new = self._after.routing.get(ref)
             if ref.kind == "Service" and (new is not old or lost) and (loss := lost_address(old, new, lost)):
-                removed = explained(ref, ("Removed",), is_lasting=True)
-                orphaned = explained(ref, _OF_MISSING_SERVICES, is_lasting=True) if new is None else []
+                removed = take_closed_rows(ref, ("Removed",), is_lasting=True)
+                orphaned = take_closed_rows(ref, _MISSING_SERVICE_CODES, is_lasting=True) if new is None else []
                 harm = _harm("address-lost", ref, loss + _consequence(removed + orphaned), "lasting")
                 yield replace(harm, is_removal=not orphaned and not lost)
         for ref, is_lasting in self._emptied.items():
             if ref in self._after.routing:
-                keys = explained(ref, _OF_ENDPOINTS, is_lasting=is_lasting)
+                keys = take_closed_rows(ref, _ENDPOINT_CODES, is_lasting=is_lasting)
                 message = f"it has no ready endpoint {'afterwards' if is_lasting else 'for a moment'}"
                 message += ", so pods cannot look up names" if ref[1:] == DNS_SERVICE else _consequence(keys)
                 yield _harm("no-endpoints", ref, message, self._impact(keys, is_lasting=is_lasting))
@@ -154,7 +154,7 @@ class _Replay:
     def _unnoticed_losses(self) -> Iterator[Harm]:
         """The harms from requests that go to a lost node until the cluster notices the loss.
 
-        The copy notices it at once.
+        Unlike a real cluster, the copy notices the loss at once.
         """
         for node in sorted(name for name in self._lost_nodes if ("", name) in self._after.nodes):
             keys = [

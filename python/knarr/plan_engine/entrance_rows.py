@@ -24,7 +24,7 @@ CLOSED: Final = "entrance-closed"
 DOUBTED: Final = "entrance"
 _MISLED: Final = "entrance-misled"
 #: These codes depend on which clients run, so they say nothing about a port in the cluster unless a client is shut out.
-_OF_CLIENTS: Final = ("ClientNotAllowed", "EgressNotAllowed", "DnsNotAllowed", "UnknownClient")
+_CLIENT_DEPENDENT_CODES: Final = ("ClientNotAllowed", "EgressNotAllowed", "DnsNotAllowed", "UnknownClient")
 #: Pods in these namespaces reach an application's Service only through a route, which has its own row.
 _SYSTEM_NAMESPACES: Final = ("kube-system", BUILT_IN[0])
 
@@ -44,7 +44,7 @@ class Failure(NamedTuple):
     clients: frozenset[Client] = frozenset()
 
 
-class Side(NamedTuple):
+class EntranceState(NamedTuple):
     state: State
     table: Entrances
     rows: Mapping[Key, Entrance]
@@ -57,7 +57,7 @@ def source_of(row: Entrance) -> Ref:
     return Ref(row.source.kind, row.source.namespace, row.source.name)
 
 
-def heir_of(key: Key, rows: Mapping[Key, Entrance]) -> Entrance | None:
+def row_serving(key: Key, rows: Mapping[Key, Entrance]) -> Entrance | None:
     """The row that gets the requests of a key: its own, or a route with a shorter path or a wildcard."""
     if key in rows or key.kind != "route":
         return rows.get(key)
@@ -76,7 +76,9 @@ def heir_of(key: Key, rows: Mapping[Key, Entrance]) -> Entrance | None:
 class Comparison:
     """Compares one moment with the state before the change. The methods raise TooMuchWork."""
 
-    def __init__(self, course: Course, tables: Tables, sockets: Sockets, before: Side, now: Side) -> None:
+    def __init__(
+        self, course: Course, tables: Tables, sockets: Sockets, before: EntranceState, now: EntranceState
+    ) -> None:
         self._course = course
         self._records = tables.records
         self._sockets = sockets
@@ -90,27 +92,31 @@ class Comparison:
         """
         if old.way.state == "closed":
             return []
-        new = heir_of(old.key, self._now.rows)
+        new = row_serving(old.key, self._now.rows)
         if new is None:
-            return self._removal(old)
+            return self._removal_failures(old)
         end = self._new_obstacle(old, new)
-        if end and (old.key.kind != "service" or end.code not in _OF_CLIENTS):
+        if end and (old.key.kind != "service" or end.code not in _CLIENT_DEPENDENT_CODES):
             subject = self._subject(old, new, end)
             return [Failure(CLOSED, subject, describe(end), end.code, is_partial=bool(new.way.ready and new.way.end))]
         if has_clients and old.key.kind == "service" and (found := list(self._lost_clients(old, new))):
             return found
-        failure = self._failure_for_other_workloads(old, new) or self._lost_nodes(old, new) or self._doubt(old, new)
+        failure = (
+            self._failure_for_other_workloads(old, new)
+            or self._lost_nodes_failure(old, new)
+            or self._doubt_failure(old, new)
+        )
         return [failure] if failure else []
 
-    def capture(self, new: Entrance) -> Failure | None:
+    def takeover_failure(self, new: Entrance) -> Failure | None:
         """The failure for a new route that leads nowhere, and takes over requests that another route has served."""
-        old = heir_of(new.key, self._before.rows)
+        old = row_serving(new.key, self._before.rows)
         end = new.way.end
         if old and old.key != new.key and not old.way.end and end and end.link in ("service", "pod", "policy"):
             return Failure(CLOSED, source_of(new), describe(end), is_partial=bool(new.way.ready))
         return None
 
-    def _removal(self, old: Entrance) -> list[Failure]:
+    def _removal_failures(self, old: Entrance) -> list[Failure]:
         source = source_of(old)
         item = self._now.state.routing.get(source)
         if old.source.kind == "Pod":
@@ -201,7 +207,7 @@ class Comparison:
         images = self._records[target.replicas.sample.uid].images
         return {each.partition("@")[0].rpartition("/")[2].partition(":")[0] for each in images}
 
-    def _lost_nodes(self, old: Entrance, new: Entrance) -> Failure | None:
+    def _lost_nodes_failure(self, old: Entrance, new: Entrance) -> Failure | None:
         """The failure for nodes that no longer answer on an entrance.
 
         A load balancer with its own address follows the pods, but the clients of one node's address do not.
@@ -219,7 +225,7 @@ class Comparison:
     def _working_nodes(self) -> frozenset[str]:
         return frozenset(name for (_, name), node in self._now.state.nodes.items() if node.state == "True")
 
-    def _doubt(self, old: Entrance, new: Entrance) -> Failure | None:
+    def _doubt_failure(self, old: Entrance, new: Entrance) -> Failure | None:
         source, doubt = source_of(new), new.way.doubt
         if port := self._unproven_port(old, new):
             subject = Ref("Service", *new.backends[0][:2]) if new.backends == old.backends != () else source
@@ -228,7 +234,11 @@ class Comparison:
         former, host = (at(each, "spec", "externalName") for each in items)
         if former and former != host:
             return Failure(DOUBTED, source, f"it leads to {host or 'its own endpoints'} instead of {former}")
-        if doubt and doubt.code != "PortMismatch" and (old.key.kind != "service" or doubt.code not in _OF_CLIENTS):
+        if (
+            doubt
+            and doubt.code != "PortMismatch"
+            and (old.key.kind != "service" or doubt.code not in _CLIENT_DEPENDENT_CODES)
+        ):
             has_changed = doubt != old.way.doubt or _controller_and_tls_fields(items[0]) != _controller_and_tls_fields(
                 items[1]
             )

@@ -20,7 +20,7 @@ from knarr.values import selector_matches, selector_text
 def pending_reasons(
     inventory: Inventory, client: HttpClient, pods: list[Key], obstacles: Mapping[str, str]
 ) -> dict[Key, str]:
-    """The reason of `why` for each pod.
+    """The reason that `why` gives for each pod.
 
     `why` is asked once for all pods that got the same verdict from the scheduler.
     """

@@ -11,7 +11,7 @@ from knarr.planning.report import Harm
 from knarr.pods import Placement
 
 
-def binned_volumes(before: State, after: State) -> Iterator[str]:
+def volumes_going_to_bin(before: State, after: State) -> Iterator[str]:
     for key, volume in before.volumes.items():
         current = after.volumes.get(key)
         claim = after.claims.get(volume.claim) if volume.claim else None

@@ -42,7 +42,7 @@ _ROUTING: Final = (
 _MIXED: Final = ("workloads", "routing")
 
 
-def place_of(resource: Resource) -> tuple[str, str, str]:
+def group_version_plural(resource: Resource) -> tuple[str, str, str]:
     return resource.group, resource.version, resource.plural
 
 
@@ -53,7 +53,7 @@ def load_objects(server: ApiServer, resource: Resource, objects: list[Object]) -
         for each in objects:
             server.local.create(each)
         return
-    server.machinery.load(*place_of(resource), [each | type_meta for each in objects])
+    server.machinery.load(*group_version_plural(resource), [each | type_meta for each in objects])
     if resource == resources.CUSTOM_RESOURCE_DEFINITIONS:
         server.definitions.reconcile()
 
@@ -87,7 +87,9 @@ class Inventory:
             return
         for resource in self._tables:
             changed = (
-                self.server.machinery.changed_keys(*place_of(resource), self._revision) if self._revision else None
+                self.server.machinery.changed_keys(*group_version_plural(resource), self._revision)
+                if self._revision
+                else None
             )
             if changed is None:
                 self._list(resource)
@@ -97,7 +99,7 @@ class Inventory:
 
     def written_since(self, revision: int, resource: Resource) -> set[Ref]:
         """The objects that were written since a revision. All objects count as written if the store no longer knows."""
-        changed = self.server.machinery.changed_keys(*place_of(resource), revision)
+        changed = self.server.machinery.changed_keys(*group_version_plural(resource), revision)
         if changed is None:
             changed = [f"{namespace_of(each)}/{name_of(each)}" for each in self.objects(resource)]
         return {Ref(resource.kind, *each.split("/", 1)) for each in changed}
@@ -113,11 +115,13 @@ class Inventory:
     ) -> Object:
         """Send a request to the copy. A patch is a strategic merge patch. Raises StatusError."""
         content_type = "application/strategic-merge-patch+json" if verb == "patch" else "application/json"
-        return self.server.local.request(verb, *place_of(resource), *key, subresource, None, body, content_type)
+        return self.server.local.request(
+            verb, *group_version_plural(resource), *key, subresource, None, body, content_type
+        )
 
     def objects(self, resource: Resource, namespace: str = "") -> Iterator[Object]:
         def get(query: Query) -> Object:
-            return self.server.local.request("list", *place_of(resource), namespace, query=query)
+            return self.server.local.request("list", *group_version_plural(resource), namespace, query=query)
 
         return read_items(get, {"limit": str(_PAGE)})
 

@@ -132,7 +132,8 @@ class Kubelets:
     def _unusable_claim(self, namespace: str, pod: Pod, users: dict[Key, set[str]]) -> str:
         """Why a pod cannot use one of its claims.
 
-        This stands in for attachers: most volumes stay attached to a node for as long as a pod there has not ended.
+        The check stands in for CSI attachers: most volumes stay attached to a node for as long as a pod there has not
+        ended.
         """
         state = self._inventory.state
         for name in pod.claims if self._coverage.has(resources.PERSISTENT_VOLUME_CLAIMS, namespace) else ():

@@ -20,7 +20,7 @@ from knarr.conventions.workload_kinds import WORKLOAD_KINDS
 from knarr.errors import StatusError
 from knarr.kits.objects import at, name_of
 from knarr.plan_engine.images import LOADED_IMAGES, NodeImages, full_image_name, loaded_images
-from knarr.plan_engine.inventory import Inventory, place_of
+from knarr.plan_engine.inventory import Inventory, group_version_plural
 from knarr.plan_engine.needs import Needs
 from knarr.plan_engine.outlines import Outlines, pod_spec_of
 from knarr.plan_engine.records import Ref
@@ -122,7 +122,7 @@ class NextStarts:
         metadata = (template.get("metadata") or {}) | {"namespace": ref.namespace, "name": "", "generateName": "next-"}
         pod = {"apiVersion": "v1", "kind": "Pod", "metadata": metadata, "spec": template["spec"] | {"volumes": volumes}}
         try:
-            place = place_of(resources.PODS)
+            place = group_version_plural(resources.PODS)
             self._inventory.server.local.request("create", *place, ref.namespace, query={"dryRun": "All"}, body=pod)
         except StatusError as error:
             if ref.kind == "CronJob" or not _fits_in_place_of_another(error.message):
@@ -137,7 +137,7 @@ class NextStarts:
 
     def _placement_problem(self, workload: Object, cluster: Outlines) -> str:
         problem = "no working node both suits its selectors and volumes, and has only taints that it tolerates"
-        for node in cluster.places(workload):
+        for node in cluster.candidate_nodes(workload):
             missing = self._images.missing(pod_spec_of(workload), node)
             if missing is None or not missing.is_certain:
                 return ""

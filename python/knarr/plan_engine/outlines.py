@@ -54,7 +54,7 @@ class Outlines:
                 if volume := self.volume(claim["spec"].get("volumeName", "")):
                     yield volume
 
-    def places(self, workload: Object) -> Iterator[Object]:
+    def candidate_nodes(self, workload: Object) -> Iterator[Object]:
         """The nodes that a new pod may be scheduled to, if they have room."""
         spec = pod_spec_of(workload)
         own = Placement(daemon_pod_spec({"spec": spec}) if workload["kind"] == "DaemonSet" else spec)

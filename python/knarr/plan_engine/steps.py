@@ -20,7 +20,7 @@ from knarr.client import resources
 from knarr.controllers.runtime.hooks import Hooks
 from knarr.kits import clock
 from knarr.plan_engine import scheduling
-from knarr.plan_engine.inventory import Inventory, place_of
+from knarr.plan_engine.inventory import Inventory, group_version_plural
 from knarr.plan_engine.kubelets import Kubelets
 from knarr.plan_engine.provisioners import serve_volumes
 from knarr.planning.errors import PlanError
@@ -177,7 +177,9 @@ class Steps:
     def _is_any_view_behind(self) -> bool:
         changed_keys = self._inventory.server.machinery.changed_keys
         sources = self._hooks.sources.items()
-        return any(changed_keys(*place_of(resource), source.view.revision()) != [] for resource, source in sources)
+        return any(
+            changed_keys(*group_version_plural(resource), source.view.revision()) != [] for resource, source in sources
+        )
 
     def _check_limits(self) -> None:
         if len(self._hooks.sources[resources.PODS].view) > 2 * PODS_MAX:

@@ -11,7 +11,7 @@ from knarr.client import resources
 from knarr.kits.objects import name_of
 from knarr.plan_engine import backups, data_harms
 from knarr.plan_engine.course import Course
-from knarr.plan_engine.data_harms import Moment
+from knarr.plan_engine.data_harms import WorkloadState
 from knarr.plan_engine.harms import lost_nodes
 from knarr.plan_engine.images import NodeImages, local_images
 from knarr.plan_engine.inventory import Inventory
@@ -61,8 +61,8 @@ class WorkloadChecks:
 
         The result includes those harms, with the paths and backups of their volumes added.
         """
-        before = Moment.of(course, course.before, self._before)
-        after = Moment.of(course, self._inventory.state, Outlines(self._inventory))
+        before = WorkloadState.of(course, course.before, self._before)
+        after = WorkloadState.of(course, self._inventory.state, Outlines(self._inventory))
         touched = data_harms.touched_workloads(before, after)
         lasting = (each for each in earlier if each.type in _FAILED_STARTS and each.impact != "brief")
         failed = {Ref(each.kind, each.namespace, each.name) for each in lasting}
@@ -71,7 +71,7 @@ class WorkloadChecks:
             *data_harms.path_harms(before, after, touched, self._takeovers(before, after)),
             *self._starts.judge(after.outlines, failed),
             *self._doubtful_images(before, after, touched - failed),
-            *self._backups(before, after),
+            *self._backup_findings(before, after),
         ]
         return Result(
             [each for each in found if isinstance(each, Harm)],
@@ -79,7 +79,7 @@ class WorkloadChecks:
             list(data_harms.ended_pods(before, after, touched, course.restarted)),
         )
 
-    def _with_details(self, harms: list[Harm], before: Moment) -> Iterator[Harm]:
+    def _with_details(self, harms: list[Harm], before: WorkloadState) -> Iterator[Harm]:
         claims = {each: _claim_of(each, before) for each in harms}
         paths = data_harms.claim_paths(before, {each for each in claims.values() if each})
         for each in harms:
@@ -92,7 +92,7 @@ class WorkloadChecks:
         services = self._inventory.objects(resources.SERVICES, namespace)
         return {(namespace, name_of(each)): each["spec"].get("selector") or {} for each in services}
 
-    def _takeovers(self, before: Moment, after: Moment) -> dict[Ref, list[Ref]]:
+    def _takeovers(self, before: WorkloadState, after: WorkloadState) -> dict[Ref, list[Ref]]:
         """For each workload with lasting volumes, the new workloads that take over requests from one of its
         Services.
         """
@@ -108,7 +108,7 @@ class WorkloadChecks:
                         takeovers.setdefault(ref, []).extend(selected)
         return takeovers
 
-    def _doubtful_images(self, before: Moment, after: Moment, refs: set[Ref]) -> Iterator[Unknown]:
+    def _doubtful_images(self, before: WorkloadState, after: WorkloadState, refs: set[Ref]) -> Iterator[Unknown]:
         """The unknowns about images that a node may lack.
 
         The real scheduler may choose another node than the copy's, and a node may not tell all of its images.
@@ -122,7 +122,7 @@ class WorkloadChecks:
                 text = f"its pull policy is Always, so a registry must have the loaded image {image}"
                 yield unknown("missing-image", ref, text)
             has_new_pods = after.uids(ref) - before.uids(ref)
-            for node in after.outlines.places(workload) if has_new_pods and any(local_images(spec)) else ():
+            for node in after.outlines.candidate_nodes(workload) if has_new_pods and any(local_images(spec)) else ():
                 if missing := self._images.missing(spec, node):
                     lacks = "lacks" if missing.is_certain else "may lack"
                     text = f"its pods may go to {name_of(node)}, which {lacks} the image {missing.name}"
@@ -132,7 +132,7 @@ class WorkloadChecks:
     def _read_passwords(self) -> dict[str, object]:
         return backups.passwords_in(self._inventory.objects(resources.SECRETS, backups.BACKUP_MASTERS[0]))
 
-    def _backups(self, before: Moment, after: Moment) -> Iterator[Harm | Unknown]:
+    def _backup_findings(self, before: WorkloadState, after: WorkloadState) -> Iterator[Harm | Unknown]:
         yield from backups.password_harms(self._passwords, self._read_passwords())
         if lost := {name for _, name in lost_nodes(before.state, after.state)}:
             listing = self._inventory.get(resources.CONFIG_MAPS, backups.BACKUP_MASTERS)
@@ -140,23 +140,23 @@ class WorkloadChecks:
             yield from backups.backup_harms(listing, lost, working)
 
 
-def _claim_of(harm: Harm, before: Moment) -> Key | None:
+def _claim_of(harm: Harm, before: WorkloadState) -> Key | None:
     if harm.type == "claim-deleted":
         return harm.namespace, harm.name
     return before.state.volumes["", harm.name].claim if harm.type == "stranded" else None
 
 
-def _may_serve(moment: Moment, ref: Ref) -> bool:
+def _may_serve(view: WorkloadState, ref: Ref) -> bool:
     """Whether a workload may be a server. A bare pod that probes no port counts as a tool.
 
     If a Service selects such a pod, that is reported as `ungated` instead.
     """
-    return ref.kind != "Pod" or any(pod.program.gated_ports for pod in moment.pods.get(ref, {}).values())
+    return ref.kind != "Pod" or any(pod.program.gated_ports for pod in view.pods.get(ref, {}).values())
 
 
-def _labels(moment: Moment, refs: list[Ref]) -> dict[Ref, dict[str, str]]:
+def _labels(view: WorkloadState, refs: list[Ref]) -> dict[Ref, dict[str, str]]:
     """The labels of one pod of each workload that has pods."""
-    return {ref: dict(pod.labels) for ref in refs for pod in list(moment.pods.get(ref, {}).values())[:1]}
+    return {ref: dict(pod.labels) for ref in refs for pod in list(view.pods.get(ref, {}).values())[:1]}
 
 
 def _selected(selector: dict[str, str], labels: dict[Ref, dict[str, str]]) -> list[Ref]:

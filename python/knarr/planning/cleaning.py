@@ -132,7 +132,7 @@ class Cleaner:
     def _mask_applied(self, text: str) -> str:
         """Mask a Secret's last applied configuration.
 
-        It must remain a manifest, because a server-side apply reads it.
+        The annotation must remain a manifest, because a server-side apply reads it.
         """
         try:
             manifest = json.loads(text)

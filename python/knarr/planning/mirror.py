@@ -112,7 +112,7 @@ class Mirror:
             return resource
         return resource if resource and self._snapshot.coverage.has(resource, target.namespace) else None
 
-    def _in_copy(
+    def _send_to_copy(
         self, method: str, path: str, body: Any = None, content_type: str = _JSON, accept: str = _JSON
     ) -> Object:
         reply = self._child.call(
@@ -125,7 +125,7 @@ class Mirror:
 
     def _read(self, path: str, target: Target, accept: str = _JSON) -> Object:
         if self._copied_resource(target) not in (None, resources.SECRETS):
-            return self._in_copy("GET", path, accept=accept)
+            return self._send_to_copy("GET", path, accept=accept)
         if target.name and not target.subresource and _key(target) in self._written:
             if (written := self._written[_key(target)]) is None:
                 raise NotFound(404, "NotFound", f'{target.plural} "{target.name}" not found')
@@ -162,12 +162,12 @@ class Mirror:
     def _patch_field_managers(self, target: Target, write: _Write) -> Object:
         """Handle the JSON patch with which a first server-side apply rewrites the field managers.
 
-        No command sends any other.
+        No command sends any other JSON patch.
         """
         if any(each["path"] not in _BOOKKEEPING for each in write.body):
             raise PlanError("a JSON patch cannot be planned")
         if self._copied_resource(target):
-            response = self._in_copy("PATCH", write.path, write.body, write.content_type)
+            response = self._send_to_copy("PATCH", write.path, write.body, write.content_type)
         else:
             response = self._read(write.path.partition("?")[0], target)
         self._written[_key(target)] = response
@@ -189,7 +189,7 @@ class Mirror:
         path = resource.path(target.namespace, target.name)
         try:
             if self._copied_resource(target):
-                return self._in_copy("GET", path)
+                return self._send_to_copy("GET", path)
             return self._read(path, target._replace(subresource=""))
         except (Forbidden, NotFound):
             return None
@@ -197,7 +197,7 @@ class Mirror:
     def _write_to_copy(self, resource: Resource, write: _Write, result: Object | None) -> Object:
         clean = self._snapshot.cleaner.clean
         try:
-            return self._in_copy(write.method, write.path, clean(resource, write.body), write.content_type)
+            return self._send_to_copy(write.method, write.path, clean(resource, write.body), write.content_type)
         except Invalid:
             if result is None:
                 raise
@@ -211,15 +211,17 @@ class Mirror:
         resource = self._resources[target.group, target.plural]
         response = result or {"kind": "Status", "status": "Success"}
         if self._copied_resource(target) and (before is not None or result is None):
-            response = self._in_copy("DELETE", path, options)
+            response = self._send_to_copy("DELETE", path, options)
         elif resource == resources.CUSTOM_RESOURCE_DEFINITIONS:
             custom_kinds = (*self._snapshot.owner_kinds, *self._snapshot.gateway_kinds)
             for kind in (each for each in custom_kinds if each.group_resource == target.name):
-                for item in self._in_copy("GET", kind.path())["items"]:
-                    self._in_copy("DELETE", kind.path(item["metadata"].get("namespace", ""), item["metadata"]["name"]))
+                for item in self._send_to_copy("GET", kind.path())["items"]:
+                    self._send_to_copy(
+                        "DELETE", kind.path(item["metadata"].get("namespace", ""), item["metadata"]["name"])
+                    )
         for kind in self._snapshot.owner_kinds:
             if kind.group_resource == resource.group_resource and _key(target) not in self._written:
-                self._in_copy("DELETE", kind.path(target.namespace, target.name), options)
+                self._send_to_copy("DELETE", kind.path(target.namespace, target.name), options)
         self._record(target, before, None)
         while self.awaits_deletion(resource) and self._is_still_there(target, before):
             if not self._child.call("step"):
@@ -237,7 +239,7 @@ class Mirror:
                 self._dry_runs.send("POST", path, target, eviction, _JSON)
         self.blocked_pods.discard(pod)
         try:
-            response = self._in_copy("POST", path, eviction)
+            response = self._send_to_copy("POST", path, eviction)
         except TooManyRequests:
             self.blocked_pods.add(pod)
             raise

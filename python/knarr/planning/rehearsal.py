@@ -37,7 +37,7 @@ class Rehearsal:
     """A copy at rest, on which a command makes its change. `client` blocks, and reaches the copy."""
 
     def __init__(self, real: HttpClient, namespaces: Iterable[str], child: Child) -> None:
-        self.real = real  # This client can change nothing.
+        self.real = real  # a read-only client
         self.harms: list[Harm] = []  # the harms that only the command can see
         self.unknowns: list[Unknown] = []  # the unknowns that only the command can see
         self.kept_paths: set[tuple[str, str]] = set()  # a pod's uid and a path whose files the command saves

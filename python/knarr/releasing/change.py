@@ -1,4 +1,4 @@
-"""What a caller gives to the transaction: its objects, its steps, and the user's wishes."""
+"""What a caller gives to the transaction: its objects, its steps, and the user's options."""
 
 from __future__ import annotations
 

@@ -41,7 +41,7 @@ class CrashWatch:
             for status in _statuses(pod):
                 self._restarts[uid_of(pod), status["name"]] = status.get("restartCount", 0)
 
-    def look(self) -> Problem | None:
+    def first_crash(self) -> Problem | None:
         """The first crash since `begin`."""
         for workload, pod in self._pods():
             if text := self._crash_of(pod, is_server=ref_of(workload) in self._servers):

@@ -125,12 +125,12 @@ class Failure:
         if self._options.rollback == "never" or (is_safe_only and any(map(self._change.must_stay, replaced))):
             return "left", "The release stays as it is.", f"{_CORRECT}, or go back with {undo}"
         record.hold = (
-            "" if is_first else record.hold or next(self._reasons_to_hold(self._new_versions(), failed, seen), "")
+            "" if is_first else record.hold or next(self._rollback_risks(self._new_versions(), failed, seen), "")
         )
         if record.hold and is_safe_only:
             sequel = f"It was not taken back, because {record.hold}, and the earlier version may not suit that data."
-            if changes and (wished := list(filter(self._change.may_go_back, replaced))):
-                sequel = "\n".join([sequel, *self._go_back_in_part(entry, changes, wished)])
+            if changes and (allowed_back := list(filter(self._change.may_go_back, replaced))):
+                sequel = "\n".join([sequel, *self._go_back_in_part(entry, changes, allowed_back)])
             return "left", sequel, f"{_CORRECT}. To go back, which undoes no change to data, use {undo}"
         record.stage = "going-back"
         self._turn.save()
@@ -176,17 +176,17 @@ class Failure:
         first = {Key.of_change(each): each.operation for each in edits}
         return all(each == "create" for each in first.values()) and not self._turn.record.working
 
-    def earlier_hold(self, entry: str) -> str:
-        """Why going back is not safe after the earlier runs, whose pods this run may replace. Raises ApiError."""
+    def earlier_rollback_risk(self, entry: str) -> str:
+        """Why a rollback is unsafe after the earlier runs, whose pods this run may replace. Raises ApiError."""
         changes = going_back.entry_changes(self._http, entry)
         edited = {Key.of_change(each) for each in changes or ()}
         writes = [each for each in self._writes if changes is None or going_back.key_of(each) in edited]
-        return next(self._reasons_to_hold(writes, None, set(map(ref_of_write, writes))), "")
+        return next(self._rollback_risks(writes, None, set(map(ref_of_write, writes))), "")
 
     def _new_versions(self) -> Iterator[Write]:
         """The writes of new versions.
 
-        Left out are writes that were not reached, and those that keep the same program.
+        Writes that were not reached, or that keep the same program, are left out.
         """
         for write in self._writes:
             if write.before and (is_new(write) or has_new_template(write)):
@@ -196,7 +196,7 @@ class Failure:
             if not runs_same_program(write, self._writes):
                 yield write
 
-    def _reasons_to_hold(
+    def _rollback_risks(
         self, writes: Iterable[Write], failed: ObjectRef | None, seen: Collection[ObjectRef]
     ) -> Iterator[str]:
         record = self._turn.record
@@ -206,7 +206,9 @@ class Failure:
                 continue
             rollout = read_rollout(self._http, ref)
             is_migration = ref.kind == "Job" and self._change.is_migration(write.after)
-            if is_migration and (at(rollout.workload, "status", "succeeded") if rollout else _has_gone(write, seen)):
+            if is_migration and (
+                at(rollout.workload, "status", "succeeded") if rollout else _has_deleted_itself(write, seen)
+            ):
                 yield f"{self._change.title(ref)} has run"
             for pod in rollout.new_pods if rollout else ():
                 containers = started_containers(pod, with_starting=ref != failed)
@@ -306,7 +308,7 @@ class Failure:
 
 def _bad_entrances(probes: Probes, stale_addresses: StaleAddresses, switching: Switching) -> list[str]:
     while True:
-        is_last_trial = not stale_addresses.may_be_hidden
+        is_last_trial = not stale_addresses.old_pod_may_hide_fault
         result = probes.verify(Clock(sleep=switching.sleep), is_strict=False)
         if result.failures and stale_addresses.repair(result.worse, only_gateways=False):
             continue
@@ -315,7 +317,7 @@ def _bad_entrances(probes: Probes, stale_addresses: StaleAddresses, switching: S
         switching.sleep(RETRY_SECONDS)
 
 
-def _has_gone(job: Write, seen: Collection[ObjectRef]) -> bool:
+def _has_deleted_itself(job: Write, seen: Collection[ObjectRef]) -> bool:
     """Whether a Job that does not exist has ended and deleted itself."""
     return deletes_itself(job.after or {}) and ref_of_write(job) in seen
 

@@ -51,7 +51,9 @@ class _Ports:
         self._own: set[Port] = set()  # the ports that the release's own objects have now
         refs = set(map(ref_of, own))
         for ref, service in self._services.items():
-            held = _node_ports(service) | (_balanced_ports(service) if self._is_on_nodes(service) else set())
+            held = _node_ports(service) | (
+                _load_balancer_ports(service) if self._uses_node_addresses(service) else set()
+            )
             if ref in refs:
                 self._own |= held
             else:
@@ -64,7 +66,7 @@ class _Ports:
                     self._own |= {(protocol, number) for _, protocol, number in _host_ports(workload)}
 
     def problems_of(self, item: Object) -> Iterator[Problem]:
-        wanted = _node_ports(item) | (_balanced_ports(item) if self._will_be_on_nodes(item) else set())
+        wanted = _node_ports(item) | (_load_balancer_ports(item) if self._will_use_node_addresses(item) else set())
         for port in sorted(wanted):
             users = [] if port in self._own else [each for each in self._nodes if _node_uses_port(each, port)]
             if holder := self._holders.get(port) or (users and _program_on(users[0])):
@@ -78,22 +80,22 @@ class _Ports:
             if nodes and port not in self._own and all(_is_bound(each, address, port) for each in nodes):
                 yield Problem(item, f"port {_format_port(port)} is taken by {_program_on(nodes[0])}", _HINT)
 
-    def _is_on_nodes(self, service: Object) -> bool:
+    def _uses_node_addresses(self, service: Object) -> bool:
         return not self._addresses.isdisjoint(_balancer_addresses(service))
 
-    def _will_be_on_nodes(self, service: Object) -> bool:
+    def _will_use_node_addresses(self, service: Object) -> bool:
         """Whether a Service will use the nodes' ports.
 
         With a pool or another load balancer, a Service has an address of its own.
         """
-        if not _balanced_ports(service) or service["spec"].get("loadBalancerClass"):
+        if not _load_balancer_ports(service) or service["spec"].get("loadBalancerClass"):
             return False
         present = self._services.get(ref_of(service))
         if present and _balancer_addresses(present):
-            return self._is_on_nodes(present)
+            return self._uses_node_addresses(present)
         has_pool = any(key.startswith(_POOL_SUBNET) for each in self._nodes for key in annotations_of(each))
         others = (each for each in self._services.values() if not each["spec"].get("loadBalancerClass"))
-        return not has_pool and all(self._is_on_nodes(each) for each in others if _balancer_addresses(each))
+        return not has_pool and all(self._uses_node_addresses(each) for each in others if _balancer_addresses(each))
 
 
 def _node_uses_port(node: Object, port: Port) -> bool:
@@ -140,7 +142,7 @@ def _service_ports(item: Object, key: str) -> set[Port]:
     return {(each.get("protocol") or "TCP", each[key]) for each in entries or () if each.get(key)}
 
 
-def _balanced_ports(item: Object) -> set[Port]:
+def _load_balancer_ports(item: Object) -> set[Port]:
     return _service_ports(item, "port") if at(item, "spec", "type") == "LoadBalancer" else set()
 
 
@@ -149,7 +151,7 @@ def _node_ports(item: Object) -> set[Port]:
 
 
 def _public_ports(item: Object) -> set[Port]:
-    return _balanced_ports(item) | _node_ports(item)
+    return _load_balancer_ports(item) | _node_ports(item)
 
 
 def _host_ports(item: Object) -> list[tuple[str, str, int]]:

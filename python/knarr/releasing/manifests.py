@@ -30,7 +30,7 @@ from knarr.releasing.writes import (
     has_new_template,
     is_changed,
     is_routing,
-    only_opens,
+    only_widens_access,
     runs_now,
     selects,
     stops_first,
@@ -159,11 +159,11 @@ class ManifestChange(Change):
     def _goes_first(self, write: Write) -> bool:
         """Whether a write belongs to the first step.
 
-        A new workload does, unless an existing Service selects its pods.
+        A new workload belongs to that step, unless an existing Service selects its pods.
         """
         assert write.after is not None
         if is_routing(write.after):
-            return only_opens(write)
+            return only_widens_access(write)
         if not runs_now(write.after):
             return True
         services = (each.before for each in self._writes.values() if each.resource == resources.SERVICES)
@@ -173,7 +173,7 @@ class ManifestChange(Change):
     def _follow_new_pods(self, switch: Switch) -> None:
         """Switch a Service as soon as one of its new pods is ready.
 
-        It cannot wait for the end, because the old pods are going.
+        The switch cannot wait until the rollout ends, because the old pods are stopping.
         """
         serving = [
             each

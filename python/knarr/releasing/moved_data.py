@@ -1,6 +1,6 @@
 """Finds a new image that keeps its data at another path than its predecessor, as PostgreSQL 18 does.
 
-The manifest does not change there, so no plan sees it. The new program would start empty, and seem to work.
+The manifest's mounts stay the same, so no plan sees the move. The new program would start empty, and seem to work.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class MovedData:
     def __init__(self, http: HttpClient, writes: Sequence[Write]) -> None:
         self._http = http
         self._updates = [
-            (each.before, each.after, self._declared(each.before))
+            (each.before, each.after, self._declared_volumes(each.before))
             for each in writes
             if each.before and each.after and has_new_template(each) and _lasting_paths(each.before)
         ]
@@ -42,10 +42,10 @@ class MovedData:
         return [
             Problem(after, text, _HINT)
             for before, after, earlier in self._updates
-            for text in hidden_paths(before, after, earlier, self._declared(after))
+            for text in hidden_paths(before, after, earlier, self._declared_volumes(after))
         ]
 
-    def _declared(self, workload: Object) -> Declared:
+    def _declared_volumes(self, workload: Object) -> Declared:
         images = ImageFinder(self._http, workload).find(looks_only=True)
         return {name: each.config.volumes for name, each in images.items() if each.config is not None}
 

@@ -133,7 +133,7 @@ class Probes:
         routes = [each for each in routes if each["kind"] in _SOURCES]
         while routes and any(map(_was_served, self._before.values())):
             present = Survey(self._http, self._namespaces)
-            survey = present.as_if(routes, [each for each in self._leaving if each.kind in _SOURCES])
+            survey = present.with_writes(routes, [each for each in self._leaving if each.kind in _SOURCES])
             targets = {each.key: _targets_of(each) for each in self._rows(present, without=())}
             rows = (each for each in self._rows(survey, without=()) if each.key in self._before)
             moved = [each for each in rows if not _targets_of(each) <= targets.get(each.key, set())]

@@ -78,7 +78,7 @@ class Turn:
         """
         fresh = self.record
         while True:
-            rivals = self._rivals()
+            rivals = self._overlapping_leases()
             if running := [each for each in rivals if self._is_held(each)]:
                 wait(_record_in(running[0]).user, _POLL_SECONDS)
                 continue
@@ -86,7 +86,7 @@ class Turn:
             left = left if left and left.stage != "preparing" else None
             self.record = left or fresh
             self.save()
-            if set(map(_version, self._rivals())) <= set(map(_version, rivals)):
+            if set(map(_version, self._overlapping_leases())) <= set(map(_version, rivals)):
                 break
             self._delete_own()  # Two commands started at once, and each may have seen the other.
             wait("", random.uniform(0, _POLL_SECONDS))
@@ -117,7 +117,7 @@ class Turn:
 
     def _renew(self) -> None:
         while not self._ended.wait(_RENEW_SECONDS):
-            with suppress(ApiError):  # The command's own requests notice a lost connection.
+            with suppress(ApiError):  # The command's other requests report a lost connection.
                 self.save()
 
     def _write(self, namespace: str, is_held: bool) -> None:
@@ -145,7 +145,7 @@ class Turn:
         except Forbidden:
             self.forbidden.add(namespace)
 
-    def _rivals(self) -> list[Object]:
+    def _overlapping_leases(self) -> list[Object]:
         found = []
         for namespace in self._namespaces:
             with suppress(Forbidden):
@@ -155,8 +155,8 @@ class Turn:
     def _is_held(self, lease: Object) -> bool:
         """Whether the Lease is still held.
 
-        Only a holder on this host has the same clock. For any other holder, this must observe that the Lease is not
-        renewed.
+        Only a holder on this host has the same clock. Any other holder's Lease expires only after this command has
+        seen that it is not renewed.
         """
         holder = at(lease, "spec", "holderIdentity")
         age = time.time() - seconds_or_zero(at(lease, "spec", "renewTime"))

@@ -98,7 +98,7 @@ class Rollout:
     def stopping_pods(self) -> list[Object]:
         """The pods that are stopping.
 
-        This includes new pods, because after an undo a stopping pod may have the current template.
+        New pods count too, because after an undo a stopping pod may have the current template.
         """
         return [each for each in (*self.old_pods, *self.new_pods) if not is_active(each) and not has_ended(each)]
 

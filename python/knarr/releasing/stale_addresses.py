@@ -1,7 +1,7 @@
 """Restarts the programs that keep the address of a pod that a release, or its rollback, has replaced.
 
 The name of a Compose service leads to its pods' own addresses, and a proxy such as nginx resolves it only at its start.
-That shows only when the old pod has stopped, which may be half a minute after the switch.
+The stale address shows only when the old pod has stopped, which may be half a minute after the switch.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class StaleAddresses:
         left_out = set(fresh)
         stale = [each for each in self._clients if ref_of(each) not in left_out]
         self._suspects = [each for each in stale if self._is_suspect(each, replaced)]
-        self._follow(replaced, stale)
+        self._restart_in_order(replaced, stale)
 
     def _is_suspect(self, client: Object, replaced: Sequence[Object]) -> bool:
         """Whether a client may have kept a replaced pod's address.
@@ -73,7 +73,7 @@ class StaleAddresses:
         servers = (each for each in replaced if ref_of(each) != ref_of(client) and self._probes.trials_before(each))
         return any(map(_status, self._probes.trials_before(client))) and any(servers)
 
-    def _follow(self, replaced: Sequence[Object], clients: Sequence[Object]) -> None:
+    def _restart_in_order(self, replaced: Sequence[Object], clients: Sequence[Object]) -> None:
         """Restart clients in order. A restart changes an address too, so a proxy restarts after any proxy behind it."""
         self._since = time.monotonic()
         self._replaced += [each for each in replaced if self._probes.trials_before(each)]
@@ -84,10 +84,10 @@ class StaleAddresses:
         for each in first:
             self._options.say(f"restarting {self._change.title(ref_of(each))}, so that it finds the new containers")
         self._restart(first)
-        self._follow([*replaced, *first], [each for each in clients if each not in first])
+        self._restart_in_order([*replaced, *first], [each for each in clients if each not in first])
 
     @property
-    def may_be_hidden(self) -> bool:
+    def old_pod_may_hide_fault(self) -> bool:
         """Whether an old pod that still runs may be the only reason that an entrance answers."""
         for workload in self._replaced if self._suspects else ():
             rollout = read_rollout(self._http, ref_of(workload))
@@ -110,7 +110,7 @@ class StaleAddresses:
         for each in found:
             self._options.warn(self._change.restart_warning(each))
         self._restart(found)
-        self._follow(found, [each for each in self._clients if each not in found])
+        self._restart_in_order(found, [each for each in self._clients if each not in found])
         self._probes.forget_faults()
         return True
 

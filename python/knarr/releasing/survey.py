@@ -53,7 +53,7 @@ def list_all(
 
 
 class Survey:
-    """One look at the cluster. The client must be a blocking one. Raises ApiError.
+    """A snapshot of the cluster. The client must be a blocking one. Raises ApiError.
 
     unread: the kinds that the user may not list.
     """
@@ -81,7 +81,7 @@ class Survey:
             Objects(self.items.values(), listeners=self.listeners, unread=unread, namespaces=self._namespaces)
         )
 
-    def as_if(self, written: Sequence[Object], deleted: Collection[ObjectRef]) -> Survey:
+    def with_writes(self, written: Sequence[Object], deleted: Collection[ObjectRef]) -> Survey:
         """The survey as it would be after these writes. An object keeps the status that it has now."""
         other = copy.copy(self)
         other.items = {ref: each for ref, each in self.items.items() if ref not in deleted}
@@ -102,7 +102,7 @@ class Survey:
     def service(self, namespace: str, name: str) -> Object | None:
         return self.items.get(ObjectRef("v1", "Service", namespace, name))
 
-    def whole(self, pod: Pod) -> Object:
+    def pod_object(self, pod: Pod) -> Object:
         return self.items[ObjectRef("v1", "Pod", pod.namespace, pod.name)]
 
     def is_reachable(self, pod: Pod) -> bool:

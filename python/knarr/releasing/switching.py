@@ -90,14 +90,14 @@ class Switching:
                 self._old_ports[ref_of(rollout.workload)] = {each.port for each in facts[uid_of(pod)].listeners or ()}
 
     def check(self, workloads: Sequence[Object]) -> None:
-        self.look(self._refs(workloads))
+        self.check_rollouts(self._refs(workloads))
 
     def wait(self, workloads: Sequence[Object], meanwhile: Callable[[], object] = lambda: None) -> None:
         self.wait_for(self._refs(workloads), meanwhile)
 
     def wait_for(self, refs: Collection[ObjectRef], meanwhile: Callable[[], object] = lambda: None) -> None:
         while refs:
-            if self.look(refs):
+            if self.check_rollouts(refs):
                 meanwhile()
                 unfinished = [each for each in sorted(refs) if not self.rollouts[each].is_done]
                 if not unfinished:
@@ -149,7 +149,7 @@ class Switching:
         names = {(each["kind"], namespace_of(each), name_of(each)) for each in workloads if runs_now(each)}
         return [ref for ref in self.followed if ref[1:] in names or (ref.kind, "", ref.name) in names]
 
-    def look(self, refs: Collection[ObjectRef]) -> bool:
+    def check_rollouts(self, refs: Collection[ObjectRef]) -> bool:
         """Fail if the new pods of these workloads clearly cannot work. Returns False if the server is unavailable."""
         self._guard()
         try:

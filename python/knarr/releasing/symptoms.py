@@ -102,7 +102,7 @@ def _container_symptoms(pod: Object, status: Object, restarts_max: int) -> Itera
 def must_not_exit(pod: Object, name: str, *, is_server: bool = False) -> bool:
     """Whether even exit code 0 counts as a crash. Many programs exit with 0 when a failed probe stops them.
 
-    is_server: whether an entrance leads to the pod. This is ignored for a pod with several containers.
+    is_server: whether an entrance leads to the pod. It is ignored for a pod with several containers.
     """
     container = container_named(pod, name) or {}
     has_signs = any(map(container.get, ("ports", "readinessProbe", "livenessProbe", "startupProbe")))

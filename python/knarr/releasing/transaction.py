@@ -36,7 +36,7 @@ from knarr.releasing.records import Record, Turn
 from knarr.releasing.rollouts import Rollout, read_rollout
 from knarr.releasing.stale_addresses import without_paths
 from knarr.releasing.switching import Switching
-from knarr.releasing.verifying import Verifying
+from knarr.releasing.verifying import Verifier
 from knarr.releasing.writes import (
     has_new_template,
     has_rollouts,
@@ -92,7 +92,9 @@ class _Transaction:
         self._user = _user_name(http)
         self._turn = Turn(http, change.scope(), Record(user=self._user, session=new_session()))
         quiet = replace(options, say=lambda text: None)
-        self._switching = Switching(http, quiet if change.shows_progress else options, change.title, self._guard)
+        self._switching = Switching(
+            http, quiet if change.shows_progress else options, change.title, self._raise_if_superseded
+        )
         self._writes: Sequence[Write] = ()
         self._unchecked: list[str] = []
         self._awaited = ""
@@ -101,7 +103,7 @@ class _Transaction:
     def _entry(self) -> str:
         return entry_of(self._user, self._turn.record.session)
 
-    def _guard(self) -> None:
+    def _raise_if_superseded(self) -> None:
         if self._turn.is_lost:
             raise Superseded
 
@@ -174,34 +176,34 @@ class _Transaction:
         leaving = [each.before for each in self._writes if each.before and not each.after]
         is_meant = "address-lost" in self._options.accept
         probes = Probes(self._http, items, leaving, () if is_meant else unpublished_services(self._writes))
-        failure = Failure(self._http, self._change, self._options, self._turn, self._writes, self._guard)
-        verifying = Verifying(self._http, self._change, self._options, switching, probes)
+        failure = Failure(self._http, self._change, self._options, self._turn, self._writes, self._raise_if_superseded)
+        verifier = Verifier(self._http, self._change, self._options, switching, probes)
         starting = self._starting_workloads(present)
         is_needed = record.stage != "preparing" or bool(starting) or any(map(is_changed, self._writes))
         if is_needed:
             if record.started and not record.hold:
-                record.hold = failure.earlier_hold(self._entry)
+                record.hold = failure.earlier_rollback_risk(self._entry)
             self._prepare(probes, present, starting)
             record.stage = "switching"
             self._turn.save()
         try:
             with one_command(self._change.command, is_separate=True, session=record.session):
                 self._change.start(switching)
-                verifying.try_ahead(self._writes)
+                verifier.try_ahead(self._writes)
                 self._change.route(switching)
                 if is_needed:
-                    self._verify(verifying, present)
+                    self._verify(verifier, present)
                 else:
                     probes.try_before()
-                    verifying.try_entrances()
+                    verifier.try_entrances()
                     self._change.remove(switching)
         except Superseded:
             raise
         except Exception as error:
             raise failure.handle(error, self._entry, switching.rollouts) from error
         record.stage = "preparing"
-        self._unchecked += verifying.conclude()
-        unknowns = [*verifying.unknowns(), *self._unknowns()]
+        self._unchecked += verifier.conclude()
+        unknowns = [*verifier.unknowns(), *self._unknowns()]
         self._unchecked += [each.message for each in unknowns if each.type in self._options.accept]
         self._report(present)
         unaccepted = tuple(each for each in unknowns if each.type not in self._options.accept)
@@ -271,7 +273,7 @@ class _Transaction:
         except Forbidden:
             return None
 
-    def _verify(self, verifying: Verifying, present: dict[ObjectRef, Rollout]) -> None:
+    def _verify(self, verifier: Verifier, present: dict[ObjectRef, Rollout]) -> None:
         switching = self._switching
         jobs = (each for each in self._writes if each.after and each.resource == resources.JOBS)
         unawaited = {ref_of_write(each) for each in jobs if each.after and not self._change.must_complete(each.after)}
@@ -280,7 +282,7 @@ class _Transaction:
         switching.await_restarts([each.before for each in restarted if each.before])
         started = [each for each in self._writes if str(ref_of_write(each)) in self._turn.record.started]
         replaced = [each.after for each in started if each.before and each.after]
-        verifying.stale_addresses.begin(replaced, fresh=map(ref_of_write, started))
+        verifier.stale_addresses.begin(replaced, fresh=map(ref_of_write, started))
         watched = self._workloads_to_watch(present)
         has_effects = watched or any(is_routing(each.after or each.before or {}) for each in self._writes)
         seconds = self._options.watch_seconds if has_effects else 0.0
@@ -293,8 +295,8 @@ class _Transaction:
             if seconds:
                 self._options.say(f"watching for {seconds:g} s")
 
-        verifying.watch(watched, switching.followed - unawaited, seconds, remove)
-        verifying.check_still_in_place(self._writes)
+        verifier.watch(watched, switching.followed - unawaited, seconds, remove)
+        verifier.check_still_in_place(self._writes)
 
     def _worked_before(self, write: Write) -> bool:
         return str(ref_of_write(write)) in self._turn.record.working

@@ -37,14 +37,14 @@ _CONTAINER_FIELDS: Final = ("name", "image", "imagePullPolicy", "securityContext
 def try_commands(http: HttpClient, writes: Sequence[Write], stop: Event) -> tuple[list[Problem], list[ObjectRef]]:
     """The workloads that lack their command, and those that could not be checked. Raises ConnectionFailed."""
     with ThreadPoolExecutor(AT_ONCE) as pool:
-        results = list(pool.map(lambda each: _try(http, each, stop), writes))
+        results = list(pool.map(lambda each: _try_workload(http, each, stop), writes))
     untried = [
         ref_of(write.after) for write, found in zip(writes, results, strict=True) if write.after and found is None
     ]
     return [problem for found in results for problem in found or ()], untried
 
 
-def _try(http: HttpClient, write: Write, stop: Event) -> list[Problem] | None:
+def _try_workload(http: HttpClient, write: Write, stop: Event) -> list[Problem] | None:
     assert write.before is not None
     assert write.after is not None
     workload = write.after

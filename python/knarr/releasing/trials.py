@@ -171,15 +171,15 @@ class Trials:
         )
         if target.protocol != "TCP":
             return _Attempts(trial)
-        address, port = _public_address(survey, row, survey.whole(pod))
+        address, port = _public_address(survey, row, survey.pod_object(pod))
         check = self._check_for(survey, row, target, pod, _host(address, port) if address else "")
         trial = trial._replace(check=check)
         if trial.end and trial.end.link == "pod":
             return _Attempts(trial)
         inside = outside = None
-        if check.path and (refusal := self._refusal(pod)):
+        if check.path and (refusal := self._portforward_refusal(pod)):
             trial = trial._replace(inside=Answer("untried", detail=refusal))
-        elif check.path and sockets and not any(_is_local(each, check.port) for each in sockets):
+        elif check.path and sockets and not any(_accepts_loopback(each, check.port) for each in sockets):
             trial = trial._replace(inside=Answer("untried", detail="it does not listen on its loopback address"))
         elif check.path:
             inside = start(pod.uid, check, partial(attempts.try_pod, self._http, pod.namespace, pod.name))
@@ -196,7 +196,7 @@ class Trials:
         return _Attempts(trial, inside, outside)
 
     def _check_for(self, survey: Survey, row: Entrance, target: Target, pod: Pod, public_host: str) -> Check:
-        protocol = protocol_of(survey.whole(pod), target.port, _service_port(survey, row))
+        protocol = protocol_of(survey.pod_object(pod), target.port, _service_port(survey, row))
         if protocol == "tcp":  # The entrance's clients still speak HTTP, whatever number the container's port has now.
             protocol = self._protocols.get(row.key, protocol)
         if row.key.kind == "route":
@@ -214,7 +214,7 @@ class Trials:
             check = Check(target.port, "/", host, is_tls=protocol == "https")
         return check if check.is_valid else Check(target.port)
 
-    def _refusal(self, pod: Pod) -> str:
+    def _portforward_refusal(self, pod: Pod) -> str:
         if pod.namespace not in self._refusals:
             try:
                 finish(check_access(self._http, PODS.path(pod.namespace, pod.name, "portforward")))
@@ -233,7 +233,7 @@ def published_port(key: Key) -> int:
     return int(text) if text.isdecimal() else 0
 
 
-def _is_local(socket: Listener, port: int) -> bool:
+def _accepts_loopback(socket: Listener, port: int) -> bool:
     return socket.port == port and (socket.is_loopback or socket.address in ("0.0.0.0", "::"))
 
 

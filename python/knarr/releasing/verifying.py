@@ -30,7 +30,7 @@ _EXTENSION_SECONDS_MAX: Final = 300.0
 _ENTRANCES_SECONDS: Final = 3.0  # between two trials of the entrances
 
 
-class Verifying:
+class Verifier:
     """Verifies a release. The methods raise Fault and ApiError."""
 
     def __init__(
@@ -59,7 +59,7 @@ class Verifying:
 
         def sleep(seconds: float) -> None:
             switching.sleep(seconds)
-            switching.look(switching.followed)
+            switching.check_rollouts(switching.followed)
 
         def verify() -> Verification:
             return self._probes.verify(
@@ -93,8 +93,8 @@ class Verifying:
         may_extend, has_paused = seconds > 0, False
         while True:
             now = time.monotonic()
-            switching.look(switching.followed)  # This look also sees a crash just before `begin`.
-            problem = switching.retry_read(crashes.look)
+            switching.check_rollouts(switching.followed)  # This check also sees a crash just before `begin`.
+            problem = switching.retry_read(crashes.first_crash)
             if problem and not (retries and ref_of(problem.item) in switching.newcomers):
                 raise Fault(problem.text, problem.item, problem.hint)
             if problem or not switching.are_done(awaited):
@@ -112,7 +112,7 @@ class Verifying:
                 more = min(more, _EXTENSION_SECONDS_MAX)
                 self._options.say(f"a liveness probe has failed, so watching for {more:g} s more")
                 end = now + more
-            if now >= end and switching.retry_read(lambda: self.stale_addresses.may_be_hidden):
+            if now >= end and switching.retry_read(lambda: self.stale_addresses.old_pod_may_hide_fault):
                 end = now + _POLL_SECONDS
             if now >= min(entrances_at, end):
                 self.try_entrances()

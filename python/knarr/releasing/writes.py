@@ -90,10 +90,10 @@ def stops_first(workload: Object) -> bool:
     return bool(workload["kind"] == "StatefulSet")
 
 
-def only_opens(write: Write) -> bool:
+def only_widens_access(write: Write) -> bool:
     """Whether a Service or a policy still lets through everything that it did before.
 
-    New pods may need what it adds.
+    New pods may need the access that the write adds.
     """
     assert write.after is not None
     if write.resource.kind == "Service":

@@ -118,7 +118,7 @@ async def _follow(http: HttpClient, query: LogQuery) -> AsyncGenerator[LogLine |
                 async for item in items:
                     if isinstance(item, LogNotice):
                         yield item
-                    elif cursor.is_new(_place_of(item)):
+                    elif cursor.is_new(_cursor_fields(item)):
                         outage.note_progress()
                         left = None if left is None else left - 1
                         yield item
@@ -133,7 +133,7 @@ async def _follow(http: HttpClient, query: LogQuery) -> AsyncGenerator[LogLine |
             await outage.pause(error)
 
 
-def _place_of(line: LogLine) -> dict[str, object]:
+def _cursor_fields(line: LogLine) -> dict[str, object]:
     """The fields of a line's record that a `Cursor` reads."""
     return {"time": line.timestamp} | {name: getattr(line, name) for name in STREAM_FIELDS}
 

@@ -39,7 +39,7 @@ CHECKS: Final = {
 }
 
 
-class Wishes(NamedTuple):
+class AtomicArguments(NamedTuple):
     """The arguments that only an atomic apply has. None stands for the default."""
 
     timeout: float | None
@@ -79,12 +79,12 @@ async def apply_atomically(
     items: Sequence[Object],
     namespace: str | None,
     writer: Callable[[HttpClient], Write],
-    wishes: Wishes,
+    atomic_arguments: AtomicArguments,
 ) -> list[Any]:
     """Returns the objects as they were written. If it is cancelled, the release stops as at Ctrl-C."""
     from knarr.releasing.transaction import Outcome, release
 
-    options = wishes.options()
+    options = atomic_arguments.options()
     manifests = [await _manifest_of(kinds, each, items, namespace) for each in items]
     refs = [each.ref for each in manifests]
     if repeated := [ref for index, ref in enumerate(refs) if ref in refs[:index]]:

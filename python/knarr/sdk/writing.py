@@ -100,8 +100,8 @@ class Writing:
         It raises knarr.releasing.ReleaseFailed, or ReleaseUnverified if it cannot tell whether the release works.
         The other arguments are those of that command, with times in seconds.
         """
-        wishes = releases.Wishes(timeout, watch, accept, rollback)
-        wishes.check(is_atomic=atomic, is_dry_run=bool(dry_run))
+        atomic_arguments = releases.AtomicArguments(timeout, watch, accept, rollback)
+        atomic_arguments.check(is_atomic=atomic, is_dry_run=bool(dry_run))
         if not atomic:
             return await self._write_all(what, namespace, dry_run, partial(self._apply, force=force, dry_run=dry_run))
         items = [self._validate(item) for item in _read_manifest(what, namespace)]
@@ -113,7 +113,9 @@ class Writing:
             return partial(other._apply_in_release, prerequisites=list(filter(_is_prerequisite, items)), force=force)
 
         command = f"{self._manager} apply"
-        done = await releases.apply_atomically(self._http, self._kinds, command, items, namespace, writer, wishes)
+        done = await releases.apply_atomically(
+            self._http, self._kinds, command, items, namespace, writer, atomic_arguments
+        )
         return done if len(done) != 1 or isinstance(what, list) else done[0]
 
     async def _apply(self, item: Object, target: Target, *, force: bool, dry_run: bool) -> Any:

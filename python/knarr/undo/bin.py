@@ -20,7 +20,12 @@ from knarr.undo.plan import UndoFailed
 _POLL_SECONDS: Final = 0.2
 _NODE_SECONDS_MAX: Final = 60.0
 _CLOCK_SKEW_SECONDS: Final = 300
-_WHOLE: Final = ("deleted", "replaced", "moved", "discarded")  # the reasons of entries that can be restored
+_RESTORABLE_REASONS: Final = (
+    "deleted",
+    "replaced",
+    "moved",
+    "discarded",
+)  # the reasons of entries that can be restored
 
 
 def choose_entry(entries: Iterable[Object], claim: Key, volume: str, deleted: float) -> str:
@@ -30,7 +35,7 @@ def choose_entry(entries: Iterable[Object], claim: Key, volume: str, deleted: fl
     own.sort(key=lambda each: each["time"])
     if exact := [each for each in own if each.get("volume") == volume]:
         return str(exact[-1]["name"])
-    # An older agent, or an agent with a full disk, does not say which volume an entry was.
+    # An older agent, or an agent with a full disk, does not say which volume an entry came from.
     unnamed = [each for each in own if not each.get("volume")]
     return str(min(unnamed, key=lambda each: abs(each["time"] - deleted))["name"]) if unnamed else ""
 
@@ -44,7 +49,7 @@ async def running_restores(client: HttpClient) -> dict[str, Object]:
     return {claim: task for task in running for claim in _decode_task_field(task, "request").get("claims", ())}
 
 
-def source_of(task: Object) -> str:
+def requested_source(task: Object) -> str:
     return at(_decode_task_field(task, "request"), "options", "from") or "the newest data"
 
 
@@ -84,7 +89,7 @@ class Bins:
             self._nodes = (await self._client.list(NODES))["items"]
         problem = ""
         newer: list[tuple[float, str]] = []
-        for node in (each for each in self._nodes if _may_have(each, volume)):
+        for node in (each for each in self._nodes if _may_hold_data(each, volume)):
             node_name = node["metadata"]["name"]
             if node_name not in self._entries:
                 self._entries[node_name] = await self._read(node)
@@ -95,7 +100,11 @@ class Bins:
                 return BinSearch(f"{entry}@{node_name}")
             else:
                 own = (each for each in entries if each["claim"] == claim.full_name and each["time"] >= deleted)
-                newer += [(each["time"], f"{each['name']}@{node_name}") for each in own if each["reason"] in _WHOLE]
+                newer += [
+                    (each["time"], f"{each['name']}@{node_name}")
+                    for each in own
+                    if each["reason"] in _RESTORABLE_REASONS
+                ]
         return BinSearch(problem=problem, newer=max(newer)[1] if newer else "")
 
     async def deleted_claims(self, seconds: float) -> DeletedClaims:
@@ -103,7 +112,7 @@ class Bins:
         nodes = (await self._client.list(NODES))["items"]
         deadline = time.monotonic() + seconds
         found = DeletedClaims(set(), [])
-        for node in (each for each in nodes if _may_have(each, None)):
+        for node in (each for each in nodes if _may_hold_data(each, None)):
             seconds_left = deadline - time.monotonic()
             entries = await self._read(node, seconds_left) if seconds_left > 0 else "the time is over"
             if isinstance(entries, str):
@@ -126,7 +135,7 @@ class Bins:
         return entries
 
 
-def _may_have(node: Object, volume: Object | None) -> bool:
+def _may_hold_data(node: Object, volume: Object | None) -> bool:
     if not at(node, "status", "daemonEndpoints", "kubeletEndpoint", "Port"):
         return False  # a hollow node
     match at(volume, "spec", "nodeAffinity", "required", "nodeSelectorTerms"):

@@ -34,7 +34,7 @@ _SAME_TIME: Final = timedelta(minutes=30)
 
 
 def command_of(entry_id: str, only: Key | None) -> str:
-    """The command that the history shows. `choose` parses it."""
+    """The command that the history shows. `choose_undo_target` parses it."""
     if only is None:
         return f"{UNDO_COMMAND} {entry_id}"
     name = quote(only.name, safe=":@")  # The name of a role may have any character.
@@ -42,7 +42,7 @@ def command_of(entry_id: str, only: Key | None) -> str:
     return f"{UNDO_COMMAND} {entry_id} {only.group_resource}/{name}{place}"
 
 
-async def choose(
+async def choose_undo_target(
     client: HttpClient,
     entry_id: str,
     only: Key | None,
@@ -59,7 +59,7 @@ async def choose(
     if entry_id:
         return entry_id, "", only, ""
     last, *earlier = await _last_entries(client, only, namespace)
-    if note := _check_origin(last, earlier):
+    if note := _check_entry_is_own(last, earlier):
         say(note)
     if (match := _EARLIER_UNDO.fullmatch(last.command)) is None:
         return last.id, last.user, only, ""
@@ -79,7 +79,7 @@ async def _last_entries(client: HttpClient, only: Key | None, namespace: str) ->
         history = await _read_current(client, limit=limit, **filters)
         commands = (each for each in history.entries if each.id and each.program != _MANIFESTS_PROGRAM)
         entries = [each for each in commands if not _only_reads_volumes(each)]
-        # Another person's entries may hide the user's own, which `_check_origin` looks for.
+        # Another person's entries may hide the user's own, which `_check_entry_is_own` looks for.
         if entries and (limit == _RECENT_ENTRIES[-1] or _login_of(entries[0]) in ("", own_origin().login)):
             if namespace and only is None:
                 entries = [*await _later_volume_tasks(client, user, namespace, entries[0]), *entries]
@@ -115,7 +115,7 @@ async def _read_current(client: HttpClient, *, limit: int | None = None, **filte
     return history
 
 
-def _check_origin(last: Entry, earlier: Sequence[Entry]) -> str:
+def _check_entry_is_own(last: Entry, earlier: Sequence[Entry]) -> str:
     """A note if the last entry may be another person's, or "". Raises UndoFailed if that is likely."""
     own = own_origin()
     if origin_of(last.program) == own:
@@ -152,7 +152,7 @@ def _only_reads_volumes(entry: Entry) -> bool:
 
 
 def _refuse_later_gap(history: History, entry: Entry) -> None:
-    """Refuse an entry that a gap follows.
+    """Refuse an entry if the history has a gap after it.
 
     The user may mean a change that was not recorded, and not this older one. Raises UndoFailed.
     """

@@ -26,7 +26,7 @@ def check_history(facts: Facts, plan: UndoPlan, deleted: Sequence[Effect]) -> No
     if any(each.operation == "erase" for each in facts.entry.changes):
         plan.missing.append(Note("an erased history cannot come back"))
     else:
-        plan.missing += [_erased(each) for each in erasures(facts) if _may_be_part(facts, each, deleted)]
+        plan.missing += [_erasure_note(each) for each in erasures(facts) if _may_belong_to_entry(facts, each, deleted)]
     _check_gaps(facts, plan, deleted)
 
 
@@ -35,7 +35,7 @@ def erasures(facts: Facts) -> list[Change]:
     return [changes[-1] for changes in facts.later.values() if changes and changes[-1].operation == "erase"]
 
 
-def _may_be_part(facts: Facts, erasure: Change, deleted: Sequence[Effect]) -> bool:
+def _may_belong_to_entry(facts: Facts, erasure: Change, deleted: Sequence[Effect]) -> bool:
     """Whether the entry may have changed an object whose history was erased afterwards."""
     key = Key.of_change(erasure)
     if (live := facts.live.get(key)) is None:
@@ -55,7 +55,7 @@ def _may_take_along(deleted: Key, erased: Key, is_whole_entry: bool) -> bool:
     return is_whole_entry and deleted.namespace == erased.namespace
 
 
-def _erased(erasure: Change) -> Note:
+def _erasure_note(erasure: Change) -> Note:
     key = Key.of_change(erasure)
     text = f"{key} may be a part of this entry, but its history was erased {author_of(erasure)}"
     return Note(text, "if you need its former state, apply that from your manifest", key)

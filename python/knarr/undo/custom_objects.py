@@ -20,7 +20,7 @@ from knarr.undo.plan import Note, Step, UndoPlan
 
 def plan_custom_objects(facts: Facts, plan: UndoPlan, effects: Sequence[Effect]) -> None:
     """Adapt a plan to custom objects. Call this when the steps are complete and in order."""
-    _order(plan, effects)
+    _sort_custom_creations(plan, effects)
     _leave_out_ownerless(facts, plan)
     left_deleted: set[str] = set()
     without_status: set[str] = set()
@@ -30,7 +30,7 @@ def plan_custom_objects(facts: Facts, plan: UndoPlan, effects: Sequence[Effect])
             steps.append(step)
         elif not (obstacle := facts.status_obstacles[step.key]):
             steps.append(_with_status_guard(step))
-            plan.warnings += [_late_status(step)] if uid_of(step.before) in facts.late_statuses else []
+            plan.warnings += [_late_status_note(step)] if uid_of(step.before) in facts.late_statuses else []
         elif step.key == facts.only:
             steps.append(replace(step, body={name: value for name, value in step.body.items() if name != "status"}))
             without_status.add(uid_of(step.before))
@@ -38,7 +38,7 @@ def plan_custom_objects(facts: Facts, plan: UndoPlan, effects: Sequence[Effect])
             plan.missing.append(Note(f"{step.key} comes back without its status, because {obstacle}", key=step.key))
         else:
             left_deleted.add(uid_of(step.before))
-            plan.missing.append(_stays_deleted(facts, step, obstacle))
+            plan.missing.append(_stays_deleted_note(facts, step, obstacle))
     # An operator that lacks the status may still adopt claims without an owner, as after the restore of a backup.
     owners = left_deleted | without_status
     steps = [_without_owners(step, owners) for step in steps if not _is_left_to_operator(step, owners)]
@@ -51,7 +51,7 @@ def _is_custom_creation(step: Step) -> bool:
     return step.action == "create" and step.key.is_custom
 
 
-def _order(plan: UndoPlan, effects: Sequence[Effect]) -> None:
+def _sort_custom_creations(plan: UndoPlan, effects: Sequence[Effect]) -> None:
     """Order the steps.
 
     Among custom objects, dependents come before their owners. Objects that a deletion took along come before the object
@@ -61,7 +61,7 @@ def _order(plan: UndoPlan, effects: Sequence[Effect]) -> None:
 
     def position(step: Step) -> tuple[int, int]:
         effect = deleted[uid_of(step.before)]
-        return -_depth(effect, deleted), -effect.revision if effect.is_taken_along else effect.revision
+        return -_ownership_depth(effect, deleted), -effect.revision if effect.is_taken_along else effect.revision
 
     places = [index for index, step in enumerate(plan.steps) if _is_custom_creation(step)]
     for index, step in zip(places, sorted((plan.steps[index] for index in places), key=position), strict=True):
@@ -86,7 +86,7 @@ def _leave_out_ownerless(facts: Facts, plan: UndoPlan) -> None:
     plan.steps = [each for each in plan.steps if each.key not in ownerless]
 
 
-def _depth(effect: Effect, deleted: dict[str, Effect]) -> int:
+def _ownership_depth(effect: Effect, deleted: dict[str, Effect]) -> int:
     """The number of generations of owners above an object. Owners may form a cycle."""
     seen: set[str] = set()
     generation = [effect]
@@ -121,7 +121,7 @@ def _without_owners(step: Step, uids: set[str]) -> Step:
     return step if kept == step.owners else replace(step, owners=kept)
 
 
-def _stays_deleted(facts: Facts, step: Step, obstacle: str) -> Note:
+def _stays_deleted_note(facts: Facts, step: Step, obstacle: str) -> Note:
     text = f"{step.key} stays deleted, because its operator would take it for new without its status, and {obstacle}"
     undo = command("knarr undo {}", facts.entry.id)
     hint = (
@@ -131,6 +131,6 @@ def _stays_deleted(facts: Facts, step: Step, obstacle: str) -> Note:
     return Note(text, hint, step.key)
 
 
-def _late_status(step: Step) -> Note:
+def _late_status_note(step: Step) -> Note:
     text = f"{step.key} gets the status that it had during its deletion, because the history has no earlier one"
     return Note(text, key=step.key)

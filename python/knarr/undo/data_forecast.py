@@ -51,12 +51,13 @@ def data_differences(facts: Facts, plan: UndoPlan, needs: Iterable[Need]) -> tup
 def suspect_deletions(facts: Facts, plan: UndoPlan) -> Iterator[Note]:
     """Notes about claims that an operator may have deleted.
 
-    An operator may delete claims that have no visible link to its object. That is a guess, so they stay deleted.
+    An operator may delete claims that have no visible link to its object. The link is only a guess, so they stay
+    deleted.
     """
     planned = {step.key for step in plan.steps}
     custom = [step.key for step in plan.steps if step.key.is_custom and step.action in ("create", "update")]
     for claim in known_keys(facts, kinds.PERSISTENT_VOLUME_CLAIMS) if custom else ():
-        deletion = facts.last(claim, "delete")
+        deletion = facts.last_change(claim, "delete")
         if claim in planned or facts.live.get(claim) or deletion is None or not _is_by_operator(deletion):
             continue
         cause = next((key for key in custom if _was_deleted_soon_after(facts, deletion, key)), None)
@@ -88,7 +89,7 @@ def _difference(facts: Facts, need: Need, bodies: dict[Key, Object]) -> _Differe
     former = _former_row(facts, need)
     claim = bodies.get(need.claim) or facts.live.get(need.claim)
     if claim is None:
-        deletion = facts.last(need.claim, "delete")
+        deletion = facts.last_change(need.claim, "delete")
         undo = undo_command(deletion.entry if deletion else facts.entry.id, need.claim)
         return _Difference(f"{need.claim} stays deleted", f"to bring it back, run `{undo}`")
     volume = volumes.volume_key(claim)
@@ -101,7 +102,7 @@ def _difference(facts: Facts, need: Need, bodies: dict[Key, Object]) -> _Differe
     if present.volume == former.volume:
         hint = f"`knarr history {volume.arguments}` shows where the former data is"
         return _Difference(f"{volume} was created again for another place", hint, is_recoverable=False)
-    return _other_volume(facts, need, former, present)
+    return _replaced_volume_difference(facts, need, former, present)
 
 
 def _hint_to_keep_data(facts: Facts, claim: Key, volume: Object | None) -> str:
@@ -120,7 +121,7 @@ def _former_row(facts: Facts, need: Need) -> DataRow:
     return claim_row(need.former, former_volume(facts, volumes.volume_key(need.former).name), search.entry)
 
 
-def _other_volume(facts: Facts, need: Need, former: DataRow, present: DataRow) -> _Difference | None:
+def _replaced_volume_difference(facts: Facts, need: Need, former: DataRow, present: DataRow) -> _Difference | None:
     text = f"{need.claim} has another volume now"
     hint = volumes.former_data_hint(facts, need.claim, need.former)
     if sources := {

@@ -53,7 +53,7 @@ def own_effects(changes: Iterable[Change]) -> list[Effect]:
     for change in changes:
         if change.operation != "erase":
             by_key.setdefault(Key.of_change(change), []).append(change)
-    effects = list(map(_compose, by_key.values()))
+    effects = list(map(_net_effect, by_key.values()))
     new_claims = {each.key for each in effects if each.created and each.key.is_a(PERSISTENT_VOLUME_CLAIMS)}
     return [each for each in effects if _has_changed(each) and not _serves_new_claim(each, new_claims)]
 
@@ -77,7 +77,7 @@ def with_taken_along(own: Sequence[Effect], later: Sequence[Change]) -> list[Eff
         uid = uid_of(change.before)
         gone.update({uid} - {""})
         if key not in effects:
-            effects[key] = replace(_compose([first_states[uid] if uid else change, change]), is_taken_along=True)
+            effects[key] = replace(_net_effect([first_states[uid] if uid else change, change]), is_taken_along=True)
         elif uid_of(effects[key].after) == uid:
             effects[key] = replace(effects[key], after=None)
 
@@ -95,7 +95,7 @@ def with_taken_along(own: Sequence[Effect], later: Sequence[Change]) -> list[Eff
             if uid:
                 is_dependent = is_orphaned(change.before, gone) and _was_owned(change, births.get(uid, 0), ends)
             else:
-                is_dependent = _follows(change, deletions, gone)
+                is_dependent = _is_deleted_just_after(change, deletions, gone)
             if is_dependent or any(change.revision in period for period in periods):
                 take_along(change)
     return [each for each in effects.values() if each.before or each.after]
@@ -123,10 +123,10 @@ def _was_owned(deletion: Change, birth: int, ends: Mapping[str, Change]) -> bool
     return False
 
 
-def _follows(change: Change, deletions: Iterable[Change], gone: set[str]) -> bool:
+def _is_deleted_just_after(change: Change, deletions: Iterable[Change], gone: set[str]) -> bool:
     """Whether a controller deleted an object just after an object in `gone`.
 
-    That is the only clue for a Secret whose encryption key was rotated, because its owners are unknown.
+    The time is the only clue for a Secret whose encryption key was rotated, because its owners are unknown.
     """
     times = (each.time for each in deletions if uid_of(each.before) in gone and each.namespace == change.namespace)
     return change.category == "controller" and any(abs(change.time - time) < AFTERMATH for time in times)
@@ -152,7 +152,7 @@ def _next_creation(effect: Effect, later: Iterable[Change]) -> int:
     return next((each.revision for each in creations if each.revision > effect.revision), sys.maxsize)
 
 
-def _compose(changes: Sequence[Change]) -> Effect:
+def _net_effect(changes: Sequence[Change]) -> Effect:
     first, last = changes[0], changes[-1]
     # A Secret whose encryption key is gone may have no readable state.
     unknown: Object = {"apiVersion": "v1", "metadata": {}}

@@ -1,5 +1,5 @@
-"""Checks the steps of a plan with the server, and carries them out. Each write has the uid or the revision that it was
-decided on."""
+"""Checks the steps of a plan with the server, and carries them out. Each write has the planned uid or revision as its
+precondition."""
 
 from __future__ import annotations
 
@@ -81,19 +81,19 @@ class Executor:
     async def check(self) -> None:
         """Add a refusal for each step that the server would not accept. Raises ApiError if it cannot tell."""
         steps = self._plan.steps
-        lacks = Rights(self._client).lacks
+        missing_right = Rights(self._client).missing_right
         left_out: set[Key] = set()
         for step, is_dependent in zip(steps, dependent_steps(steps), strict=True):
             key = step.key
             if step.action == "restore":
-                problem = await lacks("create", kinds.CONFIG_MAPS, volume_tasks.NAMESPACE)
+                problem = await missing_right("create", kinds.CONFIG_MAPS, volume_tasks.NAMESPACE)
             elif step.action == "finish" or is_dependent:
                 name = "" if step.action == "create" else key.name
-                problem = await lacks(_VERBS[step.action], step.resource, key.namespace, name)
+                problem = await missing_right(_VERBS[step.action], step.resource, key.namespace, name)
             else:
-                problem = await self._try(step)
+                problem = await self._dry_run_error(step)
             if step.owners and not problem:
-                problem = await lacks("patch", step.resource, key.namespace)
+                problem = await missing_right("patch", step.resource, key.namespace)
             if problem and step.action == "create" and recreation.is_replaceable(key, step.before):
                 left_out.add(key)
                 self._plan.warnings.append(Note(f"{key} is left to the operator that owns it: {problem}", key=key))
@@ -101,7 +101,7 @@ class Executor:
                 self._plan.refusals.append(_refusal(step, problem))
         self._plan.steps = [each for each in steps if each.key not in left_out]
 
-    async def _try(self, step: Step) -> str:
+    async def _dry_run_error(self, step: Step) -> str:
         try:
             await self._write(step, is_dry=True)
         except UndoFailed as error:
@@ -154,8 +154,8 @@ class Executor:
     async def _refresh_claims(self, dependents: list[tuple[Step, Object]], owner: Step) -> None:
         """Read the dependent claims again, because the binder has changed them since their creation.
 
-        This happens before their owner is back. Afterwards, conflicts would lengthen the time in which the owner's
-        operator sees only some of its claims.
+        The claims are read before their owner is back. Afterwards, conflicts would lengthen the time in which the
+        owner's operator sees only some of its claims.
         """
         if (uid := uid_of(owner.before)) not in self._owner_uids:
             return
@@ -196,7 +196,7 @@ class Executor:
     async def _adopt(self, step: Step, written: Object) -> None:
         self._writing = step.key
         try:
-            await self._finish(step, written)
+            await self._restore_owners_and_managers(step, written)
         except (NotFound, _Replaced):
             if not recreation.is_replaceable(step.key, step.before):
                 raise
@@ -213,7 +213,7 @@ class Executor:
         except AlreadyExists:
             if not recreation.is_replaceable(step.key, step.before):
                 raise
-            return None  # The object's operator was faster.
+            return None  # The operator has already created the object.
         if step.action == "create":
             self._plan.new_uids[uid_of(step.before)] = uid_of(written)
         if step.action != "delete":
@@ -302,7 +302,7 @@ class Executor:
                 step = _replanned(step, await self._read_again(step, step.live))
         raise UndoFailed(f"{step.key} changes all the time")
 
-    async def _finish(self, step: Step, written: Object) -> None:
+    async def _restore_owners_and_managers(self, step: Step, written: Object) -> None:
         """Set the owners, and give the fields back to their managers."""
         for _ in range(_ATTEMPTS_MAX):
             present = {each["uid"] for each in owners_of(written)}

@@ -39,7 +39,7 @@ class Facts:
     later: dict[Key, list[Change]] = field(default_factory=dict)  # from the entry's first change on, oldest first
     gaps: set[Gap] = field(default_factory=set)
     is_hidden: bool = False  # whether the user may not read all of the entry
-    live: dict[Key, Object | None] = field(default_factory=dict)  # lacks what the user may not read
+    live: dict[Key, Object | None] = field(default_factory=dict)  # without the objects that the user may not read
     outdated: set[Key] = field(default_factory=set)  # objects whose kind is served only in other versions now
     owner_keys: dict[str, Key] = field(default_factory=dict)  # the keys of the deleted objects' owners, by uid
     listed: list[Listed] = field(default_factory=list)  # possible dependents and contents
@@ -101,7 +101,7 @@ class Facts:
         if effect.deleted is None or live is None or is_terminating(live) or uid_of(live) == uid_of(effect.deleted):
             return False
         is_derived = all(recreation.is_derived(effect.key, each) for each in (effect.deleted, live))
-        creation = self.last(effect.key, "create")
+        creation = self.last_change(effect.key, "create")
         return is_derived and not (creation and is_by_undo(creation))
 
     def others_changes(self, key: Key) -> list[Change]:
@@ -109,7 +109,7 @@ class Facts:
         own = (self.entry.id, self.entry.user)
         return [each for each in self.later.get(key, ()) if (each.entry, each.user) != own]
 
-    def last(self, key: Key, operation: str) -> Change | None:
+    def last_change(self, key: Key, operation: str) -> Change | None:
         """The last creation or deletion of an object. For a deletion, the request that began it is preferred."""
         found = [each for each in self.later.get(key, ()) if each.operation == operation]
         if operation == "delete" and found:
@@ -123,7 +123,7 @@ class Facts:
         if not uid or uid == uid_of(former):
             return bool(uid)
         creations = [each for each in self.others_changes(key) if each.operation == "create"]
-        if not uid_of(former):  # Of a Secret whose key was rotated, only the name is known.
+        if not uid_of(former):  # After a key rotation, only a Secret's name is known.
             return all(map(is_by_undo, creations))
         for creation in reversed(creations):
             if uid_of(creation.after) not in (uid, ""):

@@ -47,9 +47,9 @@ class Finalization(NamedTuple):
             return is_account or is_same_program
         # Flux deletes as a tenant's ServiceAccount. Many operators share one program name, so also require the object's
         # name.
-        return is_account and is_same_program and self.is_named(deletion)
+        return is_account and is_same_program and self.is_mentioned_in(deletion)
 
-    def is_named(self, deletion: Change) -> bool:
+    def is_mentioned_in(self, deletion: Change) -> bool:
         """Whether a label or an annotation of the deleted object has the name of the finalized one."""
         values = (*labels_of(deletion.before).values(), *annotations_of(deletion.before).values())
         return any(value.partition(":")[0] == self.removal.name for value in values)  # Argo CD appends to the name.
@@ -79,7 +79,7 @@ def finalizer_deletions(
             continue
         covering = [each for each in finalizations if each.covers(deletion)]
         # The operator may finalize several objects at once.
-        named = [each for each in covering if each.is_named(deletion)]
+        named = [each for each in covering if each.is_mentioned_in(deletion)]
         owner = controller_uid(deletion.before or {})
         if any(each.uid in gone for each in named or covering) and (not owner or owner in gone):
             yield deletion

@@ -23,24 +23,26 @@ def known_keys(facts: Facts, *resources: Resource) -> list[Key]:
 def former_object(facts: Facts, key: Key) -> Object | None:
     """An object before the entry; None if it did not exist, or nothing is known.
 
-    A deletion that had begun is left out.
+    The result lacks the metadata of a deletion that had already begun.
     """
     changes = [each for each in facts.later.get(key, ()) if each.operation != "erase"]
     item = changes[0].before if changes else facts.live.get(key)
     if item is None or seconds_or_zero(at(item, "metadata", "creationTimestamp")) > facts.entry.time.timestamp():
         return None
-    return _not_deleted(item)
+    return _without_deletion_fields(item)
 
 
 def former_claim(facts: Facts, key: Key) -> Object | None:
     """The claim that had this name, in its last state.
 
-    So it names its volume, even if it was bound just after the entry.
+    The last state names the volume, even if the claim was bound just after the entry.
     """
     if (first := former_object(facts, key)) is None:
         return None
     states = [*(each.before for each in facts.later.get(key, ())), facts.live.get(key)]
-    return _not_deleted(next((each for each in reversed(states) if each and uid_of(each) == uid_of(first)), first))
+    return _without_deletion_fields(
+        next((each for each in reversed(states) if each and uid_of(each) == uid_of(first)), first)
+    )
 
 
 def former_volume(facts: Facts, name: str) -> Object | None:
@@ -56,6 +58,6 @@ def present_object(facts: Facts, key: Key) -> Object | None:
     return None if is_terminating(live) else live
 
 
-def _not_deleted(item: Object) -> Object:
+def _without_deletion_fields(item: Object) -> Object:
     metadata = {name: value for name, value in item["metadata"].items() if name not in _DELETION_FIELDS}
     return item | {"metadata": metadata}

@@ -30,12 +30,13 @@ def without_unsafe(facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> UndoP
 def _hold_back(plan: UndoPlan, holds: Sequence[Note], again: str) -> UndoPlan:
     """Remove the held steps from a plan.
 
-    A held object may still use the objects that the entry has created, so those stay too. Roles and bindings do not.
+    A held object may still use the objects that the entry has created, so those stay too, except for roles and
+    bindings.
     """
     notes = [replace(each, hint=f"{each.hint}. Then run `{again}`") for each in holds]
     held = {each.key for each in notes}
     is_in_use = any(step.key in held and step.action != "delete" for step in plan.steps)
-    plan = without_steps(plan, [*notes, *_derived_from(plan, held)])
+    plan = without_steps(plan, [*notes, *_derived_object_notes(plan, held)])
     created = {step.key for step in plan.steps if step.action == "create"}
     kept = [step.key for step in plan.steps if step.action == "delete" and step.key not in created]
     kept = [key for key in kept if is_in_use and not key.is_a(*GRANTS)]
@@ -45,7 +46,7 @@ def _hold_back(plan: UndoPlan, holds: Sequence[Note], again: str) -> UndoPlan:
     return replace(without_steps(plan, [replace(note, key=key) for key in kept]), missing=[*plan.missing, note])
 
 
-def _derived_from(plan: UndoPlan, held: set[Key | None]) -> list[Note]:
+def _derived_object_notes(plan: UndoPlan, held: set[Key | None]) -> list[Note]:
     """The notes for objects that an operator has derived from held objects. They must not run without their owner."""
     creations = [step for step in plan.steps if step.action == "create"]
     owners = {uid_of(step.before): step.key for step in creations if step.key in held}

@@ -14,7 +14,7 @@ from knarr.undo.objects import Key
 
 def ran_hooks(entry: Entry) -> list[str]:
     """The names of the hooks that an entry has created."""
-    created = (each for each in entry.changes if each.operation == "create" and _is_of_hook(each))
+    created = (each for each in entry.changes if each.operation == "create" and _changes_a_hook(each))
     return list(dict.fromkeys(str(Key.of_change(each)) for each in created))
 
 
@@ -26,9 +26,9 @@ def without_former_hooks(entry: Entry) -> Entry:
     if not isinstance(entry, HelmEntry):
         return entry
     created = {uid_of(each.after) for each in entry.changes if each.operation == "create"}
-    kept = (each for each in entry.changes if not _is_of_hook(each) or uid_of(each.after or each.before) in created)
+    kept = (each for each in entry.changes if not _changes_a_hook(each) or uid_of(each.after or each.before) in created)
     return replace(entry, changes=tuple(kept) or entry.changes)
 
 
-def _is_of_hook(change: Change) -> bool:
+def _changes_a_hook(change: Change) -> bool:
     return Key.of_change(change).is_a(JOBS, PODS) and is_hook(change.after or change.before)

@@ -35,13 +35,13 @@ async def misplaced_pods(client: HttpClient, facts: Facts, plan: UndoPlan) -> li
     named = {each.key for each in plan.missing}
     notes = []
     for effect in facts.effects():
-        if effect.key not in named and (paths := _paths_taken(effect)):
+        if effect.key not in named and (paths := _removed_host_paths(effect)):
             with suppress(Forbidden):
-                notes += await _check(client, facts, effect, paths)
+                notes += await _misplacement_notes(client, facts, effect, paths)
     return notes
 
 
-def _paths_taken(effect: Effect) -> set[DataPath]:
+def _removed_host_paths(effect: Effect) -> set[DataPath]:
     """The writable host directories that the entry has taken from a workload."""
     if effect.before is None or not effect.key.is_a(*_KINDS):
         return set()
@@ -50,7 +50,7 @@ def _paths_taken(effect: Effect) -> set[DataPath]:
     return {path for path, row, _ in rows if row.source == "host" and not row.is_read_only}
 
 
-async def _check(client: HttpClient, facts: Facts, effect: Effect, paths: set[DataPath]) -> list[Note]:
+async def _misplacement_notes(client: HttpClient, facts: Facts, effect: Effect, paths: set[DataPath]) -> list[Note]:
     key = effect.key
     objects = await _former_objects(client, facts, key.namespace) | {uid_of(effect.before): effect.before or {}}
     former = {path: row for path, row in data_table(objects.values()).items() if path in paths and row.nodes}

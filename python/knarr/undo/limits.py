@@ -1,6 +1,6 @@
 """Keeps an undo from leaving somebody with rights but without the limits that came with them. Pure.
 
-It judges only the remaining steps, so it also covers a partial undo and the undo of one object:
+The rules apply only to the remaining steps, so they also cover a partial undo and the undo of one object:
 
 - a step that grants rights waits for each limit that its namespace had before the entry;
 - a step that starts pods waits for the entry's NetworkPolicies, and for the labels of the Namespace;
@@ -52,7 +52,7 @@ _ENFORCED: Final = ("knarr.dev/", "pod-security.kubernetes.io/", "scheduler.alph
 _NAME_LABEL: Final = "kubernetes.io/metadata.name"
 
 
-class _Lack(NamedTuple):
+class _MissingLimit(NamedTuple):
     """A limit that the steps do not bring back."""
 
     key: Key
@@ -66,7 +66,7 @@ def limit_holds(facts: Facts, plan: UndoPlan) -> list[Note]:
     """A note for each step that has to wait."""
     if not known_keys(facts, *LIMITS, *GRANTS, kinds.NAMESPACES) or not plan.steps:
         return []
-    return _Judge(facts, plan).holds()
+    return _LimitCheck(facts, plan).holds()
 
 
 def step_widens(step: Step) -> bool:
@@ -99,7 +99,7 @@ def is_limit(key: Key) -> bool:
     return key.is_a(*LIMITS, kinds.NAMESPACES)
 
 
-class _Judge:
+class _LimitCheck:
     def __init__(self, facts: Facts, plan: UndoPlan) -> None:
         self._facts = facts
         self._steps = [step for step in plan.steps if step.action in ("create", "update", "delete")]
@@ -108,12 +108,12 @@ class _Judge:
         self._dependents: Dependents | None = None
 
     def holds(self) -> list[Note]:
-        lacks = list(self._lacks())
+        missing_limits = list(self._missing_limits())
         staying = {each.key: self._facts.entry.id for each in self._effects.values() if self._is_staying_binding(each)}
         staying |= self._later_bindings()
         notes = []
         for step in self._steps:
-            if needed := [each for each in lacks if self._waits_for(step, each)]:
+            if needed := [each for each in missing_limits if self._waits_for(step, each)]:
                 text = f"{step.key} is held back, because it would lack {format_names([each.text for each in needed])}"
                 cures = ", ".join(f"`{cure}`" for cure in dict.fromkeys(each.cure for each in needed))
                 notes.append(Note(text, f"first run {cures}", step.key))
@@ -127,7 +127,7 @@ class _Judge:
                 notes.append(Note(text, hint, step.key))
         return notes
 
-    def _result(self, key: Key) -> Object | None:
+    def _after_steps(self, key: Key) -> Object | None:
         """An object as the steps leave it."""
         if (step := self._last_steps.get(key)) is not None:
             return None if step.action == "delete" else step.body
@@ -136,26 +136,27 @@ class _Judge:
 
     # Limits that do not come back
 
-    def _lacks(self) -> Iterator[_Lack]:
+    def _missing_limits(self) -> Iterator[_MissingLimit]:
         for key in known_keys(self._facts, *LIMITS, kinds.NAMESPACES):
             former = former_object(self._facts, key)
             if former is not None and key not in self._last_steps:
-                lack = (self._lack_of_namespace if key.is_a(kinds.NAMESPACES) else self._lack_of_limit)(key, former)
-                yield from [lack] if lack else []
+                find = self._missing_namespace_labels if key.is_a(kinds.NAMESPACES) else self._missing_limit
+                if missing := find(key, former):
+                    yield missing
 
-    def _lack_of_limit(self, key: Key, former: Object) -> _Lack | None:
+    def _missing_limit(self, key: Key, former: Object) -> _MissingLimit | None:
         facts, effect = self._facts, self._effects.get(key)
         live = present_object(facts, key)
         if live is None:
-            deletion = facts.last(key, "delete")
+            deletion = facts.last_change(key, "delete")
             if key not in facts.live and not effect:
                 return None
             entry = deletion.entry if deletion and not (effect and effect.deleted) else facts.entry.id
             cure = undo_command(entry, key, is_partial=self._is_in_other_namespace(key))
-            return _Lack(key, former, str(key), cure, effect is not None)
+            return _MissingLimit(key, former, str(key), cure, effect is not None)
         if effect is None or self._is_undone(effect, live):
             return None  # Somebody has changed the limit since, and that decision stands.
-        return _Lack(key, former, f"the former settings of {key}", _patch_command(key, former, live), True)
+        return _MissingLimit(key, former, f"the former settings of {key}", _patch_command(key, former, live), True)
 
     def _is_undone(self, effect: Effect, live: Object) -> bool:
         before = effect.before or {}
@@ -168,7 +169,7 @@ class _Judge:
         former = former_object(self._facts, namespace)
         return bool(former and self._facts.live.get(namespace) and not self._facts.is_successor(namespace, former))
 
-    def _lack_of_namespace(self, key: Key, former: Object) -> _Lack | None:
+    def _missing_namespace_labels(self, key: Key, former: Object) -> _MissingLimit | None:
         effect, live = self._effects.get(key), present_object(self._facts, key)
         if live is None:  # Nothing can be created in a missing namespace.
             return None
@@ -188,19 +189,19 @@ class _Judge:
             return None
         text = f"the former {' and '.join(metadata)} of {key}"
         is_own = is_replaced or effect is not None
-        return _Lack(key, former, text, _patch_command(key, {"metadata": metadata}, {}), is_own)
+        return _MissingLimit(key, former, text, _patch_command(key, {"metadata": metadata}, {}), is_own)
 
-    def _waits_for(self, step: Step, lack: _Lack) -> bool:
-        if step.action == "delete" or not self._covers(lack.key, lack.former, step.key.namespace, lack.is_own):
+    def _waits_for(self, step: Step, missing: _MissingLimit) -> bool:
+        if step.action == "delete" or not self._covers(missing.key, missing.former, step.key.namespace, missing.is_own):
             return False
         if step_widens(step):
             return True
-        if step.action != "create" or not lack.is_own:
+        if step.action != "create" or not missing.is_own:
             return False
-        if lack.key.is_a(kinds.NETWORK_POLICIES):
-            selector = at(lack.former, "spec", "podSelector") or {}
+        if missing.key.is_a(kinds.NETWORK_POLICIES):
+            selector = at(missing.former, "spec", "podSelector") or {}
             return any(selects(selector, labels) for labels in self._pod_labels(step))
-        return lack.key.is_a(kinds.NAMESPACES) and bool(self._pod_labels(step))
+        return missing.key.is_a(kinds.NAMESPACES) and bool(self._pod_labels(step))
 
     def _pod_labels(self, step: Step) -> list[dict[str, str]]:
         """The labels of the pods that a workload or an operator's object starts."""
@@ -234,7 +235,7 @@ class _Judge:
         of_binding = at(limit, "spec", "matchResources", "namespaceSelector")
         yield from filter(selector_text, (of_binding, at(policy, "spec", "matchConstraints", "namespaceSelector")))
 
-    # Bindings that do not go
+    # Bindings that the undo leaves
 
     def _is_staying_binding(self, effect: Effect) -> bool:
         """Whether the entry has given somebody a binding that the steps leave."""
@@ -260,7 +261,7 @@ class _Judge:
         }
 
     def _keeps_added_subject(self, key: Key, old: Object | None, new: Object | None) -> bool:
-        before, after, result = (at(each, "subjects") or () for each in (old, new, self._result(key)))
+        before, after, result = (at(each, "subjects") or () for each in (old, new, self._after_steps(key)))
         return any(each in result and each not in before for each in after)
 
     def _removes_limit_of(self, step: Step, binding: Key) -> bool:
@@ -270,13 +271,13 @@ class _Judge:
             return False
         return self._covers(step.key, step.live, binding.namespace, True)
 
-    # Roles that have grown
+    # Roles that allow more than before
 
     def _widened_role(self, step: Step) -> Key | None:
         if not step.key.is_a(*BINDINGS) or not step_widens(step):
             return None
         role, _ = role_of(step.key, step.body)
-        former, result = former_object(self._facts, role), self._result(role)
+        former, result = former_object(self._facts, role), self._after_steps(role)
         if at(result, "aggregationRule"):  # A controller fills in an aggregated role's rules.
             return None if at(former, "aggregationRule") == at(result, "aggregationRule") else role
         return role if uncovered_rules(at(former, "rules") or (), at(result, "rules") or ()) else None

@@ -33,7 +33,7 @@ def dangers(facts: Facts, steps: list[Step], own: set[Key]) -> list[Note]:
             text = f"{step.key} gets back an owner that is gone, so the garbage collector deletes it"
             notes.append(Note(text, key=step.key))
         elif step.action != "delete":
-            causes |= dict.fromkeys(_scaled_away(facts, step, operated.get(step.key, {})), step.key)
+            causes |= dict.fromkeys(_claims_deleted_by_scaling(facts, step, operated.get(step.key, {})), step.key)
             continue
         gone.add(uid_of(step.live))
         along = _taken_along(facts.listed, step.key, gone, causes)
@@ -51,7 +51,7 @@ def dangers(facts: Facts, steps: list[Step], own: set[Key]) -> list[Note]:
 
 
 def _taken_along(listed: list[Listed], root: Key, gone: set[str], known: Iterable[Key]) -> list[Listed]:
-    """What goes with an object, also through several owners. Adds their uids to `gone`."""
+    """The objects that are deleted with an object, also indirectly. Adds their uids to `gone`."""
     deleted = {root, *known}
     along: list[Listed] = []
     while found := [each for each in listed if each.key not in deleted and _is_deleted_too(each, deleted, gone)]:
@@ -86,7 +86,7 @@ def _gets_lost_owners(facts: Facts, step: Step, steps: list[Step]) -> bool:
     return is_orphaned(step.body, lost)
 
 
-def _scaled_away(facts: Facts, step: Step, operated: dict[Key, Object]) -> Iterator[Key]:
+def _claims_deleted_by_scaling(facts: Facts, step: Step, operated: dict[Key, Object]) -> Iterator[Key]:
     """The claims that StatefulSets delete after an edit. operated: what the step's object owned before the entry."""
     if step.action != "update":
         return
@@ -98,8 +98,8 @@ def _scaled_away(facts: Facts, step: Step, operated: dict[Key, Object]) -> Itera
             yield from (each for each in volumes.claims_of(key, wanted, claims) if volumes.ordinal_of(each) in removed)
 
 
-def unasked_refusals(plan: UndoPlan) -> list[Note]:
-    """The refusals of an undo that asks nobody.
+def unattended_refusals(plan: UndoPlan) -> list[Note]:
+    """The refusals of an undo that runs without a confirmation prompt.
 
     A script relies on the bin, so only a person may give up data that a full disk would push out of the bin.
     """

@@ -1,8 +1,7 @@
 """Finds the claims whose data must be back before an undo may start pods. Pure.
 
-It compares the tables of data before and after the entry. A claim is needed if the entry took a path to it from a
-workload, whatever has happened to the claim, and whoever did that. An operator's workloads and claims count for its
-custom object.
+This module compares the data tables before and after the entry. A claim is needed if the entry removed its mount from
+a workload, whatever has happened to the claim since. An operator's workloads and claims count for its custom object.
 """
 
 from __future__ import annotations
@@ -37,8 +36,14 @@ def find_needs(facts: Facts, effects: Sequence[Effect]) -> list[Need]:
     bound = {key: claim for key, claim in claims.items() if claim and at(claim, "spec", "volumeName")}
     if not claims and not facts.gaps:
         return []
-    of_workloads = list(_of_workloads(facts, effects))
-    pairs = dict.fromkeys([*of_workloads, *_of_owners(facts, effects), *_of_finalizers(effects, of_workloads)])
+    workload_claims = list(_claims_of_workloads(facts, effects))
+    pairs = dict.fromkeys(
+        [
+            *workload_claims,
+            *_claims_of_custom_objects(facts, effects),
+            *_claims_deleted_by_finalizers(effects, workload_claims),
+        ]
+    )
     needs = [Need(user, claim, bound[claim]) for user, claim in pairs if claim in bound]
     return needs + [Need(user, claim, {}) for user, claim in pairs if claim not in bound and _is_lost(facts, claim)]
 
@@ -61,7 +66,7 @@ def takes_claims(effect: Effect) -> bool:
     """Whether an entry has taken a claim from a built-in workload."""
     if effect.before is None or not effect.key.is_a(*WORKLOADS):
         return False
-    return bool(_claims_taken(effect.before, effect.after if effect.is_edit else None))
+    return bool(_claims_removed(effect.before, effect.after if effect.is_edit else None))
 
 
 def may_have_operator(effect: Effect) -> bool:
@@ -82,7 +87,7 @@ def claims_in_use(facts: Facts) -> dict[Key, str]:
 
 
 class Dependents:
-    """Who owned what before the entry."""
+    """An index of each owner's dependents before the entry."""
 
     def __init__(self, facts: Facts) -> None:
         self._by_owner: dict[str, list[tuple[Key, Object]]] = {}
@@ -103,7 +108,7 @@ class Dependents:
         return found
 
 
-def _of_workloads(facts: Facts, effects: Iterable[Effect]) -> Iterator[tuple[Key, Key]]:
+def _claims_of_workloads(facts: Facts, effects: Iterable[Effect]) -> Iterator[tuple[Key, Key]]:
     for effect in effects:
         key, before = effect.key, effect.before
         if before is None or not key.is_a(*WORKLOADS):
@@ -114,7 +119,7 @@ def _of_workloads(facts: Facts, effects: Iterable[Effect]) -> Iterator[tuple[Key
             yield from ((key, claim) for claim in own if _was_terminating(facts, claim))
             continue
         after = effect.after if effect.is_edit else None
-        yield from ((key, claim) for claim in _claims_taken(before, after))
+        yield from ((key, claim) for claim in _claims_removed(before, after))
         if after and at(before, "spec", "template") != at(after, "spec", "template"):
             for claim in _all_claims(before):
                 if is_terminating(facts.live.get(claim)) or _was_terminating(facts, claim):
@@ -129,10 +134,10 @@ def _was_terminating(facts: Facts, claim: Key) -> bool:
 
 def _all_claims(workload: Object) -> list[Key]:
     """A workload's claims, even if it has no rows of its own because another workload owns it."""
-    return _claims_taken(workload | {"metadata": workload["metadata"] | {"ownerReferences": []}}, None)
+    return _claims_removed(workload | {"metadata": workload["metadata"] | {"ownerReferences": []}}, None)
 
 
-def _of_owners(facts: Facts, effects: Sequence[Effect]) -> Iterator[tuple[Key, Key]]:
+def _claims_of_custom_objects(facts: Facts, effects: Sequence[Effect]) -> Iterator[tuple[Key, Key]]:
     custom = list(filter(may_have_operator, effects))
     if not custom:
         return
@@ -141,11 +146,11 @@ def _of_owners(facts: Facts, effects: Sequence[Effect]) -> Iterator[tuple[Key, K
         before = effect.before or {}
         end = _next_edit(facts, effect)
         for key, item in dependents.of(effect.key, before).items():
-            after = _left_by_operator(facts, key, item, end) if effect.is_edit else None
+            after = _state_after_operator(facts, key, item, end) if effect.is_edit else None
             if key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS) and after is None:
                 yield effect.key, key
             elif key.is_a(*WORKLOADS):
-                yield from ((effect.key, claim) for claim in _claims_taken(item, after))
+                yield from ((effect.key, claim) for claim in _claims_removed(item, after))
             if effect.is_edit and volumes.deletes_scaled_claims(item):
                 yield from ((effect.key, claim) for claim in _scaled_claims(facts, key, item, end))
 
@@ -153,7 +158,7 @@ def _of_owners(facts: Facts, effects: Sequence[Effect]) -> Iterator[tuple[Key, K
 def _scaled_claims(facts: Facts, key: Key, stateful_set: Object, end: float) -> Iterator[Key]:
     """The claims that a scale-down has deleted before the revision `end`, or may still delete.
 
-    This looks at the deletions, because the operator's own write may be yet to come, or may have left the history.
+    The deletions are the evidence, because the operator's own write may be yet to come, or may have left the history.
     """
     in_use = _all_claims(stateful_set)
     for claim in volumes.claims_of(key, stateful_set, known_keys(facts, kinds.PERSISTENT_VOLUME_CLAIMS)):
@@ -161,7 +166,7 @@ def _scaled_claims(facts: Facts, key: Key, stateful_set: Object, end: float) -> 
         if (deletion := next(deletions, None)) is None:
             if end == math.inf and claim in in_use and not is_terminating(facts.live.get(claim)):
                 yield claim
-        elif deletion.revision < end and _is_by_program(deletion) and volumes.pod_owning(deletion.before):
+        elif deletion.revision < end and _is_by_program(deletion) and volumes.owning_pod_name(deletion.before):
             yield claim
 
 
@@ -182,20 +187,22 @@ def _is_by_program(change: Change) -> bool:
     return change.category == "controller" or (change.category == "edit" and change.user.startswith("system:"))
 
 
-def _of_finalizers(effects: Sequence[Effect], of_workloads: Iterable[tuple[Key, Key]]) -> Iterator[tuple[Key, Key]]:
+def _claims_deleted_by_finalizers(
+    effects: Sequence[Effect], workload_claims: Iterable[tuple[Key, Key]]
+) -> Iterator[tuple[Key, Key]]:
     """The claims that were deleted for an operator's finalizer.
 
     The operator would create them again, empty, even though its object did not own them.
     """
     taken_along = {each.key for each in effects if each.is_taken_along}
     claims = [each.key for each in effects if each.is_taken_along and each.key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS)]
-    claims += [claim for workload, claim in of_workloads if workload in taken_along]
+    claims += [claim for workload, claim in workload_claims if workload in taken_along]
     for effect in effects:
         if effect.key.is_custom and not effect.is_taken_along and at(effect.deleted, "metadata", "finalizers"):
             yield from ((effect.key, claim) for claim in claims)
 
 
-def _claims_taken(before: Object, after: Object | None) -> list[Key]:
+def _claims_removed(before: Object, after: Object | None) -> list[Key]:
     """The claims that a workload no longer has at their former paths."""
     present = data_table([after] if after else [])
     rows = data_table([before]).items()
@@ -212,7 +219,7 @@ def _next_edit(facts: Facts, effect: Effect) -> float:
     return next((each.revision for each in changes if at(each.before, "spec") != at(each.after, "spec")), math.inf)
 
 
-def _left_by_operator(facts: Facts, key: Key, former: Object, end: float) -> Object | None:
+def _state_after_operator(facts: Facts, key: Key, former: Object, end: float) -> Object | None:
     """A dependent with the changes that programs made before the revision `end`; None if they have deleted it."""
     changes = [each for each in facts.later.get(key, ()) if each.revision < end and each.operation != "erase"]
     state = former

@@ -41,7 +41,7 @@ _NEEDED: Final = {
 async def start_obstacles(client: HttpClient, facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> list[Note]:
     """The obstacles to starting the pods.
 
-    This leaves out what the plan has named. The plan gets a warning for what the user may not read. Raises ApiError.
+    Obstacles that the plan names already are left out. Unreadable objects add a warning to the plan. Raises ApiError.
     """
     named = {each.key for each in plan.missing}
     written = {step.key: step.body for step in plan.steps if step.action in ("create", "update")}
@@ -94,16 +94,16 @@ async def _removed_needs(
     unread = []
     for key in (each for each in users if each not in named):
         try:
-            notes += await _removal(client, facts, key, users[key])
+            notes += await _removal_notes(client, facts, key, users[key])
         except Forbidden:
             unread.append(str(key))
     return notes, unread
 
 
-async def _removal(client: HttpClient, facts: Facts, key: Key, users: dict[str, Key]) -> list[Note]:
+async def _removal_notes(client: HttpClient, facts: Facts, key: Key, users: dict[str, Key]) -> list[Note]:
     live = await _get(client, _NEEDED[key.kind], key)
     for part, workload in users.items():
-        if _has(live, part):
+        if _exists_with_key(live, part):
             continue
         changes = await read_changes(
             client,
@@ -115,14 +115,14 @@ async def _removal(client: HttpClient, facts: Facts, key: Key, users: dict[str, 
             after=facts.entry.changes[0].revision - 1,
             secrets=True,
         )
-        if change := next((each for each in changes if _has(each.before, part)), None):
+        if change := next((each for each in changes if _exists_with_key(each.before, part)), None):
             what = f"the key {part} of {key}" if live else str(key)
             text = f"{workload} cannot start new pods, because {what} was deleted {author_of(change)}"
             return [Note(text, f"to bring it back, run `{undo_command(change.entry, key)}`", workload)]
     return []
 
 
-def _has(item: Object | None, part: str) -> bool:
+def _exists_with_key(item: Object | None, part: str) -> bool:
     return item is not None and (not part or any(part in (item.get(each) or ()) for each in ("data", "binaryData")))
 
 

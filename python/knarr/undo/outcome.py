@@ -48,7 +48,7 @@ async def check_outcome(client: HttpClient, facts: Facts, plan: UndoPlan, needs:
 
 
 async def _read(client: HttpClient, wanted: Iterable[tuple[Resource, Key]]) -> dict[Key, Object]:
-    """The objects that exist, and maybe others."""
+    """Read those of the wanted objects that exist. The result may include other objects."""
     groups: dict[tuple[Resource, str], list[Key]] = {}
     for resource, key in wanted:
         groups.setdefault((resource, key.namespace), []).append(key)
@@ -125,17 +125,21 @@ def _differing_fields(step: Step, live: Object) -> list[FieldChange]:
     if step.action == "update":
         own = tuple(each.path for each in field_changes(step.live, step.body))
         return [each for each in field_changes(live, step.body) if _overlaps(each.path, own)]
-    if _summary(live) == _summary(step.body):
+    if _comparable_content(live) == _comparable_content(step.body):
         return []
-    return [each for each in field_changes(_summary(live), _summary(step.body)) if each.new and not _is_order(each)]
+    return [
+        each
+        for each in field_changes(_comparable_content(live), _comparable_content(step.body))
+        if each.new and not _only_adds_or_reorders(each)
+    ]
 
 
-def _summary(item: Object) -> Object:
+def _comparable_content(item: Object) -> Object:
     content = {name: value for name, value in item.items() if name not in ("apiVersion", "kind", "status")}
     return content | {"metadata": {"labels": labels_of(item)}}
 
 
-def _is_order(change: FieldChange) -> bool:
+def _only_adds_or_reorders(change: FieldChange) -> bool:
     """Whether a list has only gained items, or has them in another order."""
     are_lists = isinstance(change.old, list) and isinstance(change.new, list)
     return are_lists and all(each in change.old for each in change.new)
@@ -154,7 +158,7 @@ def _overlaps(path: str, others: Iterable[str]) -> bool:
 async def _data_differences(client: HttpClient, facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> dict[Key, str]:
     """Compare each claim with the claim that the plan expected.
 
-    The plan has already compared that with the former claim.
+    The plan has already compared the expected claim with the former one.
     """
     named = {each.key for each in plan.missing}
     expected = {need.claim: facts.live.get(need.claim) for need in needs if need.user not in named}
@@ -193,7 +197,7 @@ async def _settled_claims(client: HttpClient, keys: Sequence[Key]) -> dict[Key, 
 
 
 def _goes_with_pod(claim: Object | None) -> bool:
-    return not is_terminating(claim) and bool(volumes.pod_owning(claim))
+    return not is_terminating(claim) and bool(volumes.owning_pod_name(claim))
 
 
 async def _claims_at_risk(client: HttpClient, facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> list[Key]:

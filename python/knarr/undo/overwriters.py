@@ -21,12 +21,14 @@ def overwriter_warnings(steps: Sequence[Step]) -> list[Note]:
     objects: dict[Note, list[str]] = {}
     for step in steps:
         item = step.live or step.before
-        if step.action in ("create", "update", "delete") and (tool := _tool(item, step.action, recorded)):
+        if step.action in ("create", "update", "delete") and (
+            tool := _managing_tool_warning(item, step.action, recorded)
+        ):
             objects.setdefault(tool, []).append(str(step.key))
     return [Note(f"{tool.text}: {format_names(names, 3)}", tool.hint) for tool, names in objects.items()]
 
 
-def _tool(item: Object, action: str, recorded: set[Release]) -> Note | None:
+def _managing_tool_warning(item: Object, action: str, recorded: set[Release]) -> Note | None:
     """The tool that manages an object.
 
     Flux and Argo CD come first, because they may install a Helm chart. recorded: the releases whose records change back

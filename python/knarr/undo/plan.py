@@ -40,7 +40,7 @@ class Note:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Step:
-    """One object's way back.
+    """The step that restores one object.
 
     `restore` gives a claim its data from the bin. `finish` sets the owners that an interrupted undo has left out.
     """
@@ -51,7 +51,7 @@ class Step:
     # These fields may have the values of a Secret.
     before: Object = field(default_factory=dict, repr=False)  # the object before the entry
     after: Object = field(default_factory=dict, repr=False)  # the object after the entry, unless the entry deleted it
-    live: Object = field(default_factory=dict, repr=False)  # when the plan was made
+    live: Object = field(default_factory=dict, repr=False)  # the object when the plan was made
     body: Object = field(default_factory=dict, repr=False)  # what the object is to become
     owners: tuple[Object, ...] = ()  # references with the former uids, which are set once all owners exist
     is_rescue: bool = False  # The step takes a dependent from the garbage collector, which may be faster.
@@ -85,14 +85,14 @@ class Wait(NamedTuple):
 
 @dataclass(slots=True)
 class UndoPlan:
-    """The way back from one entry. `print` it for the text of `knarr undo`."""
+    """The plan for undoing one entry. `print` it for the text of `knarr undo`."""
 
     entry: Entry = field(repr=False)
     steps: list[Step] = field(default_factory=list)
     warnings: list[Note] = field(default_factory=list)
     dangers: list[Note] = field(default_factory=list)  # warnings about data
     missing: list[Note] = field(default_factory=list)  # what the steps do not take back
-    refusals: list[Note] = field(default_factory=list)  # While there is one, nothing is written.
+    refusals: list[Note] = field(default_factory=list)  # Any refusal prevents all writes.
     waits: list[Wait] = field(default_factory=list)
     # The uids of owners that exist, by their former uids.
     new_uids: dict[str, str] = field(default_factory=dict, repr=False)

@@ -48,7 +48,7 @@ class _Planner:
         # Volumes come before their claims, and namespaces before their contents.
         self._effects = sorted(facts.effects(), key=lambda each: (recreation.rank(each.key), each.revision))
         self._made_anew: Counter[str] = Counter()
-        self._removed: set[Key] = set()  # what the steps delete
+        self._removed: set[Key] = set()  # the objects that the steps delete
 
     def plan(self) -> UndoPlan:
         facts, plan = self._facts, self._plan
@@ -97,7 +97,7 @@ class _Planner:
         elif effect.is_edit:
             self._plan_edit(effect, effect.before or {}, effect.after or {})
         elif effect.deleted is not None:
-            self._plan_return(effect, effect.deleted)
+            self._plan_deleted_object(effect, effect.deleted)
         elif effect.created is not None:
             self._plan_removal(effect, effect.created)
 
@@ -117,15 +117,15 @@ class _Planner:
         key, facts, plan = effect.key, self._facts, self._plan
         live = facts.live[key]
         if effect.values_lost:
-            plan.missing.append(_values_lost(key))
+            plan.missing.append(_values_lost_note(key))
         elif others := sorted(effect.subresources - _REVERSIBLE_SUBRESOURCES):
             plan.missing.append(Note(f"the change to the {others[0]} of {key} cannot be taken back", key=key))
         elif _revives_token(key, before, after):
             plan.missing.append(Note(f"{key} stays as it is, because an old token could be valid again", key=key))
         elif live is None or is_terminating(live):
-            plan.refusals.append(self._deleted_since(key))
+            plan.refusals.append(self._deleted_since_note(key))
         elif not facts.is_successor(key, after):
-            plan.refusals.append(self._replaced(key))
+            plan.refusals.append(self._replaced_note(key))
         else:
             self._plan_update(effect, before, after, live)
 
@@ -136,7 +136,7 @@ class _Planner:
             action="update", key=key, resource=effect.resource, before=before, after=after, live=live, body=body
         )
         if conflicts:
-            plan.refusals += [self._conflict(key, path) for path in conflicts]
+            plan.refusals += [self._conflict_note(key, path) for path in conflicts]
         elif body != reverse(live, live, live).result:
             plan.steps.append(replace(step, subresource="resize" if "resize" in effect.subresources else ""))
             if key.is_a(kinds.CRON_JOBS) and at(live, "spec", "suspend") and not at(body, "spec", "suspend"):
@@ -159,7 +159,7 @@ class _Planner:
             plan.missing.append(Note(f"{key} stays", command("to remove it: knarr host remove {}", key.name), key))
         elif not facts.is_successor(key, created):
             if not recreation.is_default_account(key):
-                plan.refusals.append(self._replaced(key))
+                plan.refusals.append(self._replaced_note(key))
         else:
             plan.steps.append(Step(action="delete", key=key, resource=effect.resource, live=live))
             self._removed.add(key)
@@ -176,7 +176,7 @@ class _Planner:
                     return change
         return None
 
-    def _plan_return(self, effect: Effect, item: Object) -> None:
+    def _plan_deleted_object(self, effect: Effect, item: Object) -> None:
         key, facts, plan = effect.key, self._facts, self._plan
         live = facts.live[key]
         is_replacement = effect.created is not None and live is not None and uid_of(live) == uid_of(effect.created)
@@ -201,11 +201,11 @@ class _Planner:
         elif key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS) and (data := data_in_successor(facts, key, item)):
             plan.warnings.append(Note(f"{key} is another object now. It stays, because it has {data}", key=key))
         else:
-            plan.refusals.append(self._replaced(key))
+            plan.refusals.append(self._replaced_note(key))
 
     def _reason_to_leave(self, effect: Effect, item: Object) -> Note | None:
         reason = recreation.reason_to_leave_deleted(effect.key, item)
-        return reason or (_values_lost(effect.key) if effect.values_lost else None)
+        return reason or (_values_lost_note(effect.key) if effect.values_lost else None)
 
     def _goes_with_claim(self, key: Key, item: Object, live: Object | None) -> bool:
         """Whether a deleted volume cannot simply be created again: its claim still holds it, or its data is gone."""
@@ -250,19 +250,19 @@ class _Planner:
 
     # Refusals
 
-    def _conflict(self, key: Key, path: Path) -> Note:
+    def _conflict_note(self, key: Key, path: Path) -> Note:
         changes = reversed(self._facts.others_changes(key))
         change = next((each for each in changes if value_at(each.before, path) != value_at(each.after, path)), None)
         hint = _undo_first_hint(change.entry, key) if change and change.category == "edit" else ""
         return Note(f"{path_text(path)} of {key} was changed again {author_of(change)}", hint, key)
 
-    def _deleted_since(self, key: Key) -> Note:
-        change = self._facts.last(key, "delete")
+    def _deleted_since_note(self, key: Key) -> Note:
+        change = self._facts.last_change(key, "delete")
         hint = _undo_first_hint(change.entry) if change and change.category == "edit" else ""
         return Note(f"{key} was deleted {author_of(change)}", hint, key)
 
-    def _replaced(self, key: Key) -> Note:
-        change = self._facts.last(key, "create")
+    def _replaced_note(self, key: Key) -> Note:
+        change = self._facts.last_change(key, "create")
         hint = _undo_first_hint(change.entry, key) if change and change.category == "edit" else ""
         if key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS):
             former = next((each.deleted for each in self._effects if each.key == key and each.deleted), None)
@@ -272,7 +272,7 @@ class _Planner:
         return Note(f"{key} is another object now, which was created {author_of(change)}", hint, key)
 
     def _check_namespaces(self) -> None:
-        """Check the namespaces of new objects.
+        """Check the namespaces of the objects that the plan creates.
 
         An object must not come back into a namespace that is gone, or that has another owner now.
         """
@@ -284,9 +284,9 @@ class _Planner:
                 continue
             creations = [each for each in facts.others_changes(key) if each.operation == "create"]
             if facts.live[key] is None or is_terminating(facts.live[key]):
-                plan.refusals.append(replace(self._deleted_since(key), is_firm=True))
+                plan.refusals.append(replace(self._deleted_since_note(key), is_firm=True))
             elif creations and not facts.is_successor(key, facts.others_changes(key)[0].before or {}):
-                plan.refusals.append(self._replaced(key))
+                plan.refusals.append(self._replaced_note(key))
 
     # All objects together
 
@@ -318,11 +318,11 @@ class _Planner:
         """
         facts = self._facts
         present = {key: claim for key in claims if (claim := present_object(facts, key))}
-        if not any(map(volumes.pod_owning, present.values())):
+        if not any(map(volumes.owning_pod_name, present.values())):
             return
         in_use = claims_in_use(facts)
         unused = {key: claim for key, claim in present.items() if key not in in_use}
-        pods = [Key.of(kinds.PODS, key.namespace, volumes.pod_owning(claim)) for key, claim in unused.items()]
+        pods = [Key.of(kinds.PODS, key.namespace, volumes.owning_pod_name(claim)) for key, claim in unused.items()]
         if all(pod.name and present_object(facts, pod) is None for pod in pods):
             self._plan.waits += [Wait(key, kinds.PERSISTENT_VOLUME_CLAIMS, uid_of(unused[key])) for key in unused]
 
@@ -427,7 +427,7 @@ def _revives_token(key: Key, before: Object, after: Object) -> bool:
     return is_token and before.get("data") != after.get("data")
 
 
-def _values_lost(key: Key) -> Note:
+def _values_lost_note(key: Key) -> Note:
     hint = "set it yourself. The history has values only of encrypted Secrets, until their key is rotated"
     return Note(f"the history does not have the values of {key}", hint, key)
 

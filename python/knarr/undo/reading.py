@@ -69,7 +69,7 @@ class Reader:
             await self._get(effect.key, effect.resource)
             await self._read_surroundings(effect)
         for key in list(facts.live):
-            await self._follow(key)
+            await self._read_object_changes(key)
         await self._read_undone_entries()
         await self._read_status_obstacles(effects)
         return facts
@@ -166,7 +166,7 @@ class Reader:
             self.facts.add_changes([change for entry in history.entries for change in entry.changes])
             self.facts.gaps.update(history.gaps)
 
-    async def _follow(self, key: Key) -> None:
+    async def _read_object_changes(self, key: Key) -> None:
         if not self._followed & {key, key.namespace}:
             self._followed.add(key)
             await self._read_changes(**_filters(key))
@@ -182,7 +182,7 @@ class Reader:
         global_keys = [each.key for each in deleted if not each.key.namespace]
         ends = []
         for key in global_keys:
-            await self._follow(key)
+            await self._read_object_changes(key)
             ends += [each.time for each in self.facts.later[key] if each.operation == "delete"][:1]
         if ends:
             await self._read_changes(until=max(ends) + _DEPENDENTS_PERIOD)
@@ -204,7 +204,7 @@ class Reader:
                 await self._read_changes(after=after, before=before)
             # Also read the rest of other objects' deletions, to tell which dependents belong to them.
             for key in [key for key, changes in facts.later.items() if is_terminating(changes[-1].after)]:
-                await self._follow(key)
+                await self._read_object_changes(key)
             deleted = [each for each in facts.all_effects() if each.deleted and not _is_made_anew(each)]
             added = [each for each in deleted if uid_of(each.deleted) not in known]
             for effect in added:
@@ -232,7 +232,7 @@ class Reader:
             if effect.is_taken_along and resource_version_of(effect.deleted or {}) > start:
                 changed.setdefault((effect.resource, effect.key.namespace), []).append(effect)
             elif is_terminating(effect.deleted):
-                await self._read_beginning(effect)
+                await self._read_state_before_deletion(effect)
         for effects in changed.values():
             filters = _filters(effects[0].key) | {"name": "", "after": start}
             await self._read_first_states(effects, filters | {"before": max(each.revision for each in effects) + 1})
@@ -249,7 +249,7 @@ class Reader:
                 if resource_version_of(state) > filters["after"]:  # The details of that time have expired.
                     self.facts.late_statuses.add(uid)
 
-    async def _read_beginning(self, effect: Effect) -> None:
+    async def _read_state_before_deletion(self, effect: Effect) -> None:
         """Read the beginning of a deletion that an earlier entry has begun."""
         uid = uid_of(effect.deleted)
         self.facts.late_statuses.add(uid)
@@ -273,7 +273,7 @@ class Reader:
             if facts.entry.changes[0].recreates is None:
                 facts.status_obstacles[key] = "a master of release 0.5 cannot create it with one"
             else:
-                problem = await rights.lacks("update", effect.resource, key.namespace, key.name, "status")
+                problem = await rights.missing_right("update", effect.resource, key.namespace, key.name, "status")
                 facts.status_obstacles[key] = problem
 
     async def _has_status_subresource(self, resource: Resource, deleted_definition: Object | None) -> bool:

@@ -81,7 +81,7 @@ def is_automatic(key: Key, item: Object) -> bool:
 def is_made_anew(key: Key, item: Object) -> bool:
     """Whether a controller is sure to recreate an object.
 
-    An operator is not: it may have recorded that its work is done, and it cannot recreate a record of the past.
+    Operators do not count: an operator may have recorded that its work is done, and cannot recreate a past record.
     """
     owner = find_controller(owners_of(item)) or {}
     is_built_in = owner.get("apiVersion", "").rpartition("/")[0] in BUILT_IN_GROUPS
@@ -96,7 +96,7 @@ def is_replaceable(key: Key, item: Object) -> bool:
 def is_derived(key: Key, item: Object) -> bool:
     """Whether a controller has derived an object from its owner.
 
-    That does not hold for the data of a claim or a Secret.
+    Objects that hold data, such as claims and Secrets, do not count, except for a pod's ephemeral claim.
     """
     owner = find_controller(owners_of(item))
     if owner is None or (owner.get("apiVersion") == "v1" and owner.get("kind") in _OWNERS_WITHOUT_CONTROLLER):

@@ -53,8 +53,8 @@ def data_in_successor(facts: Facts, key: Key, former: Object) -> str:
 def _is_from_deletion(facts: Facts, key: Key, former: Object, source: Object) -> bool:
     """Whether a restore's source is the former claim's data.
 
-    A task does not record which volume an entry of the bin was. So assume that it came from the claim's last deletion
-    before that time.
+    A task does not record which volume a bin entry came from. So assume that the entry came from the claim's last
+    deletion before that time.
     """
     if (source.get("kind"), source.get("note"), source.get("claim")) != ("bin", "deleted", key.full_name):
         return False

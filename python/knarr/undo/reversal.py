@@ -120,7 +120,7 @@ def path_text(path: Path) -> str:
 def _gate_for(template: Object | None, before: Object, live: Object) -> str | None:
     """The gate that belongs to a template, if any.
 
-    A gate belongs to one template, and its controller removes it. So it is no edit, and never a conflict.
+    A gate belongs to one template, and its controller removes it. So a gate is not an edit, and never conflicts.
     """
     if template == at(live, "spec", "template"):
         return annotations_of(live).get(GATE)

@@ -19,8 +19,10 @@ class Rights:
         self._client = client
         self._allowed: dict[tuple[str, ...], bool] = {}
 
-    async def lacks(self, verb: str, resource: Resource, namespace: str, name: str = "", subresource: str = "") -> str:
-        """What the user may not do, or "". Raises ApiError."""
+    async def missing_right(
+        self, verb: str, resource: Resource, namespace: str, name: str = "", subresource: str = ""
+    ) -> str:
+        """A message about the right that the user lacks, or "". Raises ApiError."""
         question = (verb, resource.group, resource.plural, subresource, namespace)
         if await self._is_allowed(*question, "") or (name and await self._is_allowed(*question, name)):
             return ""

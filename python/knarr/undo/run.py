@@ -15,11 +15,11 @@ from knarr.client.http import HttpClient
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS
 from knarr.kits.objects import uid_of
 from knarr.undo.boundaries import check_entry
-from knarr.undo.choice import choose, command_of, read_entry, single_entry
+from knarr.undo.choice import choose_undo_target, command_of, read_entry, single_entry
 from knarr.undo.executor import Executor, StalePlan, wait_until_gone
 from knarr.undo.facts import Facts
 from knarr.undo.holds import without_unsafe
-from knarr.undo.losses import unasked_refusals
+from knarr.undo.losses import unattended_refusals
 from knarr.undo.needed_data import Need, find_needs
 from knarr.undo.objects import Key
 from knarr.undo.outcome import check_outcome
@@ -41,9 +41,9 @@ class Request:
     is_dry_run: bool = False
     is_partial: bool = False
     seconds: float  # the limit of each wait
-    confirm: Callable[[UndoPlan], object] | None = None  # is called before writes, and raises to prevent them
+    confirm: Callable[[UndoPlan], object] | None = None  # called before writes; raises to prevent them
     is_confirmed: bool = False  # `confirm` asks nobody, so the plan is still fresh afterwards.
-    say: Callable[[str], object] = lambda text: None  # gets what the undo is waiting for
+    say: Callable[[str], object] = lambda text: None  # gets a progress message for each wait
     amend: Callable[[Entry], Entry] = lambda entry: entry  # may leave out changes, or alter what they go back to
 
 
@@ -60,7 +60,7 @@ async def undo(client: HttpClient, request: Request) -> UndoPlan:
 
     Raises UndoFailed, HistoryUnavailable and ApiError.
     """
-    entry_id, author, only, earlier_undo = await choose(
+    entry_id, author, only, earlier_undo = await choose_undo_target(
         client, request.entry, request.only, request.namespace, request.say
     )
     history = await _read_entry(client, entry_id, author, only, request)
@@ -146,10 +146,12 @@ async def _checked_plan(client: HttpClient, history: History, only: Key | None, 
     if facts.bin_problems:
         plan = make_plan(facts)
     if request.is_confirmed or request.confirm is None:
-        plan.refusals += unasked_refusals(plan)
+        plan.refusals += unattended_refusals(plan)
     effects = facts.effects()
     if only is not None and not effects:
-        raise UndoFailed(f"the entry {facts.entry.id} has not changed {only}", _where_to_look(facts.entry, only))
+        raise UndoFailed(
+            f"the entry {facts.entry.id} has not changed {only}", _hint_for_unchanged_object(facts.entry, only)
+        )
     plan.missing += [] if plan.waits else unchecked
     await Executor(client, plan, request.seconds, request.say).check()
     await check_entry(client, plan)
@@ -158,7 +160,7 @@ async def _checked_plan(client: HttpClient, history: History, only: Key | None, 
     return _Checked(plan, facts, needs)
 
 
-def _where_to_look(entry: Entry, wanted: Key) -> str:
+def _hint_for_unchanged_object(entry: Entry, wanted: Key) -> str:
     for change in entry.changes:
         is_namesake = (change.group, change.resource, change.name) == (wanted.group, wanted.plural, wanted.name)
         if is_namesake and change.namespace != wanted.namespace:

@@ -1,7 +1,7 @@
 """Deletes the pods that keep a StatefulSet from taking another template.
 
-Its controller replaces no pod while one is unready, even if the new template would repair it. Source: Kubernetes'
-documentation of StatefulSets, "Forced rollback".
+The StatefulSet controller replaces no pod while one is unready, even if the new template would repair it. Source:
+Kubernetes' documentation of StatefulSets, "Forced rollback".
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _OBSERVED_SECONDS_MAX: Final = 10.0
 async def free_stateful_sets(client: HttpClient, plan: UndoPlan) -> list[Note]:
     """Delete the stuck pods of the StatefulSets whose template the plan has changed.
 
-    Returns where that was not possible.
+    Returns a note for each StatefulSet whose pods could not be deleted.
     """
     notes = []
     for step in plan.steps:

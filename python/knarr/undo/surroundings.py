@@ -1,7 +1,7 @@
 """Reads what an entry did not change but its undo depends on: claims and their data, limits, and erased objects.
 
-It adds to the facts of reading.py, in the same order: live objects before their history, tasks before volumes, and
-volumes before the bin. Each kind is read with one list, however many objects it has.
+This module adds to the facts of reading.py, in the same order: live objects before their history, tasks before volumes,
+and volumes before the bin. Each kind is read with one list, however many objects it has.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from knarr.conventions import volume_tasks
 from knarr.conventions.volume_backups import is_local_path
 from knarr.kits.objects import is_terminating, name_of, namespace_of, owners_of
 from knarr.undo import limits, volumes
-from knarr.undo.bin import Bins, running_restores, source_of
+from knarr.undo.bin import Bins, requested_source, running_restores
 from knarr.undo.completeness import erasures
 from knarr.undo.effects import Effect, own_effects
 from knarr.undo.facts import BinSearch, Facts
@@ -225,7 +225,7 @@ class _Reader:
                 continue
             volume = volumes.last_state(facts, key)
             if task := tasks.get(claim.full_name):
-                facts.bins[claim] = BinSearch(source_of(task))
+                facts.bins[claim] = BinSearch(requested_source(task))
             elif volume is None or is_local_path(volume):
                 ends = (each.time for each in facts.later.get(claim, ()) if each.operation == "delete")
                 deleted = next(ends, facts.entry.time).timestamp()

@@ -49,7 +49,7 @@ def goes_with_claim(volume: Object) -> bool:
 def plan_data(facts: Facts, plan: UndoPlan, claim: Effect) -> bool:
     """Add what a deleted claim needs to get its data.
 
-    Returns False if there is none, so that the claim may get a new volume.
+    Returns False if the claim has no data to get back, so that the claim may get a new volume.
     """
     key, wanted = claim.key, volume_key(claim.before or {})
     live = facts.live.get(key)
@@ -58,13 +58,13 @@ def plan_data(facts: Facts, plan: UndoPlan, claim: Effect) -> bool:
     if at(live, "status", "phase") == "Bound" or any(step.key == wanted for step in plan.steps):
         return True
     if facts.volumes is None:
-        plan.missing.append(_needs_administrator(facts, key))
+        plan.missing.append(_administrator_note(facts, key))
         return True
     if (volume := facts.volumes.get(wanted.name)) is not None:
         _plan_existing_volume(facts, plan, key, volume)
         return True
     if not _was_bound(facts, claim.before or {}):
-        hint = f"if an earlier claim of yours was, undo its deletion instead. {_start_empty(key)}"
+        hint = f"if an earlier claim of yours was, undo its deletion instead. {_start_empty_hint(key)}"
         plan.missing.append(_missing_volume_note(key, f"it was not bound to {wanted}", hint))
         return True
     return _plan_deleted_volume(facts, plan, key, wanted)
@@ -101,7 +101,7 @@ def _plan_existing_volume(facts: Facts, plan: UndoPlan, claim: Key, volume: Obje
     uids = {uid_of(each.before) for each in facts.later.get(claim, ())}
     if (reference and claim_key(volume) != claim) or (is_released and reference["uid"] not in uids):
         text = f"{key} belongs to another claim: {claim_key(volume).full_name}"
-        plan.missing.append(_missing_volume_note(claim, text, _start_empty(claim)))
+        plan.missing.append(_missing_volume_note(claim, text, _start_empty_hint(claim)))
     elif is_terminating(volume) or (is_released and goes_with_claim(volume)):
         if facts.is_partial:
             plan.missing.append(
@@ -117,14 +117,14 @@ def _plan_existing_volume(facts: Facts, plan: UndoPlan, claim: Key, volume: Obje
 def _plan_deleted_volume(facts: Facts, plan: UndoPlan, claim: Key, key: Key) -> bool:
     volume, search = last_state(facts, key), facts.bins.get(claim)
     if volume is not None and not goes_with_claim(volume):
-        deletion = facts.last(key, "delete")
+        deletion = facts.last_change(key, "delete")
         hint = command("`knarr undo {}` brings it back", deletion.entry if deletion else "")
         plan.missing.append(_missing_volume_note(claim, f"{key} was deleted {author_of(deletion)}", hint))
     elif volume is not None and not is_local_path(volume):
-        hint = f"restore the volume with its storage system's tools. {_start_empty(claim)}"
+        hint = f"restore the volume with its storage system's tools. {_start_empty_hint(claim)}"
         plan.missing.append(_missing_volume_note(claim, f"its data was deleted with {key}", hint))
     elif search is None:
-        plan.missing.append(_needs_administrator(facts, claim))
+        plan.missing.append(_administrator_note(facts, claim))
     elif search.entry:
         plan.steps.append(Step(action="restore", key=claim, resource=PERSISTENT_VOLUME_CLAIMS, bin_entry=search.entry))
     elif search.problem:
@@ -134,28 +134,27 @@ def _plan_deleted_volume(facts: Facts, plan: UndoPlan, claim: Key, key: Key) -> 
     elif search.newer:
         text = f"its data has left the bin, which has later data of this claim ({search.newer})"
         listing = command("knarr volume list -n {}", claim.namespace)
-        hint = (
-            f"to give it that data, run `{_restore_entry(claim, search.newer)}`. `{listing}` shows all that the bin has"
-        )
+        restore = _bin_restore_command(claim, search.newer)
+        hint = f"to give it that data, run `{restore}`. `{listing}` shows all that the bin has"
         plan.missing.append(_missing_volume_note(claim, text, hint))
-    elif restore := _restore_backup(claim, volume):
+    elif restore := _backup_restore_hint(claim, volume):
         plan.missing.append(
-            _missing_volume_note(claim, "its data is not in the bin any more", f"{restore}. {_start_empty(claim)}")
+            _missing_volume_note(claim, "its data is not in the bin any more", f"{restore}. {_start_empty_hint(claim)}")
         )
     else:
         restore = command("knarr volume restore {} -n {}", claim.name, claim.namespace)
-        hint = f"if it has a backup or other data in the bin, run `{restore}`. {_start_empty(claim)}"
+        hint = f"if it has a backup or other data in the bin, run `{restore}`. {_start_empty_hint(claim)}"
         plan.missing.append(_missing_volume_note(claim, "its data is not in the bin any more", hint))
     return True
 
 
-def _restore_entry(claim: Key, entry: str) -> str:
+def _bin_restore_command(claim: Key, entry: str) -> str:
     """The command that restores an entry of the bin. entry: ID@NODE."""
     name, _, node = entry.partition("@")
     return command("knarr volume restore {} -n {} --from {}@{}", claim.name, claim.namespace, name, node)
 
 
-def _restore_backup(claim: Key, volume: Object | None, flags: str = "") -> str:
+def _backup_restore_hint(claim: Key, volume: Object | None, flags: str = "") -> str:
     """The hint for a volume's newest backup, or "". A backup lacks the later writes, so the user has to ask for it."""
     backup = BackupResult.of(volume or {})
     if not backup.id:
@@ -168,12 +167,12 @@ def _missing_volume_note(claim: Key, why: str, hint: str) -> Note:
     return Note(f"{claim} has no volume, so its pods wait: {why}", hint, claim)
 
 
-def _needs_administrator(facts: Facts, claim: Key) -> Note:
+def _administrator_note(facts: Facts, claim: Key) -> Note:
     hint = f"ask an administrator to run `{command('knarr undo {}', facts.entry.id)}` before the data leaves the bin"
     return _missing_volume_note(claim, "you may not restore volumes", hint)
 
 
-def _start_empty(claim: Key) -> str:
+def _start_empty_hint(claim: Key) -> str:
     return f"To start empty, run `knarr delete {claim.arguments}`, and create the claim again"
 
 
@@ -235,7 +234,7 @@ def data_loss(facts: Facts, claim: Key, edited: dict[str, Object]) -> Note | Non
     volume = edited.get(volume["metadata"]["name"], volume)
     if not goes_with_claim(volume):
         return Note(f"this deletes {claim}. Its data stays in PersistentVolume {volume['metadata']['name']}", key=claim)
-    return _loss(facts, f"this deletes {claim}", claim, volume)
+    return _loss_note(facts, f"this deletes {claim}", claim, volume)
 
 
 def reclaim_loss(facts: Facts, step: Step) -> Note | None:
@@ -244,10 +243,10 @@ def reclaim_loss(facts: Facts, step: Step) -> Note | None:
     is_released = has_other_claim or at(step.live, "status", "phase") != "Bound"
     if not is_released or not goes_with_claim(step.body):
         return None
-    return _loss(facts, f"its claim is gone, so this deletes {step.key}", step.key, step.body)
+    return _loss_note(facts, f"its claim is gone, so this deletes {step.key}", step.key, step.body)
 
 
-def _loss(facts: Facts, what: str, key: Key, volume: Object) -> Note:
+def _loss_note(facts: Facts, what: str, key: Key, volume: Object) -> Note:
     if problem := facts.bin_problems.get(name_of(volume)):
         text = f"{what}; {problem}"
     elif _goes_to_bin(volume):
@@ -262,11 +261,11 @@ def former_data_hint(facts: Facts, claim: Key, former: Object) -> str:
     """The hint for a deleted claim whose name another claim has now."""
     volume, search = volume_key(former), facts.bins.get(claim)
     if search is not None and search.entry and _was_bound(facts, former):
-        return f"to give the new claim the former data, run `{_restore_entry(claim, search.entry)} --stop-pods`"
+        return f"to give the new claim the former data, run `{_bin_restore_command(claim, search.entry)} --stop-pods`"
     if volume.name in (facts.volumes or {}):
         return f"the former data is in {volume}. To get it back, delete the new claim"
     has_left_bin = search is not None and not search.problem and _was_bound(facts, former)
-    if has_left_bin and (restore := _restore_backup(claim, last_state(facts, volume), " --stop-pods")):
+    if has_left_bin and (restore := _backup_restore_hint(claim, last_state(facts, volume), " --stop-pods")):
         return restore
     listing = command("knarr volume list -n {}", claim.namespace)
     return f"`{listing}` shows whether the bin has the former data, and `knarr volume restore` gives it to the claim"
@@ -276,7 +275,7 @@ def deletes_scaled_claims(workload: Object | None) -> bool:
     return bool(at(workload, "spec", "persistentVolumeClaimRetentionPolicy", "whenScaled") == "Delete")
 
 
-def pod_owning(claim: Object | None) -> str:
+def owning_pod_name(claim: Object | None) -> str:
     """The name of the pod to which a StatefulSet has given a claim, so that both go together; or ""."""
     name = at(claim, "metadata", "name") or ""
     pods = (each.get("name", "") for each in owners_of(claim) if each.get("kind") == "Pod")

@@ -23,9 +23,11 @@ def is_webhook_starting(error: ApiError, steps: Sequence[Step], step: Step) -> b
         return False
     position = _position(steps, step)
     earlier = steps[:position]
-    if _writes(earlier, namespace, *_SERVERS):
+    if _writes_any_of(earlier, namespace, *_SERVERS):
         return True
-    return _writes(earlier, namespace, kinds.SERVICES) and not _writes(steps[position:], namespace, *_SERVERS)
+    return _writes_any_of(earlier, namespace, kinds.SERVICES) and not _writes_any_of(
+        steps[position:], namespace, *_SERVERS
+    )
 
 
 def with_webhook_first(error: ApiError, steps: list[Step], step: Step) -> list[Step]:
@@ -35,9 +37,9 @@ def with_webhook_first(error: ApiError, steps: list[Step], step: Step) -> list[S
     namespace = _webhook_namespace(error)
     position = _position(steps, step)
     rest = steps[position:]
-    if not namespace or step.key.namespace in ("", namespace) or not _writes(rest, namespace, *_SERVERS):
+    if not namespace or step.key.namespace in ("", namespace) or not _writes_any_of(rest, namespace, *_SERVERS):
         return steps
-    end = max(index for index, each in enumerate(rest) if _writes([each], namespace, *_SERVERS)) + 1
+    end = max(index for index, each in enumerate(rest) if _writes_any_of([each], namespace, *_SERVERS)) + 1
     early = sorted(rest[:end], key=lambda each: each.key.namespace not in ("", namespace))
     return [*steps[:position], *early, *rest[end:]]
 
@@ -57,6 +59,6 @@ def _position(steps: Sequence[Step], step: Step) -> int:
     return next(index for index, each in enumerate(steps) if each is step)
 
 
-def _writes(steps: Sequence[Step], namespace: str, *resources: Resource) -> bool:
+def _writes_any_of(steps: Sequence[Step], namespace: str, *resources: Resource) -> bool:
     keys = (each.key for each in steps if each.action in ("create", "update"))
     return any(key.is_a(*resources) and namespace in ("", key.namespace) for key in keys)

@@ -5,7 +5,7 @@ from knarr.client.resources import NODES, SERVICES
 from knarr.conventions import ipv6
 
 from tests.unit.diagnosis.fake_api import FakeApi, container, node, pod, service, stored
-from tests.unit.diagnosis.test_compose_slips import Node
+from tests.unit.diagnosis.test_compose_habits import Node
 
 BOTH = ["IPv4", "IPv6"]
 

@@ -45,9 +45,9 @@ def test_only_a_crash_since_the_beginning_counts(monkeypatch, first, later, prob
     monkeypatch.setattr(crashes, "list_all", lambda *_, **__: pods)
     watch = crashes.CrashWatch(None, [WORKLOAD])
     watch.begin()
-    assert watch.look() is None
+    assert watch.first_crash() is None
     pods[0] = later
-    found = watch.look()
+    found = watch.first_crash()
     assert (found.text if found else "") == problem
 
 
@@ -60,7 +60,7 @@ def test_a_server_without_declared_ports_must_not_exit_with_0(monkeypatch, sign)
     pods[0] = pod(1, 0, has_port=False)
     if sign != "entrance":
         pods[0]["spec"]["containers"][0][sign] = {"exec": {"command": ["false"]}}
-    assert watch.look().text == "web exited after its start, with code 0"
+    assert watch.first_crash().text == "web exited after its start, with code 0"
 
 
 @pytest.mark.parametrize(

@@ -277,7 +277,7 @@ def test_running_pods_are_tried_before_a_route_leads_to_them(site, monkeypatch, 
         return attempts.Answer("open", status if name == "green" else 200)
 
     monkeypatch.setattr(attempts, "try_pod", answer)
-    monkeypatch.setattr("knarr.releasing.trials.Trials._refusal", lambda *_: "")
+    monkeypatch.setattr("knarr.releasing.trials.Trials._portforward_refusal", lambda *_: "")
     site.add_pod()
     site.add_pod(name="green")
     service = site.publish()

@@ -31,4 +31,4 @@ def test_a_stopping_pod_may_hide_a_stale_address(monkeypatch, new_pods, old_pods
     probes = SimpleNamespace(trials_before=lambda _: [SimpleNamespace(inside=Answer("open", 200))])
     addresses = stale_addresses.StaleAddresses(None, change, Options(), None, probes)
     addresses.begin([WEB])
-    assert addresses.may_be_hidden == expected
+    assert addresses.old_pod_may_hide_fault == expected

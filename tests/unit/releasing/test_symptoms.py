@@ -12,7 +12,7 @@ from knarr.planning.writes import Write
 from knarr.releasing.data_at_stake import started_containers
 from knarr.releasing.rollouts import Rollout
 from knarr.releasing.symptoms import symptoms
-from knarr.releasing.writes import only_opens
+from knarr.releasing.writes import only_widens_access
 
 from tests.support.plans import Object, deployment
 
@@ -77,4 +77,4 @@ def allowing(*apps: str, **labels: str) -> Object:
     ],
 )
 def test_a_policy_goes_first_only_if_it_lets_more_through(before: Object | None, after: Object, expected: bool) -> None:
-    assert only_opens(Write(resources.NETWORK_POLICIES, "shop", "db", before, after)) is expected
+    assert only_widens_access(Write(resources.NETWORK_POLICIES, "shop", "db", before, after)) is expected

@@ -15,7 +15,7 @@ from knarr.client.wire import finish
 from knarr.sdk.sync import SyncClient
 from knarr.testing.cluster import Cluster
 from knarr.undo import UndoFailed, outcome, run
-from knarr.undo.losses import unasked_refusals
+from knarr.undo.losses import unattended_refusals
 from knarr.undo.run import Request, undo
 from knarr.values import merged
 
@@ -68,9 +68,9 @@ def test_a_volume_is_retained_while_the_undo_waits_beside_a_full_bin() -> None:
 def test_data_that_the_bin_cannot_keep_is_not_deleted_unasked(story: Story) -> None:
     plan = story.plan(**FULL)
     assert f"{DELETES}; its data is deleted for good, because the disk on host1 is too full" in str(plan)
-    assert [each.key for each in unasked_refusals(plan)] == [plan.steps[0].key]
+    assert [each.key for each in unattended_refusals(plan)] == [plan.steps[0].key]
     plan = story.plan(volumes=FULL["volumes"])
-    assert "stays in the bin" in str(plan) and not unasked_refusals(plan)
+    assert "stays in the bin" in str(plan) and not unattended_refusals(plan)
 
 
 @pytest.fixture(scope="module")

@@ -50,7 +50,7 @@ def read_past(context: RouteContext, request: Request, target: past.Target) -> R
         past.check_kind(target, context.registry.kinds)
         moment = past.find_moment(history, request.params["when"], clock.now().timestamp(), is_stale)
         if moment.revision < first:
-            raise _too_early(target.home, access.start(target.home))
+            raise _before_start_error(target.home, access.start(target.home))
         response = _read_objects(history, request, target, moment)
     state = history.state()  # Read the state last, because the read may have found damage.
     warnings = inexactness(state, access.visible_gaps(state["gaps"], target.home or None), moment.revision, is_stale)
@@ -62,7 +62,7 @@ def read_past(context: RouteContext, request: Request, target: past.Target) -> R
     return Response(response.code, response.body, response.content_type, headers)
 
 
-def _too_early(namespace: str, start: Start | None) -> StatusError:
+def _before_start_error(namespace: str, start: Start | None) -> StatusError:
     event = "handed over" if start and start.is_handover else "created"
     when = f", at {format_time(start.time)}" if start else ""
     return StatusError.bad_request(f"the namespace {namespace} was {event} later{when}")
@@ -151,10 +151,10 @@ def _access(context: RouteContext, history: _core.History, user: User) -> Access
     def namespaces() -> list[str]:
         return [name for name, _ in context.registry.machinery.revisions("", "v1", "namespaces")]
 
-    return Access(user.name, Sources(is_allowed, lambda name: _start(context, history, user, name), namespaces))
+    return Access(user.name, Sources(is_allowed, lambda name: _visible_start(context, history, user, name), namespaces))
 
 
-def _start(context: RouteContext, history: _core.History, user: User, namespace: str) -> Start | None:
+def _visible_start(context: RouteContext, history: _core.History, user: User, namespace: str) -> Start | None:
     revision = history.creation_revision(*NAMESPACES, "", namespace)
     if revision is None:
         return None

@@ -21,10 +21,10 @@ def search(context: RouteContext, request: Request) -> StreamedResponse:
         raise StatusError.bad_request(str(error)) from None
     from knarr.apiserver.log_search.start import start  # Imported late: it loads aiohttp, which is rarely needed.
 
-    return start(context, _since_creation(context, request.user, query))
+    return start(context, _limit_to_namespace_lifetime(context, request.user, query))
 
 
-def _since_creation(context: RouteContext, user: User, query: LogQuery) -> LogQuery:
+def _limit_to_namespace_lifetime(context: RouteContext, user: User, query: LogQuery) -> LogQuery:
     """A right that comes only from a namespace reaches back to its creation, as in the history. An earlier namespace of
     the same name may have had another owner. Raises StatusError."""
     right = {"verb": "get", "group": "", "resource": "pods", "subresource": "log", "name": query.pod, "namespace": ""}

@@ -96,7 +96,7 @@ def _connection_error(address: Address) -> str:
 def _tls_error(host: str, ca: bytes, address: Address) -> str:
     url = f"https://[{address[0]}]:{address[1]}" if ":" in address[0] else f"https://{address[0]}:{address[1]}"
     try:
-        transport = _core.Transport([url], fail=_failure, ca=ca, server_name=host)
+        transport = _core.Transport([url], fail=_trial_error, ca=ca, server_name=host)
     except ValueError as error:
         return f"its caBundle has no usable certificate: {error}"
     try:
@@ -109,7 +109,7 @@ def _tls_error(host: str, ca: bytes, address: Address) -> str:
     return ""
 
 
-def _failure(code: int, body: bytes, _retry_after: int | None) -> ConnectionError:
+def _trial_error(code: int, body: bytes, _retry_after: int | None) -> ConnectionError:
     """The error for a failed trial. The body of a response is never passed on."""
     return ConnectionError("" if code else body.decode(errors="replace"))
 

@@ -5,8 +5,8 @@
     table.rows_of(item) the rows of one Service, Ingress or route
     table.clients(row)  who gets through the NetworkPolicies
 
-It is a pure function of objects, as a server returns them. Knows: routes, Services, policies and pods' ports. Does not
-know: requests, clocks, why a pod is not ready, what a program answers, an ingress controller's annotations.
+The table is a pure function of objects, as a server returns them. Knows: routes, Services, policies and pods' ports.
+Does not know: requests, clocks, why a pod is not ready, what a program answers, an ingress controller's annotations.
 
 Start reading at rows.py. routes.py leads from a URL to a Service, backends.py from there to pods, and policies.py says
 who may connect to those. Replicas are judged together, and selectors use indexes, so the work grows with the objects.

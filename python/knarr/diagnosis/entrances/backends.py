@@ -9,7 +9,16 @@ from typing import Final
 
 from knarr.diagnosis.entrances.objects import Objects
 from knarr.diagnosis.entrances.policies import DNS_SERVICE, Policies, Source
-from knarr.diagnosis.entrances.rows import Backend, Obstacle, Replicas, Target, Way, obstacle, port_text, shared_between
+from knarr.diagnosis.entrances.rows import (
+    Backend,
+    Obstacle,
+    Replicas,
+    Target,
+    Way,
+    combine_split_ways,
+    obstacle,
+    port_text,
+)
 from knarr.diagnosis.pod_index import Pod
 from knarr.diagnosis.trimming import count_ready_endpoints
 from knarr.kits.objects import Object, labels_of, name_of, namespace_of
@@ -96,7 +105,7 @@ class Backends:
     def _follow_alias(self, host: str, backend: Backend, source: Source, protocol: str) -> Way:
         """The way through an ExternalName Service.
 
-        For an ingress controller this stays a doubt, because its options decide whether it serves an alias.
+        For an ingress controller the way is uncertain, because its options decide whether it serves an alias.
         """
         if (alias := aliased_service(host)) and source == "cluster" and self._objects.namespaces is None:
             return self.way_to(Backend(*alias, backend.port), source, protocol)
@@ -116,7 +125,7 @@ class Backends:
         self._objects.budget.spend(key[0], sum(len(each.pods) for each in selected))
         takes_unready = bool(spec.get("publishNotReadyAddresses"))
         if port is None:
-            ready = [pod for each in selected for pod in _ready(each, takes_unready=takes_unready)]
+            ready = [pod for each in selected for pod in _serving_pods(each, takes_unready=takes_unready)]
             return _way_to_pods(ready) if ready else Way(end=obstacle("pod", "NoReadyPod"))
         numbers = ((each, self._target_ports.number(port, each.sample)) for each in selected)
         targets = [Target(each, port["protocol"], number) for each, number in numbers if number]
@@ -159,14 +168,14 @@ class Backends:
         ways = []
         end = obstacle("pod", "NoReadyPod")
         for target in targets:
-            ready = _ready(target.replicas, takes_unready=takes_unready)
+            ready = _serving_pods(target.replicas, takes_unready=takes_unready)
             if ready and needs_ipv6:
                 ready = [pod for pod in ready if pod.has_ipv6]
                 end = obstacle("pod", "NoIPv6Address")
             if ready:
                 ruling = self._policies.ruling(target, source, service_ports)
                 ways.append(self._way_to_sockets(target, ready).behind(Way(end=ruling.end, doubt=ruling.doubt)))
-        return shared_between(ways) if ways else Way(end=end)
+        return combine_split_ways(ways) if ways else Way(end=end)
 
     def _way_to_sockets(self, target: Target, ready: list[Pod]) -> Way:
         """The way to the ready pods that listen on a port. A pod whose sockets are unknown is assumed to listen."""
@@ -214,7 +223,7 @@ class Backends:
         return found
 
 
-def _ready(replicas: Replicas, *, takes_unready: bool) -> list[Pod]:
+def _serving_pods(replicas: Replicas, *, takes_unready: bool) -> list[Pod]:
     if takes_unready:
         return [pod for pod in replicas.pods if pod.phase == "Running"]
     return [pod for pod in replicas.pods if pod.ready and not pod.deleted]

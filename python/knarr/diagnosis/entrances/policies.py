@@ -99,12 +99,12 @@ class Policies:
         return self._lets_in(client, target) and self._lets_out(client, target)
 
     def _lets_in(self, client: Replicas, target: Target) -> bool:
-        return self._consents(target.replicas, "ingress", client, target)
+        return self._policies_allow(target.replicas, "ingress", client, target)
 
     def _lets_out(self, client: Replicas, target: Target) -> bool:
-        return self._consents(client, "egress", target.replicas, target)
+        return self._policies_allow(client, "egress", target.replicas, target)
 
-    def _consents(self, own: Replicas, direction: Direction, other: Replicas, target: Target) -> bool:
+    def _policies_allow(self, own: Replicas, direction: Direction, other: Replicas, target: Target) -> bool:
         if not self.selecting(own, direction):
             return True
         rules = (each for each in self._rules(own, direction) if each.covers(target))
@@ -229,11 +229,11 @@ class Policies:
             for peer in (each for each in rule.peers if not each.get("ipBlock")):
                 selector = peer.get("namespaceSelector")
                 own = namespace_of(rule.policy)
-                for namespace in [own] if selector is None else self._matching(selector, own):
+                for namespace in [own] if selector is None else self._matching_namespaces(selector, own):
                     found = self._objects.selected(namespace, peer.get("podSelector") or {}, payer=own)
                     yield from (each for each in found if not each.sample.uses_host_network)
 
-    def _matching(self, selector: Object, payer: str) -> list[str]:
+    def _matching_namespaces(self, selector: Object, payer: str) -> list[str]:
         if name := at(selector, "matchLabels", _NAMESPACE_LABEL):
             return [name] if self._may_select(selector, name) else []
         if (key := repr(selector)) not in self._namespaces:

@@ -11,7 +11,7 @@ from knarr.conventions.faults import ref_of
 from knarr.diagnosis.entrances.backends import Backends
 from knarr.diagnosis.entrances.objects import Objects
 from knarr.diagnosis.entrances.policies import Source
-from knarr.diagnosis.entrances.rows import Backend, Entrance, Key, Obstacle, Way, obstacle, shared_between
+from knarr.diagnosis.entrances.rows import Backend, Entrance, Key, Obstacle, Way, combine_split_ways, obstacle
 from knarr.diagnosis.route_faults import (
     GATEWAY_GROUP,
     entries_at,
@@ -113,7 +113,7 @@ class Routes:
                 controller = controllers[scheme]
                 way = self._way_to(backend, controller.source)
                 if scheme == "https" and secret:
-                    way = way.behind(self._certificate(namespace_of(ingress), secret, ingress))
+                    way = way.behind(self._check_certificate(namespace_of(ingress), secret, ingress))
                 key = _key(scheme, host, _PORTS[scheme], path, match)
                 yield Entrance(key, ref_of(ingress), way.behind(controller.way), (backend,) if backend else ())
 
@@ -126,7 +126,7 @@ class Routes:
         if doubt := self._objects.doubt_if_unread("IngressClass"):
             return _Controller(Way(doubt=doubt))
         # Some controllers need no IngressClass. Their address in the status shows that they serve the Ingress.
-        # Traefik's does not, because Traefik never removes it.
+        # An address from Traefik shows nothing, because Traefik never removes it.
         is_served = name != BUILT_IN[1] and at(ingress, "status", "loadBalancer", "ingress")
         return _Controller(Way(end=unknown) if named and not is_served else Way(doubt=unknown))
 
@@ -153,7 +153,7 @@ class Routes:
             return _Controller(Way(end=obstacle("controller", "ControllerDown", cause=way.end.code)))
         return _Controller(Way(doubt=way.doubt), tuple(each.replicas for each in way.targets) or "unknown")
 
-    def _certificate(self, namespace: str, name: str, holder: Object) -> Way:
+    def _check_certificate(self, namespace: str, name: str, holder: Object) -> Way:
         if self._objects.get("Secret", namespace, name):
             return Way()
         if doubt := self._objects.doubt_if_unread("Secret"):
@@ -184,10 +184,14 @@ class Routes:
                 if parent is None and (doubt := self._objects.doubt_if_unread(kind)):
                     way = Way(doubt=doubt)
                 listener = {"protocol": _PROTOCOLS[route["kind"]][0], "port": ref.get("port") or _PORTS["http"]}
-                yield from self._at_listener(route, listener, _shared_hosts(route, listener), _Controller(way))
+                yield from self._entrances_at_listener(
+                    route, listener, _shared_hosts(route, listener), _Controller(way)
+                )
                 continue
             for listener, hosts in attached:
-                yield from self._at_listener(route, listener, hosts, self._gateway_controller(parent, listener))
+                yield from self._entrances_at_listener(
+                    route, listener, hosts, self._gateway_controller(parent, listener)
+                )
 
     def _listener_accepts(self, namespace: str, listener: Object, route: Object, ref: Object) -> bool:
         if ref.get("sectionName") not in (None, listener.get("name")) or ref.get("port") not in (
@@ -225,12 +229,12 @@ class Routes:
         controller = self._controller(its_class, listener["port"])
         way = Way(1)
         for namespace, secret in listener_secrets(parent, listener):
-            way = way.behind(self._permission(parent, "Secret", namespace, secret))
-            way = way.behind(self._certificate(namespace, secret, parent))
+            way = way.behind(self._check_reference_grant(parent, "Secret", namespace, secret))
+            way = way.behind(self._check_certificate(namespace, secret, parent))
         return controller._replace(way=way.behind(controller.way))
 
-    def _permission(self, user: Object, kind: str, namespace: str, name: str) -> Way:
-        """Whether a reference is permitted. A reference to another namespace needs a ReferenceGrant there."""
+    def _check_reference_grant(self, user: Object, kind: str, namespace: str, name: str) -> Way:
+        """Check that a reference is permitted. A reference to another namespace needs a ReferenceGrant there."""
         if namespace == namespace_of(user):
             return Way()
         wanted = (GATEWAY_GROUP, user["kind"], namespace_of(user))
@@ -251,7 +255,7 @@ class Routes:
             return Way(doubt=doubt)
         return Way(end=obstacle("route", "RefNotPermitted", kind=kind, namespace=namespace, name=name))
 
-    def _at_listener(
+    def _entrances_at_listener(
         self, route: Object, listener: Object, hosts: list[str], controller: _Controller
     ) -> Iterator[Entrance]:
         scheme = str(listener["protocol"]).lower()
@@ -274,10 +278,10 @@ class Routes:
         ways = []
         for backend in dict.fromkeys(backends):
             way = self._way_to(backend, source, "UDP" if route["kind"] == "UDPRoute" else "TCP")
-            ways.append(way.behind(self._permission(route, "Service", *backend[:2])) if backend else way)
+            ways.append(way.behind(self._check_reference_grant(route, "Service", *backend[:2])) if backend else way)
         if not ways:
             return Way(doubt=doubt) if doubt else Way(end=obstacle("route", "NoBackend"))
-        return shared_between(ways).behind(Way(doubt=doubt))
+        return combine_split_ways(ways).behind(Way(doubt=doubt))
 
 
 def _shared_hosts(route: Object, listener: Object) -> list[str]:

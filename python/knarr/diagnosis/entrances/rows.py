@@ -116,7 +116,7 @@ class Way(NamedTuple):
         return self._replace(end=self.end or earlier.end, doubt=earlier.doubt or self.doubt)
 
 
-def shared_between(ways: Sequence[Way]) -> Way:
+def combine_split_ways(ways: Sequence[Way]) -> Way:
     """The combined way, if the requests are split between these ways."""
     if len(ways) == 1:
         return ways[0]
@@ -168,7 +168,7 @@ class Entrance:
     addresses: tuple[str, ...] = ()
     is_local: bool = False
 
-    def doubted(self, doubt: Obstacle) -> Entrance:
+    def with_doubt(self, doubt: Obstacle) -> Entrance:
         return replace(self, way=self.way._replace(doubt=self.way.doubt or doubt))
 
 

@@ -43,7 +43,7 @@ class Entrances:
         """Like `rows`, but only for these Services, Ingresses and routes."""
         found: dict[Key, Entrance] = {}
         for item in sorted(items, key=_seniority):
-            for row in self._guarded(ref_of(item), self.rows_of(item)):
+            for row in self._rows_or_doubt(ref_of(item), self.rows_of(item)):
                 found[row.key] = _winner(found[row.key], row) if row.key in found else row
         for row in self._host_port_rows() if has_host_ports else ():
             found.setdefault(row.key, row)
@@ -61,13 +61,13 @@ class Entrances:
     def clients(self, row: Entrance) -> frozenset[Client]:
         """The clients that the policies let through to all pods of a row. Raises TooMuchWork.
 
-        This costs a step for each workload that has an egress policy or that a rule admits. So call it only if policies
-        or labels have changed.
+        The search costs a step for each workload that has an egress policy or that a rule admits. So call it only if
+        policies or labels have changed.
         """
         first, *others = [self.policies.clients(each) for each in row.way.targets] or [frozenset()]
         return first.intersection(*others) if others else first
 
-    def _guarded(self, source: ObjectRef, rows: Iterable[Entrance]) -> list[Entrance]:
+    def _rows_or_doubt(self, source: ObjectRef, rows: Iterable[Entrance]) -> list[Entrance]:
         try:
             return list(rows)
         except TooMuchWork:
@@ -153,7 +153,7 @@ def _winner(older: Entrance, newer: Entrance) -> Entrance:
         return older if _is_unserved(newer) else newer
     if older.source == newer.source or older.backends == newer.backends:
         return older
-    return older.doubted(obstacle("route", "HostConflict", other=newer.source))
+    return older.with_doubt(obstacle("route", "HostConflict", other=newer.source))
 
 
 def _is_unserved(row: Entrance) -> bool:

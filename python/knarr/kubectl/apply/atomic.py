@@ -41,7 +41,7 @@ def apply_atomically(
         raise UsageError(f"--accept: {error}") from None
 
     def say(text: str) -> None:
-        with _despite_closed_output():
+        with _ignoring_closed_output():
             session.warn(_printable(text))
 
     options = Options(
@@ -72,7 +72,7 @@ def _printable(text: str) -> str:
 
 
 @contextmanager
-def _despite_closed_output() -> Iterator[None]:
+def _ignoring_closed_output() -> Iterator[None]:
     """Ignore a closed output.
 
     A reader that has gone, as in `| head`, must neither fail the release nor stop its rollback.
@@ -122,7 +122,7 @@ class _Files(ManifestChange):
 
     def _show(self, operation: str, item: Object) -> None:
         if self._session.flags.output in ("", "name"):
-            with _despite_closed_output():
+            with _ignoring_closed_output():
                 result_printer(self._session, operation)(item)
                 sys.stdout.flush()
 

@@ -20,7 +20,7 @@ from knarr.files.field_paths import format_path
 from knarr.files.odd_spaces import find_odd_space
 from knarr.kubectl.hints import causes, field_names, field_types, identity
 from knarr.kubectl.hints.locations import Location, locate
-from knarr.kubectl.hints.slip import Slip
+from knarr.kubectl.hints.mistake import Mistake
 from knarr.kubectl.session import Session
 
 _HINTS_MAX: Final = 20
@@ -52,11 +52,11 @@ def add_hints(session: Session, source: str, document: Any, error: Exception) ->
         hints.append(f"{name}, line {odd.line}: {odd.problem}")
     elif isinstance(error, YamlError):
         hints += _syntax_hints(name, data)
-    elif slips := list(_slips(session, document, error)):
+    elif mistakes := list(_find_mistakes(session, document, error)):
         # The lines of kustomize's output are in no file.
         is_built = "kustomize" in session.flags and session.flags.kustomize
         location = None if is_built else locate(data, document)
-        hints += _format_slips(name, document, location, slips)
+        hints += _format_mistakes(name, document, location, mistakes)
     session.hints[:] = list(dict.fromkeys([*session.hints, *hints]))[:_HINTS_MAX]
 
 
@@ -72,32 +72,32 @@ def _syntax_hints(name: str, data: bytes) -> Iterator[str]:
         yield f"{name}{f', line {parts[1]}' if parts[1] else ''}: {problem}{cure}"
 
 
-def _slips(session: Session, document: Any, error: Exception) -> Iterator[Slip]:
+def _find_mistakes(session: Session, document: Any, error: Exception) -> Iterator[Mistake]:
     if isinstance(error, ConnectionFailed | Unauthorized | Forbidden | Conflict):
         return
     if not isinstance(document, dict):
-        yield Slip((), "expected an object with apiVersion, kind and metadata; separate objects with a line `---`")
+        yield Mistake((), "expected an object with apiVersion, kind and metadata; separate objects with a line `---`")
         return
-    if named := list(causes.slips_of(session, document, error) if isinstance(error, ApiError) else ()):
+    if named := list(causes.mistakes_of(session, document, error) if isinstance(error, ApiError) else ()):
         yield from named
         return
-    yield from identity.slips_of(session, document, error)
+    yield from identity.mistakes_of(session, document, error)
     is_strict = "validate" in session.flags and session.flags.validate in ("strict", "true")
-    yield from field_types.slips_of(document, with_unknown_fields=is_strict)
+    yield from field_types.mistakes_of(document, with_unknown_fields=is_strict)
     if isinstance(error, ApiError) and not field_types.is_built_in(document):
-        yield from field_names.custom_slips(session, document, error.message)
+        yield from field_names.custom_mistakes(session, document, error.message)
 
 
-def _format_slips(name: str, document: Any, location: Location | None, slips: list[Slip]) -> Iterator[str]:
+def _format_mistakes(name: str, document: Any, location: Location | None, mistakes: list[Mistake]) -> Iterator[str]:
     if location is None:
         where = f"{name}, {identity.title(document)}".removesuffix(", ")
-        yield from (_format_slip(where, each) for each in slips)
+        yield from (_format_mistake(where, each) for each in mistakes)
         return
     if line := location.repeated_key_line():
         yield f"{name}, line {line}: a second object begins here; separate objects with a line `---`"
-    for slip in sorted(slips, key=lambda each: location.line_of(each.path)):
-        yield _format_slip(f"{name}, line {location.line_of(slip.path)}", slip)
+    for mistake in sorted(mistakes, key=lambda each: location.line_of(each.path)):
+        yield _format_mistake(f"{name}, line {location.line_of(mistake.path)}", mistake)
 
 
-def _format_slip(where: str, slip: Slip) -> str:
-    return ": ".join(filter(None, (where, slip.field or format_path(slip.path), slip.cure)))
+def _format_mistake(where: str, mistake: Mistake) -> str:
+    return ": ".join(filter(None, (where, mistake.field or format_path(mistake.path), mistake.cure)))

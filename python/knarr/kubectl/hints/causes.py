@@ -12,7 +12,7 @@ from knarr.client.errors import ApiError
 from knarr.files.documents import FieldPath
 from knarr.files.field_paths import format_path, steps_to
 from knarr.kubectl.hints.field_names import SPLIT_ITEM_CURE, is_split_item, same_name
-from knarr.kubectl.hints.slip import Slip
+from knarr.kubectl.hints.mistake import Mistake
 from knarr.kubectl.session import Object, Session
 
 #: A command in a hint repeats these flags, so that it reaches the same cluster.
@@ -84,7 +84,7 @@ _LIVE_RIVAL_CURE: Final = (
 _SHOWN_VALUE: Final = re.compile(r'[A-Z][a-z ]+(: ("(\\.|[^"\\])*"|[\[{].*[\]}]|[^\s:]+(?=:)))?(: |$)', re.DOTALL)
 
 
-def slips_of(session: Session, document: Object, error: ApiError) -> Iterator[Slip]:
+def mistakes_of(session: Session, document: Object, error: ApiError) -> Iterator[Mistake]:
     for cause in error.causes():
         field = cause.get("field") or ""
         if field in ("", "patch", "<nil>"):
@@ -95,7 +95,7 @@ def slips_of(session: Session, document: Object, error: ApiError) -> Iterator[Sl
         if isinstance(value, dict) and (key := _entry_named_in(message, value)):
             path = (*path, key)
         cure = _cure_from_neighbours(document, field, message) or _cure(session, document, field, message, value)
-        yield Slip(path, cure, field)
+        yield Mistake(path, cure, field)
 
 
 def _value_at(document: Object, path: FieldPath) -> Any:

@@ -12,7 +12,7 @@ from knarr.files.documents import FieldPath
 from knarr.files.field_paths import format_path, steps_to
 from knarr.kubectl.apply.patch_schema import Schema
 from knarr.kubectl.explain.openapi_v3 import find_kind_schema
-from knarr.kubectl.hints.slip import Slip
+from knarr.kubectl.hints.mistake import Mistake
 from knarr.kubectl.session import Object, Session
 
 #: The objects that lead to a field, from the outermost on, each with its path and its type.
@@ -151,7 +151,7 @@ def _suggest(name: str, known: list[str]) -> str:
     return "remove it; `knarr explain` lists the fields of each kind"
 
 
-def custom_slips(session: Session, document: Object, message: str) -> Iterator[Slip]:
+def custom_mistakes(session: Session, document: Object, message: str) -> Iterator[Mistake]:
     """The unknown fields that the server names in an object of a custom kind, except those in its metadata."""
     paths = [tuple(steps_to("".join(groups), document)) for groups in _UNKNOWN_IN_MESSAGE.findall(message)]
     paths = [path for path in paths if path and path[0] != "metadata"]
@@ -162,7 +162,7 @@ def custom_slips(session: Session, document: Object, message: str) -> Iterator[S
             inner = parent.get("items") if isinstance(step, int) else parent.get("properties", {}).get(step)
             inner = inner or parent.get("additionalProperties")
             parent = inner if isinstance(inner, dict) else {}
-        yield Slip(path, f"unknown field; {_suggest(str(path[-1]), list(parent.get('properties', ())))}")
+        yield Mistake(path, f"unknown field; {_suggest(str(path[-1]), list(parent.get('properties', ())))}")
 
 
 def _served_schema(session: Session, document: Object) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from knarr.codec import Quantity, QuantityError
 from knarr.files.documents import FieldPath
 from knarr.kubectl.apply.patch_schema import Schema, find_schema
 from knarr.kubectl.hints.field_names import SPLIT_ITEM_CURE, Ancestry, explain_unknown, is_split_item
-from knarr.kubectl.hints.slip import Slip
+from knarr.kubectl.hints.mistake import Mistake
 from knarr.kubectl.session import Object
 
 _FOUND_TYPES: Final = {
@@ -60,7 +60,7 @@ def _schema_of(document: Object) -> Schema | None:
     return find_schema(str(document.get("apiVersion")), str(document.get("kind")))
 
 
-def slips_of(document: Object, *, with_unknown_fields: bool) -> Iterator[Slip]:
+def mistakes_of(document: Object, *, with_unknown_fields: bool) -> Iterator[Mistake]:
     """The mistakes in a document's fields. Of a custom kind, only the metadata is checked."""
     schema = _schema_of(document)
     if schema is None:
@@ -74,7 +74,7 @@ class _Walk:
     def __init__(self, with_unknown_fields: bool) -> None:
         self._with_unknown_fields = with_unknown_fields
 
-    def value(self, value: Any, schema: Schema, path: FieldPath, above: Ancestry, example: str) -> Iterator[Slip]:
+    def value(self, value: Any, schema: Schema, path: FieldPath, above: Ancestry, example: str) -> Iterator[Mistake]:
         """Check one value.
 
         example: how to write the innermost field of the path.
@@ -82,25 +82,25 @@ class _Walk:
         shape = schema.shape
         if value is None:
             if shape.startswith("#") and isinstance(path[-1], int):
-                yield Slip(path, "this item is empty; remove its `-`")
+                yield Mistake(path, "this item is empty; remove its `-`")
             return
         if shape in _SCALARS:
             if problem := _scalar_problem(value, shape, path, example):
-                yield Slip(path, problem)
+                yield Mistake(path, problem)
         elif shape.startswith("[]") and not isinstance(value, list):
-            yield Slip(path, _mismatch("a list", value, example or "begin each item with `- `"))
+            yield Mistake(path, _mismatch("a list", value, example or "begin each item with `- `"))
         elif shape.startswith(("{}", "#")) and not isinstance(value, dict):
-            yield Slip(path, _mismatch("a mapping", value, example or "write `KEY: VALUE`, with a space"))
+            yield Mistake(path, _mismatch("a mapping", value, example or "write `KEY: VALUE`, with a space"))
         elif shape.startswith("#"):
             yield from self._fields(value, schema, path, above)
         elif shape.startswith(("[]", "{}")):
             inner = Schema(schema.types, shape[2:])
             for step, item in enumerate(value) if isinstance(value, list) else value.items():
                 if isinstance(value, list) and is_split_item(value, step) and inner.name in _NAMED_ITEMS:
-                    yield Slip((*path, step), SPLIT_ITEM_CURE)
+                    yield Mistake((*path, step), SPLIT_ITEM_CURE)
                 yield from self.value(item, inner, (*path, step), above, example)
 
-    def _fields(self, value: Object, schema: Schema, path: FieldPath, above: Ancestry) -> Iterator[Slip]:
+    def _fields(self, value: Object, schema: Schema, path: FieldPath, above: Ancestry) -> Iterator[Mistake]:
         fields = schema.fields()
         above = (*above, (path, schema))
         for name, item in value.items():
@@ -108,7 +108,7 @@ class _Walk:
                 example = _EXAMPLES.get((schema.name, name), "")
                 yield from self.value(item, fields[name], (*path, name), above, example)
             elif self._with_unknown_fields:
-                yield Slip((*path, name), f"unknown field; {explain_unknown(name, item, above)}")
+                yield Mistake((*path, name), f"unknown field; {explain_unknown(name, item, above)}")
 
 
 def _mismatch(expected: str, value: Any, cure: str) -> str:

@@ -9,7 +9,7 @@ from typing import Any
 
 from knarr.client.errors import NotFound
 from knarr.kubectl.hints.field_names import same_name
-from knarr.kubectl.hints.slip import Slip
+from knarr.kubectl.hints.mistake import Mistake
 from knarr.kubectl.session import Object, Session
 
 
@@ -22,12 +22,12 @@ def title(document: Any) -> str:
     return " ".join(each for each in parts if isinstance(each, str))
 
 
-def slips_of(session: Session, document: Object, error: Exception) -> Iterator[Slip]:
+def mistakes_of(session: Session, document: Object, error: Exception) -> Iterator[Mistake]:
     if missing := [name for name in ("apiVersion", "kind") if not document.get(name)]:
         yield from (_missing_field(document, name) for name in missing)
         return
     if not isinstance(document["apiVersion"], str) or not isinstance(document["kind"], str):
-        yield Slip(("kind",), "apiVersion and kind must be strings, such as apps/v1 and Deployment")
+        yield Mistake(("kind",), "apiVersion and kind must be strings, such as apps/v1 and Deployment")
         return
     metadata = document.get("metadata") or {}
     if not isinstance(metadata, dict):
@@ -35,24 +35,24 @@ def slips_of(session: Session, document: Object, error: Exception) -> Iterator[S
     if "served" in vars(session):  # Otherwise the error came before any request.
         yield from _unserved_kind(session, document["apiVersion"], document["kind"])
     if not metadata.get("name") and not metadata.get("generateName"):
-        yield Slip(("metadata",), "is missing; indent it below metadata", "metadata.name")
+        yield Mistake(("metadata",), "is missing; indent it below metadata", "metadata.name")
     elif not metadata.get("name") and "generate name" in str(error):
-        yield Slip(("metadata", "generateName"), "use `knarr create -f`, or give it a name")
+        yield Mistake(("metadata", "generateName"), "use `knarr create -f`, or give it a name")
     namespace = metadata.get("namespace")
     if isinstance(error, NotFound) and error.details.get("kind") == "namespaces":
         cure = f"create it first: knarr create namespace {shlex.quote(str(namespace))}"
-        yield Slip(("metadata", "namespace"), f"the namespace {namespace} does not exist; {cure}")
+        yield Mistake(("metadata", "namespace"), f"the namespace {namespace} does not exist; {cure}")
     elif "does not match the namespace" in str(error):
-        yield Slip(("metadata", "namespace"), "remove this field, or leave out -n")
+        yield Mistake(("metadata", "namespace"), "remove this field, or leave out -n")
 
 
-def _missing_field(document: Object, name: str) -> Slip:
+def _missing_field(document: Object, name: str) -> Mistake:
     if typed := next((key for key in document if key != name and same_name(key, [name])), None):
-        return Slip((typed,), f"unknown field; did you mean {name}?")
-    return Slip((name,), "is missing; each object needs apiVersion and kind, such as apps/v1 and Deployment")
+        return Mistake((typed,), f"unknown field; did you mean {name}?")
+    return Mistake((name,), "is missing; each object needs apiVersion and kind, such as apps/v1 and Deployment")
 
 
-def _unserved_kind(session: Session, api_version: str, kind: str) -> Iterator[Slip]:
+def _unserved_kind(session: Session, api_version: str, kind: str) -> Iterator[Mistake]:
     if any((each.resource.api_version, each.resource.kind) == (api_version, kind) for each in session.served):
         return
     versions = {each.resource.kind: each.resource.api_version for each in reversed(session.served) if each.preferred}
@@ -61,12 +61,14 @@ def _unserved_kind(session: Session, api_version: str, kind: str) -> Iterator[Sl
     group = api_version.rpartition("/")[0]
     is_foreign = "." in group and not group.endswith("k8s.io") and not any(group in each for each in versions.values())
     if kind in versions and not is_foreign:
-        yield Slip(("apiVersion",), f"write {versions[kind]} for a {kind}")
+        yield Mistake(("apiVersion",), f"write {versions[kind]} for a {kind}")
     elif near := same_name(kind, own_group) or next(iter(get_close_matches(kind, own_group, 1, 0.8)), ""):
-        yield Slip(("kind",), f"did you mean {near}?")
+        yield Mistake(("kind",), f"did you mean {near}?")
     elif not is_foreign and (near := same_name(kind, versions)):
-        yield Slip(("kind",), f"did you mean {near}, with apiVersion {versions[near]}?")
+        yield Mistake(("kind",), f"did you mean {near}, with apiVersion {versions[near]}?")
     elif group == "helm.cattle.io":
-        yield Slip(("kind",), f"{kind} is a kind of k3s; use `helm install`, as in docs/start/k3s.md")
+        yield Mistake(("kind",), f"{kind} is a kind of k3s; use `helm install`, as in docs/start/k3s.md")
     else:
-        yield Slip(("kind",), f"the cluster has no {kind} of {api_version}; apply its CustomResourceDefinition first")
+        yield Mistake(
+            ("kind",), f"the cluster has no {kind} of {api_version}; apply its CustomResourceDefinition first"
+        )

@@ -5,7 +5,7 @@ unjudged.py    the copy ignores what is written; for RBAC, see permissions.py
 releases.py    the copy's pods always work, and nothing would stop real pods that fail; see unprobed.py
 unread.py      the copy lacks something that matters to this change
 
-They ask change.py, which reads the real cluster only for what the change touches.
+These modules ask change.py, which reads the real cluster only for what the change touches.
 """
 
 from __future__ import annotations

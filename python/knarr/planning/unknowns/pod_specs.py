@@ -129,7 +129,7 @@ def risky_differences(old: Object, new: Object) -> dict[str, list[str]]:
             fields.append("postStart")
         if _mounted_volumes(old, former) != _mounted_volumes(new, container) and "volumeMounts" not in fields:
             fields.append("volumes")
-        if has_gate(former) and not has_gate(container):
+        if has_gating_probe(former) and not has_gating_probe(container):
             fields.append("probes")
     if earlier:
         found[""].append("containers")
@@ -164,7 +164,7 @@ def _mounted_volumes(spec: Object, container: Object) -> dict[str, Object]:
     return {each["name"]: each for each in spec.get("volumes") or () if each["name"] in names}
 
 
-def has_gate(container: Object) -> bool:
+def has_gating_probe(container: Object) -> bool:
     return any(container.get(each) for each in _GATES)
 
 
@@ -175,7 +175,7 @@ def port_number(container: Object, port: int | str) -> int | None:
     return next((each["containerPort"] for each in container.get("ports") or () if each.get("name") == port), None)
 
 
-def _check_of(container: Object, field: str) -> Object:
+def _probe_action(container: Object, field: str) -> Object:
     """What a probe does, with the number of its port. Empty if there is no such probe."""
     for handler in ("exec", "httpGet", "tcpSocket", "grpc"):
         if check := at(container, field, handler):
@@ -186,7 +186,7 @@ def _check_of(container: Object, field: str) -> Object:
 
 def probes_any(container: Object, ports: Collection[int]) -> bool:
     """Whether the container stays unready unless one of the ports answers. An exec probe is assumed to try a port."""
-    checks = (_check_of(container, each) for each in _GATES)
+    checks = (_probe_action(container, each) for each in _GATES)
     return any(check and (check["handler"] == "exec" or check["port"] in ports) for check in checks)
 
 
@@ -212,10 +212,10 @@ def untried_liveness_probes(old: Object, new: Object) -> Iterator[str]:
     """The containers with a new liveness probe that could fail after the pod has become ready."""
     earlier = {each["name"]: each for each in all_containers(old)}
     for container in running_containers(new):
-        check = _check_of(container, "livenessProbe")
+        check = _probe_action(container, "livenessProbe")
         former = earlier.get(container["name"], {})
-        tried = [_check_of(each, field) for each in (former, container) for field in _GATES]
-        tried.append(_check_of(former, "livenessProbe"))
+        tried = [_probe_action(each, field) for each in (former, container) for field in _GATES]
+        tried.append(_probe_action(former, "livenessProbe"))
         is_open = check.get("handler") == "tcpSocket" and any(each.get("port") == check["port"] for each in tried)
         if check and check not in tried and not is_open:
             yield container["name"]

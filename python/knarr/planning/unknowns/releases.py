@@ -70,7 +70,7 @@ def _describe_replacement(change: Change, workload: WorkloadChange) -> str:
     elif not is_exposed and at(after, "spec", "minReadySeconds"):  # Such a program can only fail by crashing.
         gap = ""
     else:
-        gap = _probe_gap(old, new, differences, services) or _unready_gap(change, workload.namespace, services)
+        gap = _probe_doubt(old, new, differences, services) or _unready_pods_doubt(change, workload.namespace, services)
     if not gap and untried:
         fields = ["livenessProbe"]
         gap = f"that probe of the container {untried[0]} may fail after the old pods are gone"
@@ -140,7 +140,7 @@ def _describe_new_workload(change: Change, workload: WorkloadChange) -> str:
         and any(each.ready and _selects(service, each.labels) for each in change.census.pods(namespace))
     }
     services = [each for each in services if name_of(each) in working]
-    gap = services and (_probe_gap(spec, spec, [""], services) or _unready_gap(change, namespace, services))
+    gap = services and (_probe_doubt(spec, spec, [""], services) or _unready_pods_doubt(change, namespace, services))
     return f"it puts {format_count(workload.start, 'new pod')}{_services_phrase(services)}, and {gap}" if gap else ""
 
 
@@ -181,7 +181,8 @@ def _services(change: Change, namespace: str, labels: dict[str, str], spec: Obje
     return [
         each
         for each in change.after(resources.SERVICES, namespace, _WHO_CALLS)
-        if _selects(each, labels) and (each["spec"].get("ports") or has_ports or _is_called(change, namespace, each))
+        if _selects(each, labels)
+        and (each["spec"].get("ports") or has_ports or _is_named_as_host(change, namespace, each))
     ]
 
 
@@ -189,19 +190,19 @@ def _services_phrase(services: list[Object]) -> str:
     return f" behind the Service {format_names(sorted(map(name_of, services)))}" if services else ""
 
 
-def _probe_gap(old: Object, new: Object, changed: Iterable[str], services: list[Object]) -> str:
+def _probe_doubt(old: Object, new: Object, changed: Iterable[str], services: list[Object]) -> str:
     ports = (port for each in services for port in each["spec"].get("ports") or ())
     targets = [each.get("targetPort") or each["port"] for each in ports if each.get("protocol", "TCP") == "TCP"]
     used = pod_specs.ports_by_container(new, targets)
     suspects = set(changed)
     if suspects - used.keys():  # The whole pod, or an init container.
         suspects |= {name for name, numbers in used.items() if numbers} or {new["containers"][0]["name"]}
-    had_gate = {each["name"] for each in pod_specs.all_containers(old) if pod_specs.has_gate(each)}
+    had_gate = {each["name"] for each in pod_specs.all_containers(old) if pod_specs.has_gating_probe(each)}
     for container in pod_specs.running_containers(new):
         name = container["name"]
         if name not in suspects:
             continue
-        if not pod_specs.has_gate(container):
+        if not pod_specs.has_gating_probe(container):
             verb = "loses its" if name in had_gate else "has no"
             return f"the container {name} {verb} readiness or startup probe to hold back a bad version"
         if used[name] and not pod_specs.probes_any(container, used[name]):
@@ -209,7 +210,7 @@ def _probe_gap(old: Object, new: Object, changed: Iterable[str], services: list[
     return ""
 
 
-def _unready_gap(change: Change, namespace: str, services: list[Object]) -> str:
+def _unready_pods_doubt(change: Change, namespace: str, services: list[Object]) -> str:
     """The doubt about a Service that sends requests to unready pods.
 
     A headless Service beside a regular one is assumed to be for peers, unless something is seen to call it.
@@ -219,12 +220,12 @@ def _unready_gap(change: Change, namespace: str, services: list[Object]) -> str:
         spec = each["spec"]
         is_for_clients = spec.get("clusterIP") != "None" or (spec.get("ports") and not has_regular)
         takes_unready = spec.get("publishNotReadyAddresses") and not is_healthy_first(each)
-        if takes_unready and (is_for_clients or _is_called(change, namespace, each)):
+        if takes_unready and (is_for_clients or _is_named_as_host(change, namespace, each)):
             return f"the Service {name_of(each)} also sends requests to pods that are not ready"
     return ""
 
 
-def _is_called(change: Change, namespace: str, service: Object) -> bool:
+def _is_named_as_host(change: Change, namespace: str, service: Object) -> bool:
     """Whether an Ingress, or the settings of another workload, have the Service's name as a host."""
     name = re.escape(name_of(service))
     as_host = re.compile(rf"^{name}$|(//|@){name}(?![-\w])|(?<![-\w./]){name}(\.[-\w.]+)?:[0-9]")

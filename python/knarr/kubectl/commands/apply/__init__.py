@@ -95,12 +95,12 @@ def _run(session: Session, line: Line) -> None:
             if flags.output in ("", "name"):
                 result_printer(session, operation)(result)
     raise_all(errors)
-    _print_whole(session, results)
+    _print_objects(session, results)
     if flags.prune:
         _prune(session, items, results, kinds)
 
 
-def _print_whole(session: Session, results: list[Object]) -> None:
+def _print_objects(session: Session, results: list[Object]) -> None:
     if session.flags.output not in ("", "name"):
         whole = {"apiVersion": "v1", "kind": "List", "metadata": {}, "items": results}
         result_printer(session, "")(results[0] if len(results) == 1 else whole)
@@ -120,8 +120,10 @@ def _run_atomically(
             raise CommandError(f"with --atomic, each object may be given only once, and {item.place} is repeated")
         places.add(item.place)
     apply = _apply_server_side if session.flags.server_side else _apply_client_side
-    results, code = apply_atomically(session, items, apply, params, lambda uids: _stale(session, items, uids, kinds))
-    _print_whole(session, results)
+    results, code = apply_atomically(
+        session, items, apply, params, lambda uids: _items_to_prune(session, items, uids, kinds)
+    )
+    _print_objects(session, results)
     if code:
         raise Exit(code)
 
@@ -275,7 +277,7 @@ def _without_nulls(value: Any) -> Any:
 # ---- pruning ----
 
 
-def _stale(session: Session, items: list[Item], uids: set[str], kinds: list[Any]) -> list[Item]:
+def _items_to_prune(session: Session, items: list[Item], uids: set[str], kinds: list[Any]) -> list[Item]:
     namespaces = {item.place.namespace for item in items if item.place.namespace}
     namespaces |= {session.flags.namespace} if session.flags.namespace else set()
     return list(find_stale(session, kinds, sorted(namespaces), uids))
@@ -287,7 +289,7 @@ def _prune(session: Session, items: list[Item], results: list[Object], kinds: li
     uids = {result["metadata"].get("uid", "") for result in results}
     show = result_printer(session, "pruned")
     pruned = []
-    stale = _stale(session, items, uids, kinds)
+    stale = _items_to_prune(session, items, uids, kinds)
     confirm_deletion(session, [item.place for item in stale], how)
     for item in stale:
         if how.dry != "client":

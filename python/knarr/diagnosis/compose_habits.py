@@ -87,14 +87,14 @@ def probe_hint(settings: Object) -> str:
 
 async def explain_exit(inquiry: Inquiry, pod: Object, container: Object, logs: Sequence[str]) -> Explanation | None:
     lines = [line[:_LINE_LENGTH_MAX] for line in logs]
-    if _misses_docker_host(pod, lines):
+    if _cannot_resolve_docker_host(pod, lines):
         return Explanation(DOCKER_HOST_EVIDENCE, DOCKER_HOST_HINT, is_certain=False)
     if host := await _host_without_service(inquiry, pod, container, lines):
         return Explanation(f"it cannot look up {host}, and its namespace has no Service of that name", NO_SERVICE_HINT)
-    return next(chain(_environment_slips(pod, container, lines), _command_slips(container, lines)), None)
+    return next(chain(_environment_mistakes(pod, container, lines), _command_mistakes(container, lines)), None)
 
 
-def _misses_docker_host(pod: Object, lines: list[str]) -> bool:
+def _cannot_resolve_docker_host(pod: Object, lines: list[str]) -> bool:
     failures = (line for line in lines if _LOOKUP_FAILED.search(line) or _UNKNOWN_HOST.search(line.replace(".", "-")))
     return any(DOCKER_HOST in line for line in failures) and not has_own_lookup(pod["spec"], DOCKER_HOST)
 
@@ -110,7 +110,7 @@ async def _host_without_service(inquiry: Inquiry, pod: Object, container: Object
     return ""
 
 
-def _environment_slips(pod: Object, container: Object, lines: list[str]) -> Iterator[Explanation]:
+def _environment_mistakes(pod: Object, container: Object, lines: list[str]) -> Iterator[Explanation]:
     refusals = [line for line in lines if _REFUSED.search(line)]
     if refusals and len(pod["spec"]["containers"]) == 1 and not pod["spec"].get("hostNetwork"):
         local = [each for each in addresses(container) if each.is_database and each.host in LOOPBACK_HOSTS]
@@ -137,7 +137,7 @@ def _ends_with_local_refusal(lines: list[str]) -> bool:
     return False
 
 
-def _command_slips(container: Object, lines: list[str]) -> Iterator[Explanation]:
+def _command_mistakes(container: Object, lines: list[str]) -> Iterator[Explanation]:
     words = [word[:_LINE_LENGTH_MAX] for word in command_words(container)[:_WORDS_MAX]]
     if container.get("command") and any(map(_REJECTS_ROOT.search, lines)):
         yield Explanation("it has a `command`, so the image's entry point does not switch the user", _ARGS_HINT)

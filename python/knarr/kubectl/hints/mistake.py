@@ -7,7 +7,7 @@ from typing import NamedTuple
 from knarr.files.documents import FieldPath
 
 
-class Slip(NamedTuple):
+class Mistake(NamedTuple):
     path: FieldPath  # leads to the mistake, or to its nearest parent that is in the file
     cure: str
     field: str = ""  # the name to show, if it differs from the path
