@@ -1,5 +1,5 @@
-"""Goal: a plan and a deletion say when a full disk would push a claim's data out of the bin at once. Method: a cluster
-with hollow nodes, whose answers about their disks are made up."""
+"""Goal: a plan and a deletion say when a full disk would push a claim's data out of the bin at once, and a deletion
+says how many objects go with a CRD. Method: a cluster with hollow nodes, whose answers about disks are made up."""
 
 from __future__ import annotations
 
@@ -54,6 +54,25 @@ def test_a_deletion_on_a_terminal_asks_first(cluster, disk, monkeypatch, capsys,
     for name in ("pvc/data-db-0", "statefulset/db"):
         assert "deletionTimestamp" not in cluster.client.get(name)["metadata"]
     assert cluster.client.get("statefulset/db").spec.replicas == 1
+
+
+@pytest.mark.parametrize("asks", [True, False])
+def test_the_deletion_of_a_crd_with_objects_asks_on_a_terminal(cluster, disk, monkeypatch, capsys, asks):
+    schema = {"openAPIV3Schema": {"type": "object"}}
+    versions = [{"name": "v1", "served": True, "storage": True, "schema": schema}]
+    group = f"{'asks' if asks else 'script'}.example.org"
+    spec = {"group": group, "scope": "Cluster", "names": {"plural": "boats", "kind": "Boat"}, "versions": versions}
+    header = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"}
+    cluster.client.apply(header | {"metadata": {"name": f"boats.{group}"}, "spec": spec})
+    cluster.client.wait(f"crd/boats.{group}", "condition=Established", timeout=DEADLINE_SECONDS)
+    for name in ("a", "b"):
+        cluster.client.apply({"apiVersion": f"{group}/v1", "kind": "Boat", "metadata": {"name": name}})
+    monkeypatch.setattr(data_at_stake, "is_interactive", lambda: asks)
+    monkeypatch.setattr("sys.stdin", io.StringIO("n\n"))
+    assert kubectl.main(["delete", "crd", f"boats.{group}"], "knarr") == int(asks)
+    assert (f"boats.{group} has 2 objects" in capsys.readouterr().err) == asks
+    if asks:
+        assert len(cluster.client.list(f"boats.{group}")) == 2
 
 
 def test_a_script_is_warned_and_goes_on_and_a_deletion_without_claims_is_quiet(cluster, disk, capsys):

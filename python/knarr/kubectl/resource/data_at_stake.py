@@ -1,4 +1,7 @@
-"""Before a deletion, says which claims' data could not be brought back, and asks on a terminal."""
+"""Before a deletion, says which claims' data could not be brought back, and how many objects go with a CRD.
+
+It asks on a terminal.
+"""
 
 from __future__ import annotations
 
@@ -27,6 +30,8 @@ def confirm_loss_of_data(session: Session, places: Iterable[Place], orphans: boo
     orphans: whether dependents stay. Raises CommandError if the user declines.
     """
     if not session.is_rehearsal:
+        places = list(places)
+        _confirm_custom_objects(session, places)
         _confirm(session, _doomed_claims(session, places, orphans))
 
 
@@ -46,9 +51,35 @@ def _confirm(session: Session, claims: list[Object]) -> None:
     for line in lines:
         session.warn(line)
     if lines and not session.is_kubectl and is_interactive():
-        print("`knarr undo` cannot bring that data back. Delete it? [y/N]: ", end="", file=sys.stderr, flush=True)
-        if sys.stdin.readline().strip().lower() not in ("y", "yes"):
-            raise CommandError("the deletion is cancelled. Free some space on that disk, or back the claims up first")
+        refusal = "the deletion is cancelled. Free some space on that disk, or back the claims up first"
+        _ask("`knarr undo` cannot bring that data back. Delete it?", refusal)
+
+
+def _confirm_custom_objects(session: Session, places: Iterable[Place]) -> None:
+    if session.is_kubectl or not is_interactive():
+        return
+    definitions = (each for each in places if _is_resource(each, CUSTOM_RESOURCE_DEFINITIONS.group_resource))
+    counts = {each.name: count for each in definitions if (count := _count_objects(session, each.name))}
+    for name, count in counts.items():
+        session.warn(f"warning: the CRD {name} has {count} {'object' if count == 1 else 'objects'}")
+    if counts:
+        _ask("A CRD's objects are deleted with it. Delete them?", "the deletion is cancelled")
+
+
+def _count_objects(session: Session, definition: str) -> int:
+    """The number of a CRD's objects in all namespaces; 0 if they cannot be listed."""
+    served = next((each.resource for each in session.served if each.resource.group_resource == definition), None)
+    try:
+        page = session.get(served.path(), {"limit": "1"}) if served else {}
+    except ApiError:  # A user may delete what they may not list.
+        return 0
+    return len(page.get("items") or ()) + int(at(page, "metadata", "remainingItemCount") or 0)
+
+
+def _ask(question: str, refusal: str) -> None:
+    print(f"{question} [y/N]: ", end="", file=sys.stderr, flush=True)
+    if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+        raise CommandError(refusal)
 
 
 def _doomed_claims(session: Session, places: Iterable[Place], orphans: bool) -> list[Object]:
