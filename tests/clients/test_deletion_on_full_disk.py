@@ -64,7 +64,7 @@ def test_the_deletion_of_a_crd_with_objects_asks_on_a_terminal(cluster, disk, mo
     spec = {"group": group, "scope": "Cluster", "names": {"plural": "boats", "kind": "Boat"}, "versions": versions}
     header = {"apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition"}
     cluster.client.apply(header | {"metadata": {"name": f"boats.{group}"}, "spec": spec})
-    cluster.client.wait(f"crd/boats.{group}", "condition=Established", timeout=DEADLINE_SECONDS)
+    cluster.client.wait(f"crd/boats.{group}", timeout=DEADLINE_SECONDS)
     for name in ("a", "b"):
         cluster.client.apply({"apiVersion": f"{group}/v1", "kind": "Boat", "metadata": {"name": name}})
     monkeypatch.setattr(data_at_stake, "is_interactive", lambda: asks)

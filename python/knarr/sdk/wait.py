@@ -16,6 +16,10 @@ from knarr.conventions.workload_kinds import ROLLOUT_KINDS
 
 Condition = str | Callable[[Any], object]
 
+_DEFAULT_CONDITIONS: Final = {
+    "jobs.batch": "condition=Complete",
+    "customresourcedefinitions.apiextensions.k8s.io": "condition=Established",
+}
 _WORDS: Final = ("condition=Ready", "rollout", "delete", "create", "jsonpath={.status.phase}=Running")
 # What only a Job that succeeds can reach, in lower case.
 _JOB_SUCCESS: Final = re.compile(
@@ -41,7 +45,7 @@ class JobFailed(WaitTimeout):
 def default_condition(resource: Resource) -> str:
     if has_rollouts(resource):
         return "rollout"
-    return "condition=Complete" if resource.group_resource == "jobs.batch" else "condition=Ready"
+    return _DEFAULT_CONDITIONS.get(resource.group_resource, "condition=Ready")
 
 
 def check_reachable(resource: Resource, item: Mapping[str, Any], condition: Condition, title: str) -> None:

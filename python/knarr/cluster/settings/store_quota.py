@@ -21,7 +21,7 @@ NEARLY_FULL: Final = 0.8  # as in the alert KnarrStoreNearQuota
 ETCD_DEFAULT_BYTES: Final = 2048 * MIB
 """The default of etcd's own quota, which also counts the reserve, Events, earlier revisions and free pages.
 
-knarr does not know the real value: etcd 3.5's API does not report it.
+knarr does not read the real value.
 """
 
 
