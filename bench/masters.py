@@ -43,7 +43,11 @@ class Host:
     def knarr(self, *arguments: str) -> str:
         """Run a knarr command here. Raises CalledProcessError."""
         command = [self.command, *arguments, "--data-dir", str(self.data_dir)]
-        return subprocess.run(command, check=True, capture_output=True, text=True, timeout=600).stdout
+        done = subprocess.run(command, check=False, capture_output=True, text=True, timeout=600)
+        if done.returncode:
+            print(done.stderr, file=sys.stderr)  # the exception omits it
+        done.check_returncode()
+        return done.stdout
 
     def begin(self, *arguments: str) -> str:
         """Start the host with this command, and wait until its node is Ready. Returns the output."""
