@@ -246,7 +246,8 @@ class AsyncClient(Planning, Containers, HistoryReading, Undoing, LogSearch):
         target: an object, `deployment/web`, or a kind together with `name`.
         condition: `rollout`, `condition=Ready`, `jsonpath={.status.phase}=Running`, `create`, `delete` (returns the
         last known state, or None), or a function of the object. The default is `rollout` for a Deployment, StatefulSet
-        or DaemonSet, `condition=Complete` for a Job, `condition=Established` for a CRD, and otherwise `condition=Ready`.
+        or DaemonSet, `condition=Complete` for a Job, `condition=Established` for a CRD, and otherwise
+        `condition=Ready`.
         timeout: in seconds; None for no limit.
         Raises WaitTimeout, also at once for a Job or Pod that has ended otherwise; JobFailed; RolloutFailed; NotFound
         if the object does not exist, unless the condition is `create` or `delete`.
