@@ -29,7 +29,7 @@ class Addresses:
         """Raises ApiError."""
         if component.workload["spec"].get("replicas") == 0:
             return []
-        addresses = [self._site(each) for each in component.routes if each["kind"] == "Ingress"]
+        addresses = [self._wait_for_site_url(each) for each in component.routes if each["kind"] == "Ingress"]
         for item in (each for each in component.routes if each["spec"].get("type") in ("LoadBalancer", "NodePort")):
             addresses += self._published(component, self._stored.find("Service", name_of(item)) or item)
         for port in component.container.get("ports", ()):
@@ -38,7 +38,7 @@ class Addresses:
                 addresses.append(f"{bracket_ipv6(port['hostIP'])}:{_number(port, 'hostPort')} on the node {nodes}")
         return addresses
 
-    def _site(self, ingress: Object) -> str:
+    def _wait_for_site_url(self, ingress: Object) -> str:
         """A site's URL, after a short wait for its certificate.
 
         The name may not lead here yet, and a failed order of a certificate is retried automatically.

@@ -1,4 +1,4 @@
-"""A container's variables and arguments. Text that does not stand in the Compose file itself goes into a Secret."""
+"""A container's variables and arguments. Values from outside the Compose file go into a Secret."""
 
 from __future__ import annotations
 

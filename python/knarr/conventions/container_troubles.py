@@ -18,8 +18,8 @@ State = Literal[
     "data-beside-claim",  # The container's claims are empty, and it has written data elsewhere.
     "files-beside-claim",  # Like the trouble above, but the files may be a cache.
     "data-in-image-volume",  # The container has written a file to its image's VOLUME, which no volume replaces.
-    # A volume that ends with the pod has data. This and the next two states are for plans, and are not faults.
-    "unkept-data",
+    # The three unkept states are not faults: plans use them to warn of data loss.
+    "unkept-data",  # A volume that is deleted with the pod contains data.
     "unkept-files",  # The volume has only files from the container's first seconds, or too many to examine.
     "unkept-nothing",
     "no-pids",

@@ -27,7 +27,8 @@ from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.kits.text.wording import command, format_count
 
-_HOPELESS_WAIT_SECONDS: Final = 90  # An object that an init container needs may be applied a moment after its pod.
+#: How long a stuck init container is not reported as an error. An object that it needs may be applied after the pod.
+_HOPELESS_WAIT_SECONDS: Final = 90
 _IMAGE_REASONS: Final = ("ErrImagePull", "ImagePullBackOff", "RegistryUnavailable", "SignatureValidationFailed")
 _STARTING_REASONS: Final = ("", "ContainerCreating", "PodInitializing", "RestartingAllContainers")
 #: A pattern in the runtime's error, and what to do. Registries deny access to a repository that does not exist.

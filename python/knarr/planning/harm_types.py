@@ -56,7 +56,7 @@ UNKNOWN_TYPES: Final[tuple[str, ...]] = (
 
 
 def check_acceptable(names: Iterable[str]) -> None:
-    """Raises ValueError for a name that is no impact and no type."""
+    """Raises ValueError for a name that is neither an impact nor a type."""
     known = (*IMPACTS, *HARM_TYPES, *UNKNOWN_TYPES)
     for name in names:
         if name not in known:

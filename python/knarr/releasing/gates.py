@@ -94,8 +94,8 @@ class Gates:
     def _port_by_name(self, trial: Trial, declared: set[int]) -> list[int]:
         """The ports to check for a Service without ports.
 
-        A port is checked if the new pod declares it. If no ports are declared, it is checked if it was the old pod's
-        only port.
+        The trial's port is checked if the new pod declares it. If that pod declares no ports, the trial's port is
+        checked only if it was the old pod's only port.
         """
         if not trial.check:
             return []

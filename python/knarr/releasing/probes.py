@@ -41,7 +41,7 @@ class Verification:
     """The result of trying the entrances.
 
     untried: a sentence for each reason why entrances were not tried in full.
-    worse: each entrance that answers worse than before, even if that is no failure yet.
+    worse: each entrance that answers worse than before, even if that is not yet a failure.
     bad_gateways: the public entrances whose proxy found no server before the release, and still finds none.
     erring, still_erring: the public entrances that give an error. Before the release, the first did not answer, and the
     second gave an error too.

@@ -34,8 +34,8 @@ _NEVER_LISTED: Final = ("events", "leases", "controllerrevisions", "endpointslic
 
 
 async def read_current(client: HttpClient, *, limit: int | None = None, **filters: Unpack[Filters]) -> History:
-    """Like `read_history`. A stale history could hide the user's last entry, the end of an entry, or a later change
-    that is in the way, so it raises UndoFailed."""
+    """Like `read_history`, but raises UndoFailed if the history is stale. A stale history could lack the user's last
+    entry, the end of an entry, or a later conflicting change."""
     history = await read_history(client, limit=limit, **filters)
     if history.stale:
         raise UndoFailed(f"cannot undo now: {STALE_TEXT}", "run it again; if this lasts, see `knarr status`")

@@ -535,7 +535,7 @@ class NodeStatus:
 
     @property
     def _annotations(self) -> dict[str, str]:
-        """The Node's annotations. A missing list of ports counts as an empty one."""
+        """The Node's annotations. The annotation of the used ports defaults to an empty string."""
         return {ANNOTATION: "", **(self.node["metadata"].get("annotations") or {})}
 
     @staticmethod

@@ -42,8 +42,8 @@ def write(file: Path, container_ids: Iterable[str]) -> None:
 
 
 def hook_file(directory: Path, name: str) -> Path:
-    """Holds the attempt of a container from before its start until its hook has succeeded. Release 0.5 wrote no such
-    file, so its containers' hooks count as finished."""
+    """The file that marks a postStart hook as unfinished. It holds the container's attempt number, and is written
+    before the container starts. Release 0.5 wrote no such file, so its containers' hooks count as finished."""
     return directory / f"post-start-{name}"
 
 

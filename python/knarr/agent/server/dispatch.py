@@ -140,7 +140,7 @@ class NodeApi:
         self._tasks.supervise("node-certificate", renew, critical=False, health=health)
 
     async def _listen(self, server: NodeServer) -> None:
-        """Start the server on loopback as soon as its port is free. A second cluster may have it, which is no fault."""
+        """Start the server on loopback as soon as its port is free. A second cluster may be using the port."""
         is_logged = False
         while not server.port:
             try:

@@ -163,7 +163,7 @@ class LogFollower:
                 if previous == expected:
                     raise
                 break
-            if not self._position.is_ahead:
+            if not self._position.is_replaying:
                 if previous != expected:
                     self._run = _REPLACED if previous else self._current_run()
                 return
@@ -193,10 +193,10 @@ class LogFollower:
                     self._outage.note_progress()
                     self._unfinished = b""
                     yield self._format([*new, b""])
-                if follow and self._position.is_ahead and self._position.has_newer:
+                if follow and self._position.is_replaying and self._position.has_newer:
                     return  # The response is from another log file. `_catch_up` looks for the right one.
         self._was_closed |= follow
-        if not self._position.is_ahead and stamp_of(bytes(unfinished[:40])):
+        if not self._position.is_replaying and stamp_of(bytes(unfinished[:40])):
             self._unfinished = bytes(unfinished)
 
     async def _read_tail(self, count: int) -> bytes:

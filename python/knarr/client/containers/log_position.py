@@ -53,8 +53,8 @@ class LogPosition:
         return bool(self._line)
 
     @property
-    def is_ahead(self) -> bool:
-        """Whether the response has not reached the position yet."""
+    def is_replaying(self) -> bool:
+        """Whether the response still repeats lines that were already seen."""
         return self._copies_ahead > 0
 
     def begin_response(self) -> str:
@@ -74,7 +74,7 @@ class LogPosition:
     def advance(self, line: bytes) -> bool:
         """Take the next line of the response. Returns whether it is new."""
         stamp = stamp_of(line)
-        if self.is_ahead:
+        if self.is_replaying:
             self._copies_ahead -= line == self._line
             self.has_newer |= _time_of(stamp) > _time_of(self._stamp) + _DISORDER_NANOSECONDS
             return False

@@ -36,8 +36,8 @@ def enforces_hosts(client: HttpClient, namespace: str) -> bool:
     return _UNGRANTED_HOST in _refusal(client, INGRESSES, namespace, ingress)
 
 
-def missing_pod_guard(client: HttpClient, tenant: Tenant) -> str:
-    """The name of a guard that lets a violating pod through; "" if all guards work.
+def pod_enforcement_problem(client: HttpClient, tenant: Tenant) -> str:
+    """A sentence that names a restriction of pods which the server does not enforce; "" if it enforces all.
 
     A master's settings can switch each one off.
     """

@@ -183,7 +183,7 @@ def _without_new_subjects(client: HttpClient, bindings: list[Object]) -> Iterato
 def _problems(client: HttpClient, tenant: Tenant, route_resources: list[Resource]) -> Iterator[str]:
     name = tenant.namespace
     wait_until("the namespace", lambda: _why_not_ready(client, name), Deadline(_WAIT_SECONDS), "see `knarr status`")
-    if missing := dry_runs.missing_pod_guard(client, tenant):
+    if missing := dry_runs.pod_enforcement_problem(client, tenant):
         yield missing
     yield from _host_conflicts(client, name, tenant.hosts, route_resources)
     bindings = _list(client, resources.CLUSTER_ROLE_BINDINGS) + _list(client, ROLE_BINDINGS)

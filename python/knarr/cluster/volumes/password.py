@@ -54,7 +54,7 @@ class Note(NamedTuple):
 def read_note(storage: Storage) -> Note:
     with suppress(ValueError, TypeError, KeyError, OverflowError):
         saved = json.loads(read_or_none(storage, NOTE_FILE) or b"")
-        secret = saved["secret"] if _is_own(saved["secret"]) else ""
+        secret = saved["secret"] if _is_password_secret(saved["secret"]) else ""
         return Note(int(saved["created"]), str(saved["cluster"]), secret)
     return Note()
 
@@ -78,11 +78,13 @@ def create_password(config: Config, storage: Storage) -> None:
 def _newest_secret(config: Config) -> str:
     with translate_api_errors("cannot look for a saved password"):
         listed = call(config, "GET", f"{SECRETS.path(NAMESPACE)}?labelSelector={_LABEL}", seconds=SECONDS_MAX)["items"]
-    saved = [(each["metadata"]["creationTimestamp"], name_of(each)) for each in listed if _is_own(name_of(each))]
+    saved = [
+        (each["metadata"]["creationTimestamp"], name_of(each)) for each in listed if _is_password_secret(name_of(each))
+    ]
     return max(saved, default=("", ""))[1]
 
 
-def _is_own(secret: str) -> bool:
+def _is_password_secret(secret: str) -> bool:
     return bool(re.fullmatch(f"{PASSWORD_SECRET_PREFIX}[0-9a-f]+", secret))
 
 

@@ -42,7 +42,7 @@ _PODS_PER_CREATION: Final = 20
 # takes about a tenth of that delay.
 _PODS_PER_SECOND: Final = 20_000
 _SMALL_JOB_PODS: Final = 100  # up to this many pods, each change leads to a reconcile
-_REREAD_SECONDS: Final = 1.0  # seconds until more pods with restarts are read
+_REREAD_SECONDS: Final = 1.0  # the requeue delay while some pods' restart counts are unread
 
 
 @dataclass(slots=True)

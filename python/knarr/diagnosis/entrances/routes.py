@@ -71,7 +71,7 @@ def _ingress_backend(ingress: Object, backend: Object | None) -> Backend | None:
 
 
 def rule_backends(route: Object, rule: Object) -> list[Backend | None]:
-    """The backends that get a part of the rule's requests. None stands for a backend that is no port of a Service."""
+    """The backends that get a part of the rule's requests. A backend that is not a Service port is None."""
     return [
         Backend(str(ref.get("namespace") or namespace_of(route)), str(ref.get("name")), ref["port"])
         if (ref.get("group") or "", ref.get("kind", "Service")) == ("", "Service") and isinstance(ref.get("port"), int)

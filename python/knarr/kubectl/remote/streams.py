@@ -100,7 +100,7 @@ def attach_or_log(session: Session, place: Place, container: str, *, from_start:
 
 
 def _print_log(session: Session, place: Place, container: str, skip: int = 0) -> int:
-    """Print the log of a container, but for its first `skip` bytes. Returns its size."""
+    """Print a container's log without the first `skip` bytes. Returns the size of the whole log."""
     size = 0
     for chunk in iterate_blocking(
         session.http.stream(place.path("log"), params={"container": container}, accept="*/*")

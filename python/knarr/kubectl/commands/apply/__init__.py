@@ -235,7 +235,7 @@ def _apply_client_side(session: Session, item: Item, params: Mapping[str, str]) 
 
 
 def _with_configuration(item: Object) -> Object:
-    """The object with its last applied configuration. The gate of a release is no part of what the user has applied."""
+    """The object with its last applied configuration. A release's gate is not part of what the user has applied."""
     annotations = dict(annotations_of(item))
     if (gate := annotations.pop(GATE, None)) is None:
         return with_last_applied(item)
