@@ -2,90 +2,41 @@
 Method: a control plane in this process, with hollow nodes."""
 
 import itertools
-import json
-from pathlib import Path
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import AsyncMock
 
 import pytest
 from knarr import Cluster
-from knarr.client import HttpClient, load_kubeconfig, resources
+from knarr.client import resources
 from knarr.client.errors import Forbidden
-from knarr.client.wire import Blocking, finish
+from knarr.client.wire import finish
 from knarr.cluster.refusal import Refusal
-from knarr.compose import checks, docker_volumes, progress, removal, waiting
-from knarr.compose.convert import convert
-from knarr.compose.names import PART_OF, reference_to
-from knarr.compose.preparation import Prepared, check_project
+from knarr.compose import checks, progress, removal, waiting
+from knarr.compose.names import PART_OF
+from knarr.compose.preparation import Prepared
 from knarr.compose.progress import Progress
-from knarr.compose.request import Output, Request, selected_part
-from knarr.compose.stored import RESOURCES, WORKLOADS, Stored
-from knarr.compose.up import Up, release_project
+from knarr.compose.request import Output, Request
+from knarr.compose.stored import RESOURCES
+from knarr.compose.up import Up
 from knarr.conventions.faults import ObjectRef
 from knarr.kits.objects import annotations_of, name_of
 from knarr.planning.errors import PlanError
 from knarr.planning.rehearsal import rehearse
 from knarr.releasing import preparing
-from knarr.releasing.change import Options
 from knarr.releasing.errors import ReleaseFailed
 from knarr.undo.bin import Bins, DeletedClaims
 
 from tests.support.polling import eventually
-from tests.unit.compose.projects import ON_A_NODE, after, application, bind, port, project, volume
+from tests.unit.compose.projects import after, application, port, project, volume
+from tests.unit.compose.sessions import Session
+from tests.unit.compose.sessions import cluster as cluster
+from tests.unit.compose.sessions import planning_session as planning_session
 
-NAMESPACES = (f"shop-{number}" for number in itertools.count())
 COMPLETED = "service_completed_successfully"
 SERVER = {"healthcheck": {"test": ["CMD", "true"]}}  # Without a check, a container must first run for some seconds.
 
 
 def task(code=0):
     return {"restart": "no", "annotations": {"knarr.dev/exit-code": str(code)}}
-
-
-@pytest.fixture(scope="module")
-def cluster():
-    with Cluster() as made:
-        made.add_nodes(1)
-        yield made
-
-
-class Session:
-    def __init__(self, cluster):
-        client = HttpClient(load_kubeconfig(cluster.kubeconfig), wire=Blocking())
-        self.stored = Stored(client, next(NAMESPACES), {PART_OF: "shop"})
-        self.lines = []
-        self.warnings = []
-
-    def show(self, title, state):
-        self.lines.append(f"{title} {state}")
-
-    def up(self, services, named=(), *, directory=None, with_dependencies=True, accept=(), **rest):
-        """Returns what it did to each service, in order."""
-        self.lines = []
-        whole = project(services, **rest)
-        request = Request(project=whole, services=named, directory=directory, with_dependencies=with_dependencies)
-        selected = selected_part(convert(whole, ON_A_NODE), request, set(map(name_of, self.stored.own(*WORKLOADS))))
-        check_project(self.stored, request, selected)
-        options = Options(timeout_seconds=120, watch_seconds=0, accept=accept)
-        output = Output(self.show, self.warnings.append)
-        self.change = release_project(self.stored, Prepared(selected), request, output, options)
-        actions = ("creating", "updating", "unchanged", "running again", "removed")
-        return [line for line in self.lines if line.endswith(actions)]
-
-    def hidden_data(self):
-        return [text for _, text in self.change.differences.hidden_data]
-
-    def images(self):
-        workloads = self.stored.own("Deployment")
-        return {name_of(each): each["spec"]["template"]["spec"]["containers"][0]["image"] for each in workloads}
-
-    def objects(self, *kinds):
-        return sorted(map(reference_to, self.stored.own(*kinds or RESOURCES)))
-
-
-@pytest.fixture
-def planning_session(cluster, monkeypatch):
-    monkeypatch.setattr(waiting, "POLL_SECONDS", 0.02)
-    return Session(cluster)
 
 
 @pytest.fixture
@@ -223,66 +174,6 @@ def test_a_bin_that_cannot_be_read_is_named_when_a_volume_is_created(planning_se
     [warning] = session.warnings
     assert warning.startswith(f"cannot check whether the bin has earlier data of the volume data, because {reason}.")
     assert session.up(services) == ["db unchanged"] and session.warnings == [warning]
-
-
-@pytest.fixture
-def docker_data(tmp_path, monkeypatch):
-    """The files of Docker's volume shop_data. Its volume shop_logs is empty."""
-    monkeypatch.setattr(docker_volumes, "DAEMON_CONFIG", tmp_path / "daemon.json")
-    (tmp_path / "daemon.json").write_text(json.dumps({"data-root": str(tmp_path)}))
-    for name in ("shop_data/_data/rows", "shop_logs/_data"):
-        (tmp_path / "volumes" / name).mkdir(parents=True)
-    return tmp_path / "volumes/shop_data/_data"
-
-
-def test_data_in_a_volume_of_docker_stops_the_first_release(planning_session, docker_data):
-    session = planning_session
-    services = {"db": {"scale": 0, "volumes": [volume("data", "/data"), volume("logs", "/logs")]}}
-    with pytest.raises(ReleaseFailed, match=r"^the volume data: it would start empty.* shop_data\b") as refusal:
-        session.up(services)
-    assert "logs" not in str(refusal.value) and not checks.has_namespace(session.stored)
-    assert session.up(services, accept=["data-hidden"]) == ["db creating"]
-    assert session.up(services) == ["db unchanged"]
-
-
-def test_a_project_that_copies_a_volume_of_docker_is_not_stopped(docker_data):
-    copying = project({"db": {"volumes": [bind(docker_data, "/old"), volume("data", "/new")]}})
-    assert docker_volumes.find(copying, ["data"], pytest.fail) == {}
-    assert found_in_docker(pytest.fail) == ["data"]
-
-
-def found_in_docker(warn):
-    return list(docker_volumes.find(project({"db": {"volumes": [volume("data")]}}), ["data"], warn))
-
-
-@pytest.mark.parametrize("how", ["default", "sudo", "XDG_DATA_HOME", "daemon.json"])
-def test_the_volumes_of_rootless_docker_are_found(tmp_path, monkeypatch, how):
-    home, root = tmp_path / "home", tmp_path / "elsewhere/docker"
-    monkeypatch.setenv("HOME", str(tmp_path if how == "sudo" else home))
-    monkeypatch.delenv("XDG_CONFIG_HOME", raising=False)
-    monkeypatch.setenv("XDG_DATA_HOME", str(root.parent) if how == "XDG_DATA_HOME" else "")
-    if how == "sudo":
-        monkeypatch.setenv("SUDO_USER", "ann")
-        monkeypatch.setattr("pwd.getpwnam", lambda _: Mock(pw_dir=str(home)))
-    if how in ("default", "sudo"):
-        root = home / ".local/share/docker"
-    if how == "daemon.json":
-        (home / ".config/docker").mkdir(parents=True)
-        (home / ".config/docker/daemon.json").write_text(json.dumps({"data-root": str(root)}))
-    assert found_in_docker(Mock()) == []
-    (root / "volumes/shop_data/_data/rows").mkdir(parents=True)
-    assert found_in_docker(Mock()) == ["data"]
-
-
-def test_a_user_who_may_not_read_the_volumes_of_docker_is_told_so(docker_data, monkeypatch):
-    def iterdir(path):
-        if path == docker_data:
-            raise PermissionError
-        return iter(())
-
-    monkeypatch.setattr(Path, "iterdir", iterdir)
-    assert found_in_docker(warn := Mock()) == []
-    assert "cannot check whether Docker's volume shop_data has data" in warn.call_args.args[0]
 
 
 def test_a_refusal_for_hidden_data_names_the_service_once(planning_session):
