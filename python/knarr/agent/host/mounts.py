@@ -142,7 +142,11 @@ def unmount_below(folder: Path) -> None:
         if not points:
             return
         for point in points:
-            unmount(point)
+            try:
+                unmount(point)
+            except OSError as error:
+                if error.errno not in (errno.EINVAL, errno.ENOENT):  # The mount has gone since the table was read.
+                    raise
     # Fail if a mount remains: removing the tree would delete the files behind it.
     if points := mount_points(folder):
         raise OSError(f"still mounted: {', '.join(points)}")

@@ -282,3 +282,21 @@ def test_our_own_mounts_are_known_without_the_list_of_foreign_ones(kernel, root,
     directories.make(config)
     directories.FOREIGN_PATHS_FILE.unlink()
     assert directories.make(config) == ""
+
+
+def test_a_mount_that_another_process_has_just_removed_is_no_error(kernel, root, monkeypatch):
+    points = [root / "run" / name for name in ("a", "b")]
+    for point in points:
+        point.mkdir()
+        mounts.mount_tmpfs(point)
+    read_table = mounts.mount_points
+
+    def read_and_lose_one(below):
+        found = read_table(below)
+        if len(found) == len(points):
+            mounts.unmount(found[0])
+        return found
+
+    monkeypatch.setattr(mounts, "mount_points", read_and_lose_one)
+    mounts.unmount_below(root / "run")
+    assert read_table(root / "run") == []
