@@ -12,7 +12,7 @@ import click
 from knarr.cluster import startup
 from knarr.cluster.config import Config, absolute_path, default_data_dir, resolve_config
 from knarr.cluster.settings import config_file, declarations, location_flags
-from knarr.cluster.settings.setting import Setting, split_items
+from knarr.cluster.settings.setting import AUTO, Setting, split_items
 from knarr.cluster.supervision import notify
 
 Function = Callable[..., Any]
@@ -51,7 +51,12 @@ def option_for_setting(setting: Setting) -> Function:
         # An empty name usually comes from an unset shell variable. Keep it, so that validation rejects it.
         return given if setting.key == "tls-san" and "" in given else items
 
+    def number_or_auto(context: click.Context, option: click.Parameter, given: str | None) -> object:
+        return given if given in (None, AUTO) else click.INT.convert(given, option, context)
+
     flag = f"--{setting.key}"
+    if setting.accepts_auto:
+        return click.option(flag, metavar=setting.metavar, callback=number_or_auto, help=setting.help)
     if setting.type == "switch":
         return click.option(f"{flag}/--no-{setting.key}", default=None, help=setting.help)
     if setting.type == "list":

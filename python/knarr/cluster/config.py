@@ -40,7 +40,7 @@ from knarr.cluster.settings.backup_s3_settings import is_url
 from knarr.cluster.settings.declarations import DEFAULTS as DEFAULTS
 from knarr.cluster.settings.declarations import FORMAT
 from knarr.cluster.settings.declarations import Config as Config
-from knarr.cluster.settings.setting import OFF
+from knarr.cluster.settings.setting import AUTO, OFF
 from knarr.cluster.settings.validation import validate
 
 # Validators for the values in config.json, by the annotation of their field.
@@ -100,6 +100,8 @@ def resolve_config(data_dir: str | None, given: Mapping[str, Any]) -> Config:
     if "node_ip" not in values:
         values.update(node_ip=default_node_ip(), node_ip_detected=True)
     for setting in declarations.HOST:
+        if setting.accepts_auto and values.get(setting.field) == AUTO:
+            del values[setting.field]
         is_path = setting.type == "path" or (setting.type == "location" and not is_url(values.get(setting.field)))
         if is_path and values.get(setting.field) is not None:
             values[setting.field] = absolute_path(f"--{setting.key}", values[setting.field])

@@ -42,7 +42,7 @@ from knarr.cluster.settings import (
 )
 from knarr.cluster.settings.config_file import ConfigFile
 from knarr.cluster.settings.setting import OFF, describe_value, flag_of, visible_flags, whole_value
-from knarr.cluster.settings.validation import validate
+from knarr.cluster.settings.validation import check_grace_fits, validate
 from knarr.cluster.waiting import Say
 
 
@@ -92,10 +92,19 @@ def merge_settings(data_dir: str | None, path: str | None, flags: Mapping[str, A
             used[name], origins[flag_of(name)] = value, where
         elif name in DEFAULTS:
             overridden.append(entry)
+    refuse_short_grace(used | given, saved)
     source = {"config_file": file.path, "file_fields": tuple(used), "overridden": tuple(overridden)}
     is_same_file = file.path == last_path and os.path.isfile(file.path)
     outdated = synced.changed_since(saved, file.path) - given.keys() if is_same_file else ()
     return RequestedSettings(directory, without_repeated({**used, **given, **source}, saved, say, outdated), origins)
+
+
+def refuse_short_grace(given: Mapping[str, Any], saved: Mapping[str, Any]) -> None:
+    """Raises Refusal if a given grace period is too short. Once it is saved, it could pass for the default."""
+    grace = given.get("node_monitor_grace_period")
+    interval = given.get("node_lease_interval", saved.get("node_lease_interval"))
+    if grace is not None and isinstance(interval, int):
+        check_grace_fits(interval, grace)
 
 
 def refuse_emptied_file(file: ConfigFile, saved: Mapping[str, Any]) -> None:

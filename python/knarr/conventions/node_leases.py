@@ -19,13 +19,14 @@ LONGEST_INTERVAL_SECONDS: Final = 60
 USUAL_GRACE_SECONDS: Final = 50
 RETRY_SECONDS: Final = 2.0
 """The pause after a failed renewal."""
+SPARE_SECONDS_MIN: Final = 20
+"""The time for a renewal that times out after 10 s, and for the next attempt."""
 FEATURE_LEVEL: Final = 7
 """Below this feature level, the leading controller may be an older one, which gives every node the same grace
 period.
 """
 
 _INTERVALS_PER_DURATION: Final = 4
-_SPARE_SECONDS_MIN: Final = 20  # time for a renewal that times out after 10 s, and for the next attempt
 _INTERVALS_ABOVE_NODES: Final = {5_000: 20, 10_000: 30, 25_000: LONGEST_INTERVAL_SECONDS}
 
 
@@ -36,10 +37,10 @@ def announced_interval(nodes: int, feature_level: int, chosen: int | None, confi
     if chosen is not None:
         return chosen
     reached = (interval for count, interval in _INTERVALS_ABOVE_NODES.items() if nodes > count)
-    return max((each for each in reached if fits_grace(each, configured_grace)), default=USUAL_INTERVAL_SECONDS)
+    return max((each for each in reached if _fits_grace(each, configured_grace)), default=USUAL_INTERVAL_SECONDS)
 
 
-def fits_grace(interval: int, configured_grace: int) -> bool:
+def _fits_grace(interval: int, configured_grace: int) -> bool:
     """Whether the setting permits this interval. Only the default grace period may grow."""
     return configured_grace in (USUAL_GRACE_SECONDS, grace_seconds(interval, configured_grace))
 
@@ -48,7 +49,7 @@ def grace_seconds(interval: int, configured: float) -> float:
     """How long a node with this interval may be silent: 50 s for 30 s, and 100 s for 60 s, or as configured."""
     if interval <= USUAL_INTERVAL_SECONDS:
         return configured
-    return max(configured, interval + _SPARE_SECONDS_MIN, math.ceil(interval * 5 / 3))
+    return max(configured, interval + SPARE_SECONDS_MIN, math.ceil(interval * 5 / 3))
 
 
 def duration_for(interval: float) -> int:

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable, Mapping
 from knarr.agent import AgentError
 from knarr.agent.host.requirements import require_root
 from knarr.client.errors import ApiError
-from knarr.cluster.checks import eviction, kernel, network, ports, volumes
+from knarr.cluster.checks import eviction, heartbeat, kernel, network, ports, volumes
 from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, fatal, from_finding, warning
 from knarr.cluster.config import Config, load, saved_settings
@@ -45,6 +45,7 @@ def select_checks(config: Config, starting: bool) -> dict[str, Check]:
         **({"virtual": network.check_virtual_addresses} if config.has_virtual_addresses else {}),
         **({"volumes": volumes.check_volumes_disk} if config.volumes_dir else {}),
         **({"eviction": eviction.check_thresholds} if config.eviction_hard and config.real else {}),
+        **({"heartbeat": heartbeat.check_grace_period} if heartbeat.has_shortened_grace(config) else {}),
         "resolver": network.check_resolver,
         "proxy": network.check_proxy,
         "ports": ports.check_role_ports,

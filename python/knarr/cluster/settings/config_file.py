@@ -19,7 +19,7 @@ from knarr.client.local_cluster import HOST_CONFIG
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import declarations, k3s_settings, location_flags, log_config
 from knarr.cluster.settings.backup_s3_settings import is_url
-from knarr.cluster.settings.setting import IPV6_FIELDS, OFF, Setting, split_items
+from knarr.cluster.settings.setting import AUTO, IPV6_FIELDS, OFF, Setting, split_items
 from knarr.codec import YamlNode
 from knarr.files.own_files import YAML_TAG, FileError, is_null, syntax_trees
 from knarr.logs.settings import OPTIONS, LogEndpoint
@@ -183,6 +183,8 @@ def parse_value(setting: Setting, node: YamlNode, directory: str) -> Any:
     text = scalar_text(key, node)
     if is_null(node) or not text:
         raise Refusal(f"{key} has no value", "give it one, or remove the line")
+    if setting.accepts_auto and text == AUTO:
+        return text
     if setting.type == "number":
         if not re.fullmatch(r"[-+]?[0-9]{1,18}", text):
             raise Refusal(f"{key} must be a whole number, not {text!r}", "use digits only")

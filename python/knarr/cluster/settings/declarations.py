@@ -129,7 +129,12 @@ class Config(RecordedFields):
         check=parsing.check_grace_period,
     )
     node_lease_interval: int | None = setting(
-        "number", "SECONDS", "How often nodes renew their Leases.  [default: auto]", default=None, scope="master"
+        "number",
+        "SECONDS",
+        "How often nodes renew their Leases.  [default: auto]",
+        default=None,
+        accepts_auto=True,
+        scope="master",
     )
     scheduler_config: str | None = setting(
         "path", "FILE", "A KubeSchedulerConfiguration.  [default: that of Kubernetes]", default=None

@@ -23,6 +23,7 @@ FileField = Literal[
 ]
 """The security settings that name a file whose content is saved at each start."""
 OFF = "none"  # This value resets a security setting, a synced one or a secret.
+AUTO = "auto"  # This value resets a number that knarr can choose by itself.
 IPV6_FIELDS = {"cluster_cidr": "ipv6_cluster_cidr", "service_cidr": "ipv6_service_cidr", "node_ip": "ipv6_node_ip"}
 """The settings that may be `IPV4,IPV6`, and the fields of their second halves."""
 
@@ -36,6 +37,7 @@ class Setting(NamedTuple):
     check: Callable[[Any], object] | None = None  # Raises Refusal. It is not called for the default.
     choices: tuple[str, ...] = ()
     maximum: int | None = None  # The number must be between 0 and this.
+    accepts_auto: bool = False  # The number may also be given as AUTO.
     separator: str = ""  # Joins the name and the value of a list's item. The file may then have a mapping.
     scope: Scope = "host"
     sticky: bool = False  # Data or pods depend on the value, so it stays when its key is removed from the file.

@@ -83,10 +83,15 @@ def check_lease_interval(config: Config) -> None:
             f"--node-lease-interval {interval} is out of range",
             f"use {node_leases.USUAL_INTERVAL_SECONDS} to {node_leases.LONGEST_INTERVAL_SECONDS}",
         )
-    if not node_leases.fits_grace(interval, grace):
+    if grace != node_leases.USUAL_GRACE_SECONDS:  # The default grows with the interval.
+        check_grace_fits(interval, grace)
+
+
+def check_grace_fits(interval: int, grace: int) -> None:
+    if (needed := node_leases.grace_seconds(interval, grace)) > grace:
         raise Refusal(
             f"--node-monitor-grace-period {grace} is too short for --node-lease-interval {interval}",
-            f"use at least {node_leases.grace_seconds(interval, grace)}, or a shorter interval",
+            f"use at least {needed}, or a shorter interval",
         )
 
 

@@ -398,3 +398,11 @@ def test_the_faults_of_the_disks_and_of_the_running_node_have_codes_and_show_onc
 )
 def test_a_vital_signal_that_eviction_hard_switches_off_is_named(machine, thresholds, expected):
     machine.expect(expected, settings={"eviction_hard": thresholds})
+
+
+@pytest.mark.parametrize(
+    ("seconds", "expected"),
+    [(29, "warning heartbeat: node-monitor-grace-period is 29 s"), (30, "ok heartbeat: ")],
+)
+def test_a_grace_period_that_leaves_no_time_to_change_masters_is_named(machine, seconds, expected):
+    machine.expect(expected, settings={"node_monitor_grace_period": seconds})
