@@ -17,6 +17,8 @@ from tests.support.http2 import Connection
 COMMAND = str(Path(sys.executable).with_name("knarr"))
 NET, PORT = "127.80.0", 7443
 WAIT_SECONDS_MAX = 60.0
+# A master's first backup is due 10 to 20 minutes after its start, so it would fall into a different phase of each run.
+NO_BACKUPS = ("--snapshot-schedule-cron", "none")
 
 
 @dataclass(frozen=True)
@@ -84,14 +86,14 @@ class Group:
 
 @contextmanager
 def three(folder: Path, flags: Sequence[str] = (), command: str = COMMAND, first_number: int = 1) -> Iterator[Group]:
-    """flags: of `knarr init`. The hosts take four numbers from first_number on."""
+    """flags: of `knarr init`. The hosts take four numbers from first_number on. No master makes backups."""
     hosts = [Host(f"master-{number}", number, folder, command) for number in range(first_number, first_number + 3)]
     node = Host("node-4", first_number + 3, folder, command)
     try:
-        told = json.loads(hosts[0].begin("init", *flags, "-o", "json"))
+        told = json.loads(hosts[0].begin("init", *flags, *NO_BACKUPS, "-o", "json"))
         common = ("join", "--server", told["server"], "--ca-hash", told["ca_hash"], "--token")
         for host in hosts[1:]:
-            host.begin(*common, told["master_token"], "--master")
+            host.begin(*common, told["master_token"], "--master", *NO_BACKUPS)
         node.begin(*common, told["node_token"])
         node.knarr("down")
         yield Group(hosts)

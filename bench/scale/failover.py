@@ -36,8 +36,6 @@ from tests.support.programs import ROOT
 
 SCENARIO = Path(__file__).with_name("churning.py")
 FLAGS = ("--cluster-cidr", "100.64.0.0/10", "--node-cidr-mask-size", "26")
-# The first backup is due ten minutes after the start. It would fall into a different phase for each size.
-NO_BACKUPS = ("--snapshot-schedule-cron", "none")
 SOURCE_PORTS = "10000 60999"  # above the masters' ports. The default range would limit the nodes' connections.
 # Some virtual machines evict idle pages although memory is free. etcd then stalls when it reads or compacts old keys.
 ETCD_FLAGS = ("--memory-mlock",)
@@ -173,7 +171,7 @@ def measure(
         members = [(f"127.80.1.{number}", ()) for number in (1, 2, 3)]
         store = stack.enter_context(etcd(directory / "etcd", members, ETCD_FLAGS)).flags if on_etcd else ()
         disabled = () if has_history else ("--disable", "history")
-        group = stack.enter_context(three(directory, (*FLAGS, *NO_BACKUPS, *store, *disabled), command))
+        group = stack.enter_context(three(directory, (*FLAGS, *store, *disabled), command))
         group.leader()
         first = group.masters[0]
         forwarder = _core.Forwarder((first.data_dir / "pki" / "ca.crt").read_bytes())
