@@ -107,7 +107,10 @@ impl Zone<'_> {
             [] if kind == RecordType::NS => self.name_server_records(name),
             [] => Some(records_of_type(name, kind, self.start_of_authority().map(|soa| soa.data))),
             ["svc" | "pod"] => Some(Records::default()),
-            ["dns-version"] => Some(records_of_type(name, kind, [RData::TXT(TXT::new(vec![SPECIFICATION.into()]))])),
+            ["dns-version"] => {
+                let text = TXT::try_new(std::iter::once(SPECIFICATION.as_bytes())).ok()?;
+                Some(records_of_type(name, kind, [RData::TXT(text)]))
+            }
             ["ns", "dns"] => Some(records_of_type(name, kind, self.server_addresses())),
             [namespace, "svc" | "pod"] => self.index.has_namespace(namespace).then(Records::default),
             [dashed, namespace, "pod"] if self.index.has_namespace(namespace) => {

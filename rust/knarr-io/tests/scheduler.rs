@@ -51,7 +51,7 @@ impl Master {
         }
         let (binder, left) = (machinery.clone(), AtomicUsize::new(panics));
         let bind: BindPodsFn = Arc::new(move |term: Term, bindings| -> BoxFuture<_> {
-            let fails = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
+            let fails = left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1)).is_ok();
             assert!(!fails, "a bug that a test put here");
             binder.create_subresources(term, ("", "pods"), "binding", &Arc::default(), bindings)
         });

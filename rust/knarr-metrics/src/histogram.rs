@@ -72,7 +72,7 @@ impl Histogram {
     }
 
     fn add_to_sum(&self, value: f64) {
-        let _ = self.sum_bits.fetch_update(Relaxed, Relaxed, |bits| Some((f64::from_bits(bits) + value).to_bits()));
+        let _ = self.sum_bits.try_update(Relaxed, Relaxed, |bits| Some((f64::from_bits(bits) + value).to_bits()));
     }
 }
 

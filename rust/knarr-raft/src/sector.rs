@@ -37,7 +37,7 @@ pub(crate) fn count_for_payload(payload_bytes: usize) -> usize {
 pub(crate) fn encode_batch(payload: &[u8], batch: u64, segment: u32) -> Vec<u8> {
     let sectors = count_for_payload(payload.len());
     let mut out = vec![0; sectors * SECTOR_BYTES];
-    for (number, sector) in out.chunks_exact_mut(SECTOR_BYTES).enumerate() {
+    for (number, sector) in out.as_chunks_mut::<SECTOR_BYTES>().0.iter_mut().enumerate() {
         let part =
             &payload[(number * PAYLOAD_BYTES).min(payload.len())..((number + 1) * PAYLOAD_BYTES).min(payload.len())];
         sector[4..6].copy_from_slice(&(part.len() as u16).to_le_bytes());

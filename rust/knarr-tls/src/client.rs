@@ -40,7 +40,7 @@ impl ClientVerifier {
         authorities.iter().try_for_each(|authority| roots.add(authority.clone()))?;
         let algorithms = *nist_p521::ALGORITHMS;
         let provider =
-            Arc::new(CryptoProvider { signature_verification_algorithms: algorithms, ..ring::default_provider() });
+            Arc::new(CryptoProvider { signature_verification_algorithms: algorithms, ..crate::ring_provider() });
         let standard = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
         Ok(Self { standard: standard.map_err(|error| Error::General(error.to_string()))?, authorities, algorithms })
     }

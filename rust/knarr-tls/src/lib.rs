@@ -15,12 +15,19 @@ mod server;
 pub use client::{ClientVerifier, certified_key};
 pub use server::ServerVerifier;
 
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, SignatureVerificationAlgorithm, SubjectPublicKeyInfoDer, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, Error};
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::ExtendedKeyUsage;
 use x509_parser::x509::X509Version;
+
+/// The cryptography of all the core's TLS connections.
+#[expect(deprecated, reason = "ring has no post-quantum key exchange, but the core uses it for everything else")]
+pub fn ring_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
 
 fn parse(der: &[u8]) -> Result<X509Certificate<'_>, Error> {
     match x509_parser::parse_x509_certificate(der) {

@@ -28,7 +28,7 @@ static VERIFIERS: [&dyn SignatureVerificationAlgorithm; 3] = [
 
 /// ring's signature algorithms, and those of this curve.
 pub(crate) static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| {
-    let standard = rustls::crypto::ring::default_provider().signature_verification_algorithms;
+    let standard = crate::ring_provider().signature_verification_algorithms;
     WebPkiSupportedAlgorithms {
         all: [standard.all, &VERIFIERS].concat().leak(),
         mapping: [standard.mapping, &[(SCHEME, &VERIFIERS[..1])]].concat().leak(),

@@ -26,7 +26,7 @@ use crate::authn::revocation::Issuer;
 pub struct TlsError(pub String);
 
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(rustls::crypto::ring::default_provider())
+    Arc::new(knarr_tls::ring_provider())
 }
 
 /// All certificates in a PEM text. Errors: there are none, or some are damaged.

@@ -154,7 +154,7 @@ impl ClientLimiter {
             let burst = clients * u64::from(self.limits.burst);
             let step = 1_000_000_000 / rate;
             let next = |due: u64| Some(due.max(now) + step).filter(|due| due - now <= step * burst);
-            if due.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_err() {
+            if due.try_update(Ordering::Relaxed, Ordering::Relaxed, next).is_err() {
                 return self.reject_unless_admin(user, format_args!("{rate} requests per second for one {holder}"));
             }
         }
