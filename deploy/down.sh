@@ -6,6 +6,7 @@ cd "$(dirname "$0")/.."
 . deploy/lib.sh
 no_arguments deploy/down.sh "$@"
 [ -x .venv/bin/knarr ] || fail "nothing was built here" "sh deploy/up.sh builds and starts"
+! has_other_python .venv || fail ".venv was not made with Python $PYTHON_VERSION" "BUILD_ONLY=1 sh deploy/up.sh makes it anew"
 data_dir=${DATA_DIR:-/var/lib/knarr}
 if [ -e "$data_dir/config.json" ]; then
     .venv/bin/knarr down --purge --yes --data-dir "$data_dir"

@@ -4,9 +4,10 @@
 . deploy/lib/system.sh
 . deploy/lib/python.sh
 . deploy/lib/rust.sh
+. deploy/lib/service.sh
 
-MATURIN_REQUIREMENT='maturin>=1.16,<2'
-ZIG_REQUIREMENT='ziglang==0.15.2'
+MATURIN_REQUIREMENT='maturin>=1.17,<2'
+ZIG_REQUIREMENT='ziglang==0.17.1'
 
 # local_images: $images is an archive of the images that the examples run, built on this machine
 local_images() {
@@ -29,7 +30,7 @@ stamp_build() {
 
 # is_built: whether the core in .venv is up to date
 is_built() {
-    [ -x .venv/bin/knarr ] && [ -e .venv/built ] && [ "$(cat .venv/built)" = "${UNOPTIMIZED:-}" ] &&
+    [ -x .venv/bin/knarr ] && [ -e .venv/built ] && [ "$(cat .venv/built)" = "${UNOPTIMIZED:-}" ] && ! has_other_python .venv &&
         [ -z "$(find rust Cargo.toml Cargo.lock pyproject.toml python/knarr/__init__.py -newer .venv/built -type f | head -n1)" ]
 }
 
@@ -42,13 +43,28 @@ unoptimized_options() {
     done
 }
 
+# need_venv: makes .venv with $PYTHON, unless it works and has that version
+need_venv() {
+    has_other_python .venv || ! .venv/bin/pip --version >/dev/null 2>&1 || return 0
+    say "making .venv with Python $PYTHON_VERSION"
+    if [ ! -e .venv ] || [ -z "$(data_directories "$PWD/.venv")" ]; then
+        "$PYTHON" -m venv --clear .venv
+        return
+    fi
+    # The cluster's processes go on importing from the old Python's directory in .venv/lib.
+    rm -rf ".venv/lib/python$PYTHON_VERSION"
+    find .venv -mindepth 1 -maxdepth 1 ! -name lib -exec rm -rf {} +
+    "$PYTHON" -m venv .venv
+    say "warning: a cluster runs from the old .venv. After the build, restart it: knarr down, then knarr up --detach"
+}
+
 # build: installs the dependencies and the core into .venv, unless they are up to date
 build() {
     stamp_build
     ! is_built || return 0
     need_rust
     need_python "$PWD/.cache/python"
-    .venv/bin/pip --version >/dev/null 2>&1 || { say "making .venv"; "$PYTHON" -m venv .venv; }
+    need_venv
     say "building knarr (the first time takes 10 to 21 minutes of CPU time, or more on a slower processor)"
     rm -f .venv/built
     echo "${UNOPTIMIZED:-}" >.venv/begun # Its timestamp makes the next build see edits made during this one.
@@ -67,10 +83,10 @@ build() {
 
 # need_tools REQUIREMENT ...: installs programs from PyPI into .cache/tools, and puts them and their Python in PATH
 need_tools() {
-    .cache/tools/bin/pip --version >/dev/null 2>&1 || {
+    if has_other_python .cache/tools || ! .cache/tools/bin/pip --version >/dev/null 2>&1; then
         need_python "$PWD/.cache/python"
         "$PYTHON" -m venv --clear .cache/tools
-    }
+    fi
     .cache/tools/bin/pip install --disable-pip-version-check -q "$@"
     PATH=$PWD/.cache/tools/bin:$PATH
 }

@@ -15,7 +15,7 @@ trap 'exit 130' INT TERM HUP
 resolve() {
     name=$1
     shift
-    uv pip compile --quiet --only-binary :all: --python-version 3.11 --output-file "$pins/$name" "$@"
+    uv pip compile --quiet --only-binary :all: --python-version "$PYTHON_VERSION" --output-file "$pins/$name" "$@"
 }
 
 # A .deb holds the newest versions. An upgrade by wheel keeps what is installed, down to the lowest allowed.

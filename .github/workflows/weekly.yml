@@ -27,13 +27,15 @@ jobs:
         with:
           persist-credentials: false
       - run: rustup toolchain install
+      # This downloads Python into .cache/python. Unlike setup-python's, it also runs in the guest of the test vm.
       - run: sudo env PATH="$PATH" RUSTUP_HOME="$HOME/.rustup" sh -ec '. tests/support/lib.sh; use_python'
       - name: Let the cache read root's files
-        run: sudo chown -R "$USER" .venv python/knarr
+        run: sudo chown -R "$USER" .venv .cache python/knarr
       - uses: actions/cache/save@27d5ce7f107fe9357f9df03efb73ab90386fccae # v5.0.5
         with:
           path: |
             .venv
+            .cache/python
             python/knarr/_core*.so
           key: core-${{ github.run_id }}
 
@@ -110,6 +112,7 @@ jobs:
         with:
           path: |
             .venv
+            .cache/python
             python/knarr/_core*.so
           key: core-${{ github.run_id }}
       - name: Mark the core as newer than the checkout

@@ -1,11 +1,28 @@
 # Finds a supported Python: one in PATH, else the distribution's, else one that uv downloads.
 
-UV_REQUIREMENT='uv>=0.13,<1'
+PYTHON_VERSION=3.15
+# Those that are accepted, in the order of preference. PYTHON_VERSION is the one to install.
+PYTHON_VERSIONS=$PYTHON_VERSION
+UV_REQUIREMENT='uv>=0.14.1,<1'
+# A service must not depend on a Python in somebody's home directory. The packages look only in these two places.
+SYSTEM_PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
+DOWNLOADED_PYTHON=/opt/knarr/cpython
 
-# find_python DIRECTORY: sets $PYTHON. DIRECTORY is where an earlier run may have downloaded one.
+# select_old_pythons: from now on, only those that 0.5 and earlier were tested with, in the order that they chose
+select_old_pythons() { PYTHON_VERSION=3.14 PYTHON_VERSIONS='3.11 3.12 3.13 3.14'; }
+
+# is_supported_python PROGRAM MODULE. Ubuntu 22.04's python3.11 is only a release candidate.
+is_supported_python() {
+    "$1" -I -c "import sys, $2
+sys.exit('%d.%d' % sys.version_info[:2] not in '$PYTHON_VERSIONS'.split() or sys.version_info < (3, 11, 2))" 2>/dev/null
+}
+
+# find_python DIRECTORY [MODULE]: sets $PYTHON. DIRECTORY is where an earlier run may have downloaded one.
+# It must have MODULE. The default is the one that virtual environments need, which Debian packages separately.
 find_python() {
-    for PYTHON in python3.11 python3.12 python3.13 python3.14 python3 "$1"/cpython-*/bin/python3; do
-        ! "$PYTHON" -c 'import sys, ensurepip; sys.exit(not (3, 11, 2) <= sys.version_info < (3, 15))' 2>/dev/null || return 0
+    # shellcheck disable=SC2046,SC2086
+    for PYTHON in $(printf 'python%s\n' $PYTHON_VERSIONS) python3 "$1"/cpython-*/bin/python3; do
+        ! is_supported_python "$PYTHON" "${2:-ensurepip}" || return 0
     done
     return 1
 }
@@ -13,19 +30,30 @@ find_python() {
 # need_python DIRECTORY: sets $PYTHON to one that can create virtual environments
 need_python() {
     ! find_python "$1" || return 0
-    case $(package_manager) in
-    apt-get) python3 -c 'import ensurepip' 2>/dev/null || add_packages python3 python3-venv ;;
-    dnf) [ "$(id -u)" != 0 ] || (add_packages python3.12) || say "the distribution has no Python 3.12" ;;
-    esac
+    add_python_package || say "the distribution has no Python $PYTHON_VERSION that could be installed"
     ! find_python "$1" || return 0
-    say "downloading Python into $1"
+    say "downloading Python $PYTHON_VERSION into $1"
     { download_python "$1" >&2 && find_python "$1"; } ||
-        fail "Python 3.11.2 to 3.14 is needed, and could not be downloaded" \
-            "check the network and HTTPS_PROXY, or put one in PATH"
+        fail "Python $PYTHON_VERSION is needed, and could not be downloaded" \
+            "check the network and HTTPS_PROXY, or install it yourself as /usr/local/bin/python$PYTHON_VERSION"
 }
 
+add_python_package() (
+    fail() { exit 1; }
+    [ "$(id -u)" = 0 ] || return 0
+    case $(package_manager) in
+    apt-get) apt_update && apt-cache show "python$PYTHON_VERSION-venv" >/dev/null 2>&1 && add_packages "python$PYTHON_VERSION-venv" ;;
+    dnf) add_packages "python$PYTHON_VERSION" ;;
+    esac
+)
+
 # download_python DIRECTORY. An unsupported Python is still good enough to install uv.
-download_python() {
+download_python() (
+    trap 'rm -rf "$1/.uv"' EXIT
+    [ "$(package_manager)" != apt-get ] || python3 -c 'import ensurepip' 2>/dev/null || add_packages python3 python3-venv
     python3 -m venv "$1/.uv" && "$1/.uv/bin/pip" install --disable-pip-version-check -q --only-binary :all: "$UV_REQUIREMENT" &&
-        "$1/.uv/bin/uv" python install --no-config --no-bin --install-dir "$1" 3.13 && rm -r "$1/.uv"
-}
+        "$1/.uv/bin/uv" python install --no-config --no-bin --install-dir "$1" "$PYTHON_VERSION"
+)
+
+# has_other_python VENV: whether this virtual environment was made with a Python that is not supported
+has_other_python() { [ -e "$1/pyvenv.cfg" ] && [ ! -d "$1/lib/python$PYTHON_VERSION" ]; }

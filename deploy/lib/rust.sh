@@ -1,6 +1,6 @@
 # Finds Rust, or downloads it into .cache. The user's own toolchains and shell profile are never changed.
 
-RUST_MINIMUM=1.95
+RUST_MINIMUM=1.100
 
 # rustup would install the toolchain that rust-toolchain.toml names. If the user lacks it, try their default one.
 select_installed_toolchain() {

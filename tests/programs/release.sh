@@ -15,6 +15,10 @@ if [ ! -e "$release/.venv/built" ]; then
     need_rust
     mkdir -p "$release"
     git archive "$commit" | tar -x -C "$release"
+    # Its own script might take a Python that is newer than the release. Any Rust from the release's minimum on will do.
+    select_old_pythons
+    need_python "$PWD/.cache/python"
+    "$PYTHON" -m venv --clear "$release/.venv"
     env -u CARGO_TARGET_DIR BUILD_ONLY=1 sh "$release/deploy/up.sh" >&2
     rm -rf "$release/target"
 fi

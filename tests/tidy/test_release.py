@@ -22,10 +22,10 @@ LINUX_PACKAGES = (
     "knarr-1.1.0.tar.gz",
     "knarr_1.1.0_amd64.deb",
     "knarr_1.1.0_arm64.deb",
-    "knarr-1.1.0-cp311-abi3-manylinux_2_28_x86_64.whl",
-    "knarr-1.1.0-cp311-abi3-manylinux_2_28_aarch64.whl",
+    "knarr-1.1.0-cp315-abi3-manylinux_2_28_x86_64.whl",
+    "knarr-1.1.0-cp315-abi3-manylinux_2_28_aarch64.whl",
 )
-MACOS_WHEEL = "knarr-1.1.0-cp311-abi3-macosx_11_0_arm64.whl"
+MACOS_WHEEL = "knarr-1.1.0-cp315-abi3-macosx_11_0_arm64.whl"
 
 
 def checksum_lines(*names: str) -> list[str]:

@@ -12,7 +12,7 @@ case ${1:-} in
 *) usage_error tests/manual/macos/run.sh "unknown argument: $1" ;;
 esac
 
-target=aarch64-apple-darwin version=1.96.0
+target=aarch64-apple-darwin version=$RUST_MINIMUM
 rust=$PWD/.cache/programs/rust-macos-$version
 need_tools "$ZIG_REQUIREMENT"
 [ -d "$rust/lib/rustlib/$target" ] ||
