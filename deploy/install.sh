@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs or upgrades knarr from a built package, with the system packages that a node needs. Starts no cluster.
+# Installs or upgrades knarr from a built package, with the Python and the system packages that a node needs. Starts no cluster.
 # usage: sh install.sh PACKAGE       the path or URL of a .deb (Debian, Ubuntu) or of a wheel (also Fedora, RHEL)
 #            --no-snapshot           on a master, do not save a snapshot first
 #        sh install.sh --uninstall   stops the cluster and removes knarr; keeps the data and the configuration
@@ -12,11 +12,11 @@ cd "$(dirname "$script")/.."
 . deploy/lib/python.sh
 . deploy/lib/service.sh
 . deploy/lib/snapshot.sh
+. deploy/lib/wheel.sh
 cd "$caller"
 
 # Where a wheel goes. deploy/packaging/deb.py has the layout of the .deb.
 VENV=/opt/knarr/venv
-DOWNLOADED_PYTHON=/opt/knarr/cpython
 COMMAND=/usr/local/bin/knarr
 # On RHEL and its rebuilds, sudo does not search /usr/local/bin.
 SUDO_COMMAND=/usr/bin/knarr
@@ -24,7 +24,7 @@ UNIT=/usr/local/lib/systemd/system/knarr.service
 DEB_VENV=/usr/lib/knarr
 DATA_DIR=/var/lib/knarr
 
-deb_is_installed() { [ -e $DEB_VENV/pyvenv.cfg ]; }
+deb_is_installed() { [ -e $DEB_VENV/bin/knarr ]; }
 wheel_is_installed() { [ "$(readlink $COMMAND)" = $VENV/bin/knarr ]; }
 reject_switch() { fail "knarr is already installed from a $1" "first run sh $0 --uninstall, which keeps the data"; }
 
@@ -47,13 +47,14 @@ install_deb() {
     architecture=$(dpkg --print-architecture)
     [ "$(dpkg-deb --field "$1" Architecture)" = "$architecture" ] ||
         fail "$package is for another architecture" "use the package for $architecture"
+    # The packages of 0.5 and earlier run on the distribution's python3.
+    dpkg-deb --field "$1" Depends | grep -q '^python3 ' || find_python $DOWNLOADED_PYTHON sys || need_python $DOWNLOADED_PYTHON
     prepare_upgrade $DEB_VENV "$(dpkg-deb --field "$1" Version)"
     # The network is used only if a dependency is missing.
     if ! plan=$(apt_install --simulate "$1" 2>&1) || echo "$plan" | grep '^Inst ' | grep -qv '^Inst knarr '; then
         apt_update
     fi
-    apt_install --reinstall --allow-downgrades "$1" >&2 ||
-        fail "apt-get could not install $package" "if this system's python3 is not 3.11.2 to 3.14, install the wheel instead"
+    apt_install --reinstall --allow-downgrades "$1" >&2 || fail "apt-get could not install $package" "its messages are above"
 }
 
 install_wheel() {
@@ -63,21 +64,13 @@ install_wheel() {
     knarr-*_"$(uname -m)".whl) ;;
     *) fail "$package is not a knarr wheel for $(uname -m)" "pip needs the wheel's original file name" ;;
     esac
+    case ${1##*/} in knarr-*-cp311-*) select_old_pythons ;; esac
+    need_python $DOWNLOADED_PYTHON
     prepare_upgrade $VENV "$(echo "${1##*/}" | cut -d- -f2)"
     # shellcheck disable=SC2119
     runtime_packages
-    # An upgrade of the distribution may have removed the environment's Python.
-    $VENV/bin/pip --version >/dev/null 2>&1 || {
-        need_python $DOWNLOADED_PYTHON
-        "$PYTHON" -I -m venv --clear $VENV
-    }
     say "installing knarr into $VENV"
-    # The first call skips a wheel whose version is installed, although it may be another build.
-    { pip_install "$1" && { ! wheel_is_installed || pip_install --force-reinstall --no-deps "$1"; }; } ||
-        fail "pip could not install $package" "its dependencies come from PyPI, or from PIP_INDEX_URL or PIP_FIND_LINKS"
-    # A mirror may lack it, and most hosts do not need it.
-    pip_install "${1}[s3]" || say "warning: backups to S3 will not work, because pip could not install obstore"
-    pip_install "${1}[acme]" || say "warning: certificates by ACME will not work, because pip could not install acme"
+    replace_environment $VENV "$1"
     mkdir -p "${COMMAND%/*}" "${UNIT%/*}"
     ln -sf $VENV/bin/knarr $COMMAND
     [ -e $SUDO_COMMAND ] || ln -sf $COMMAND $SUDO_COMMAND || say "warning: sudo may need the full path, $COMMAND"
@@ -86,7 +79,12 @@ install_wheel() {
     restart_upgraded $VENV
 }
 
-pip_install() { $VENV/bin/pip install --disable-pip-version-check -q --only-binary :all: "$@"; }
+# remove_python: also after `apt-get remove`, which leaves it
+remove_python() {
+    [ ! -e $VENV ] && [ -d "${VENV%/*}" ] || return 0
+    rm -rf $DOWNLOADED_PYTHON
+    rmdir --ignore-fail-on-non-empty "${VENV%/*}"
+}
 
 uninstall() {
     if deb_is_installed; then
@@ -94,8 +92,7 @@ uninstall() {
     elif wheel_is_installed; then
         stop_clusters $VENV
         [ "$(readlink $SUDO_COMMAND)" != $COMMAND ] || rm $SUDO_COMMAND
-        rm -rf $VENV $DOWNLOADED_PYTHON $UNIT $COMMAND
-        rmdir --ignore-fail-on-non-empty "${VENV%/*}"
+        rm -rf $VENV $VENV.new $VENV.old $UNIT $COMMAND
         reload_units
     else
         say "knarr is not installed"
@@ -119,12 +116,11 @@ case $name in
 *) usage_error "$0" "$package is neither a .deb nor a wheel" ;;
 esac
 [ "$(id -u)" = 0 ] || fail "changing the installation needs root" "run it with sudo"
-# A service must not depend on a Python in somebody's home directory, and every user must be able to run the command.
-PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
-umask 022
+PATH=$SYSTEM_PATH
+umask 022 # Every user must be able to run the command.
 
 case $package in
---uninstall) uninstall; exit ;;
+--uninstall) uninstall; remove_python; exit ;;
 *://*)
     downloads=$(mktemp -d)
     trap 'rm -rf "$downloads"' EXIT

@@ -1,15 +1,13 @@
 """Builds the .deb from a wheel. Needs uv and dpkg-deb; deploy/package.sh provides them.
 
-The package holds a virtual environment on the system's python3 with all of knarr's Python dependencies, because
-Debian's own are too old. Extension modules carry their Python version in the file name, so those of all supported
-versions share one directory. One package therefore fits several Debian releases, and survives an upgrade between them.
+The package holds a virtual environment with all of knarr's Python dependencies, because Debian's own are too old.
+It has no interpreter: maintainer.sh links the host's. One package therefore fits several Debian releases.
 Nothing from the wheel is executed, so it may be for another architecture.
 """
 
 from __future__ import annotations
 
 import argparse
-import filecmp
 import os
 import platform
 import re
@@ -23,7 +21,8 @@ from string import Template
 
 HERE = Path(__file__).parent
 PREFIX = "usr/lib/knarr"
-PYTHON_VERSIONS = ("3.11", "3.12", "3.13", "3.14")
+PYTHON_VERSION = "3.15"
+MAINTAINER_SOURCES = ("lib/messages.sh", "lib/python.sh", "lib/service.sh", "packaging/maintainer.sh")
 ARCHITECTURES = {"x86_64": "amd64", "aarch64": "arm64"}
 DEPENDENCIES_GLIBC_MINOR = 28
 LAUNCHER = f"#!/{PREFIX}/bin/python\nfrom knarr.cli import main\n\nmain()\n"
@@ -49,30 +48,18 @@ def parse_wheel(path: Path) -> Wheel:
 
 
 def install_packages(wheel: Wheel, site: Path, scratch: Path) -> None:
-    """Unpack the wheel into `site`, and add the same versions of its dependencies for each Python."""
+    """Unpack the wheel into `site`, and add its dependencies."""
     shutil.unpack_archive(wheel.path, site, "zip")
     metadata = (site / f"knarr-{wheel.version}.dist-info" / "METADATA").read_text(encoding="utf-8")
     # The package has no pip, so it includes the extras.
     requirements = "\n".join(re.findall(r"^Requires-Dist: (.+?)(?: *; *extra == .+)?$", metadata, re.MULTILINE))
     target = f"{wheel.machine}-manylinux_2_{DEPENDENCIES_GLIBC_MINOR}"
     options = ["--quiet", "--only-binary=:all:", f"--python={sys.executable}", f"--python-platform={target}"]
-    resolve = ["uv", "pip", "compile", *options, f"--python-version={PYTHON_VERSIONS[0]}"]
-    pins = scratch / "requirements.txt"
-    subprocess.run([*resolve, "-o", pins, "-"], input=requirements, text=True, check=True)
+    install = ["uv", "pip", "install", *options, f"--python-version={PYTHON_VERSION}", "--link-mode=copy"]
+    subprocess.run([*install, "--target", scratch, "-r", "-"], input=requirements, text=True, check=True)
     # Not needed at run time: console scripts, uv's lock file, and the sources of extension modules.
     unused = shutil.ignore_patterns("bin", ".lock", "*.c", "*.cpp", "*.pyx", "*.pxd", "*.pxi")
-    for version in PYTHON_VERSIONS:
-        install = ["uv", "pip", "install", *options, f"--python-version={version}", "--link-mode=copy"]
-        subprocess.run([*install, "--target", scratch / version, "-r", pins], check=True)
-        shutil.copytree(scratch / version, site, ignore=unused, copy_function=merge_file, dirs_exist_ok=True)
-
-
-def merge_file(source: str, destination: str) -> None:
-    """Copy a file unless it is there. Code that several Python versions share must be the same for all of them."""
-    if not os.path.exists(destination):
-        shutil.copyfile(source, destination)
-    elif source.endswith((".py", ".so")) and not filecmp.cmp(source, destination, shallow=False):
-        raise SystemExit(f"error: {source} differs between Python versions, so one package cannot serve them all")
+    shutil.copytree(scratch, site, ignore=unused, copy_function=shutil.copyfile, dirs_exist_ok=True)
 
 
 def write(path: Path, text: str, mode: int = 0o644) -> None:
@@ -89,10 +76,7 @@ def link(path: Path, target: str) -> None:
 def add_environment(root: Path) -> None:
     """The virtual environment around site-packages, the command and the unit."""
     prefix = root / PREFIX
-    write(prefix / "pyvenv.cfg", "home = /usr/bin\ninclude-system-site-packages = false\n")
-    link(prefix / "bin/python", "/usr/bin/python3")
-    for version in PYTHON_VERSIONS:
-        link(prefix / f"lib/python{version}/site-packages", "../../site-packages")
+    link(prefix / f"lib/python{PYTHON_VERSION}/site-packages", "../../site-packages")
     write(prefix / "bin/knarr", LAUNCHER, 0o755)
     link(root / "usr/bin/knarr", "../lib/knarr/bin/knarr")
     unit = prefix / "site-packages/knarr/cluster/knarr.service"
@@ -107,11 +91,12 @@ def add_control_files(root: Path, wheel: Wheel) -> None:
         version=wheel.version,
         architecture=ARCHITECTURES[wheel.machine],
         glibc=f"2.{wheel.glibc_minor}",
+        python=PYTHON_VERSION,
         size_kib=sum(path.lstat().st_size for path in root.rglob("*")) // 1024,
     )
     write(root / "DEBIAN/control", control)
-    functions = "\n".join(path.read_text() for path in (HERE.parent / "lib/service.sh", HERE / "maintainer.sh"))
-    for name in ("postinst", "prerm", "postrm"):
+    functions = "\n".join((HERE.parent / name).read_text() for name in MAINTAINER_SOURCES)
+    for name in ("preinst", "postinst", "prerm", "postrm"):
         write(root / "DEBIAN" / name, f'#!/bin/sh\nset -e\n\n{functions}\n{name} "$@"\n', 0o755)
 
 
@@ -124,7 +109,7 @@ def main() -> None:
     os.umask(0o022)
     with tempfile.TemporaryDirectory(prefix="knarr-deb-") as scratch:
         root = Path(scratch) / "root"
-        install_packages(wheel, root / PREFIX / "site-packages", Path(scratch))
+        install_packages(wheel, root / PREFIX / "site-packages", Path(scratch) / "dependencies")
         add_environment(root)
         add_control_files(root, wheel)
         subprocess.run(["dpkg-deb", "--root-owner-group", "-Zzstd", "-z6", "--build", root, arguments.out], check=True)

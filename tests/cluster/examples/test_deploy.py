@@ -6,10 +6,12 @@ from __future__ import annotations
 import os
 import shutil
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
 
+from tests.manual.packages.stand_in import write_wheel
 from tests.support.clusters import ROOT, Done, run
 
 TOOLS = (
@@ -36,6 +38,8 @@ TOOLS = (
     "cp",
     "realpath",
     "basename",
+    "grep",
+    "tr",
 )
 
 
@@ -112,7 +116,7 @@ def test_a_failed_download_of_rust_says_what_to_do(bare: Path) -> None:
     program(bare, "curl", "exit 6")
     two_lines(
         library(bare, "build"),
-        "Rust 1.95 or later is needed, and could not be downloaded",
+        "Rust 1.100 or later is needed, and could not be downloaded",
         "check the network and HTTPS_PROXY, or install it yourself: https://rustup.rs",
     )
     assert not (bare / ".venv").exists()
@@ -121,25 +125,25 @@ def test_a_failed_download_of_rust_says_what_to_do(bare: Path) -> None:
 def test_rust_from_the_users_own_folder_is_found(bare: Path) -> None:
     """rustup installs to ~/.cargo/bin, which is not in every root's PATH."""
     for name in ("cargo", "rustc"):
-        program(bare / ".cargo", name, "echo rustc 1.96.0")
-    assert library(bare, "need_rust; rustc") == Done(0, "rustc 1.96.0\n", "")
+        program(bare / ".cargo", name, "echo rustc 1.101.0")
+    assert library(bare, "need_rust; rustc") == Done(0, "rustc 1.101.0\n", "")
 
 
-@pytest.mark.parametrize(("installed", "selected"), [("1.95.0-host", "pinned"), ("beta-host", "stable-host")])
+@pytest.mark.parametrize(("installed", "selected"), [("1.100.0-host", "pinned"), ("beta-host", "stable-host")])
 def test_the_pinned_toolchain_is_used_only_if_it_is_installed(bare: Path, installed: str, selected: str) -> None:
-    (bare / "rust-toolchain.toml").write_text('[toolchain]\nchannel = "1.95.0"\n')
+    (bare / "rust-toolchain.toml").write_text('[toolchain]\nchannel = "1.100.0"\n')
     program(bare, "rustup", f'echo "stable-host (default)"; [ "$1" = default ] || echo {installed}')
     for name in ("cargo", "rustc"):
-        program(bare, name, "echo rustc 1.96.0")
+        program(bare, name, "echo rustc 1.101.0")
     assert library(bare, 'need_rust; echo "${RUSTUP_TOOLCHAIN:-pinned}"') == Done(0, f"{selected}\n", "")
 
 
 @pytest.mark.parametrize(
-    ("version", "used"), [("", "1.95.7"), ("1.94.9", "1.95.7"), ("1.9.0", "1.95.7"), ("1.95.0",) * 2, ("1.100.0",) * 2]
+    ("version", "used"), [("", "1.100.7"), ("1.99.9", "1.100.7"), ("1.9.0", "1.100.7"), ("1.100.0",) * 2]
 )
 def test_a_missing_or_old_rust_is_downloaded_once(bare: Path, version: str, used: str) -> None:
     for name in ("cargo", "rustc"):
-        program(bare / "toolchain", name, "echo 1.95.7")
+        program(bare / "toolchain", name, "echo 1.100.7")
         if version:
             program(bare, name, f"echo {version}")
     program(bare / "server", "rustup-init", 'cp -r toolchain/bin "$CARGO_HOME"')
@@ -150,19 +154,108 @@ def test_a_missing_or_old_rust_is_downloaded_once(bare: Path, version: str, used
 
 
 def test_an_old_python_is_used_to_download_a_supported_one(bare: Path) -> None:
-    program(bare, "python3", 'case $2 in *version_info*) exit 1 ;; venv) mkdir -p "$3"; cp -r uv/bin "$3" ;; esac')
+    program(bare, "python3", 'case $1$2 in -I-c) exit 1 ;; -mvenv) mkdir -p "$3"; cp -r uv/bin "$3" ;; esac')
     program(bare / "uv", "pip", "exit 0")
-    program(bare / "uv", "uv", 'until [ "$1" = --install-dir ]; do shift; done; cp -r cpython-3.13 "$2"')
-    program(bare / "cpython-3.13", "python3", "echo downloaded")
+    program(bare / "uv", "uv", 'until [ "$1" = --install-dir ]; do shift; done; cp -r "cpython-$3" "$2"')
+    program(bare / "cpython-3.15", "python3", "echo downloaded")
     done = library(bare, 'need_python cache >/dev/null; "$PYTHON"', "ID=ubuntu")
     assert (done.code, done.out) == (0, "downloaded\n"), done
+    assert os.listdir(bare / "cache") == ["cpython-3.15"]
 
 
-def test_rhel_gets_its_own_newer_python(bare: Path) -> None:
-    program(bare, "python3", "exit 1")
-    program(bare / "rpm", "python3.12", "exit 0")
-    program(bare, "dnf", 'cp "rpm/bin/$4" bin')
-    assert library(bare, "need_python cache; echo $PYTHON", "ID=rhel").out == "python3.12\n"
+@pytest.mark.parametrize(("release", "package"), [("ID=rhel", "python3.15"), ("ID=debian", "python3.15-venv")])
+def test_the_distributions_python_is_preferred_to_a_download(bare: Path, release: str, package: str) -> None:
+    program(bare, "id", "echo 0")
+    program(bare, "apt-cache", "exit 0")
+    program(bare / package, "python3.15", "exit 0")
+    for manager in ("dnf", "apt-get"):
+        program(bare, manager, 'for last do :; done; [ "$1" = update ] || cp "$last"/bin/* bin')
+    assert library(bare, "need_python cache; echo $PYTHON", release).out == "python3.15\n"
+
+
+@pytest.mark.parametrize("release", ["ID=rhel", "ID=debian", "ID=arch"])
+def test_a_failed_download_of_python_says_what_to_do(bare: Path, release: str) -> None:
+    program(bare, "id", "echo 0")
+    for name in ("python3", "dnf", "apt-get", "apt-cache"):
+        program(bare, name, "exit 1")
+    two_lines(
+        library(bare, "need_python cache", release),
+        "Python 3.15 is needed, and could not be downloaded",
+        "check the network and HTTPS_PROXY, or install it yourself as /usr/local/bin/python3.15",
+    )
+
+
+def test_an_old_release_does_not_get_todays_python(bare: Path) -> None:
+    program(bare, "python3", f'exec {sys.executable} "$@"')
+    assert library(bare, "find_python cache").code == 0
+    assert library(bare, "select_old_pythons; find_python cache").code == 1
+
+
+def old_environment(checkout: Path, name: str) -> Path:
+    """A working virtual environment of Python 3.11, and a python3.15 that makes new ones."""
+    venv = checkout / name
+    (venv / "lib/python3.11").mkdir(parents=True)
+    for file in ("pyvenv.cfg", "built", "requirements.txt"):
+        (venv / file).touch()
+    for command in ("pip", "knarr"):
+        program(venv, command, "exit 0")
+    for command in ("pip", "python", "maturin"):
+        program(checkout / "new", command, "exit 0")
+    (checkout / "new/lib/python3.15").mkdir(parents=True)
+    make = 'for last do :; done; [ "$3" != --clear ] || rm -r "$last"; mkdir -p "$last"; cp -r new/* "$last"'
+    program(checkout, "python3.15", f'[ "$2" = venv ] || exit 0; {make}')
+    return venv
+
+
+@pytest.mark.parametrize(("running", "kept"), [("", []), ("/data", ["python3.11"])])
+def test_a_venv_of_an_older_python_is_made_anew(bare: Path, running: str, kept: list[str]) -> None:
+    """A running cluster keeps the libraries that it may still import."""
+    venv = old_environment(bare, ".venv")
+    for name in ("cargo", "rustc"):
+        program(bare, name, "echo rustc 1.100.0")
+    done = library(bare, f"data_directories() {{ echo {running}; }}; build")
+    assert done.code == 0 and ("restart it" in done.err) == bool(running), done
+    assert sorted(os.listdir(venv / "lib")) == [*kept, "python3.15"]
+    assert not (venv / "requirements.txt").exists(), "the tools of the tests would count as installed"
+
+
+def test_tools_of_an_older_python_are_installed_anew(bare: Path) -> None:
+    tools = old_environment(bare, ".cache/tools")
+    assert library(bare, "need_tools uv") == Done(0, "", "")
+    assert os.listdir(tools / "lib") == ["python3.15"]
+
+
+def test_down_does_not_run_todays_sources_on_an_older_python(bare: Path) -> None:
+    old_environment(bare, ".venv")
+    two_lines(
+        script(bare, "down.sh"), ".venv was not made with Python 3.15", "BUILD_ONLY=1 sh deploy/up.sh makes it anew"
+    )
+
+
+def test_a_wheel_replaces_the_installation_only_if_nothing_is_lost(bare: Path) -> None:
+    """With the real pip, and no index. The first release has an extra that cannot be had for the second."""
+    venv = bare / "opt/venv"
+
+    def install(version: str, dependency: str = "") -> Done:
+        wheel = write_wheel(bare, version, "cp315", dependency)
+        settings = f"export PIP_NO_INDEX=1 PIP_CONFIG_FILE=/dev/null; PYTHON={sys.executable}"
+        return library(bare, f". deploy/lib/wheel.sh; {settings}; replace_environment {venv} {wheel}")
+
+    def check(done: Done, code: int, message: str, version: str) -> None:
+        assert done.code == code and message in done.err, done
+        assert run(venv / "bin/knarr").out == f"knarr {version}\n"
+        assert os.listdir(venv.parent) == ["venv"]
+
+    check(install("1"), 0, "warning: backups to S3 will not work", "1")
+    check(install("2", "absent=absent"), 1, "error: pip could not install knarr-2-", "1")
+    # This module is found only in the old environment, like one that is compiled for the old Python.
+    (venv / "lib/python3.11").mkdir()
+    (venv / "lib/python3.11/obstore.py").write_text("import sys; assert not sys.prefix.endswith('.new')")
+    (venv / "lib/python3.15/site-packages/old.pth").write_text("../../python3.11")
+    check(install("2"), 1, "error: pip could not install obstore", "1")
+    (venv / "lib/python3.11/obstore.py").unlink()
+    check(install("2"), 0, "", "2")
+    assert (venv / "lib/python3.11").exists(), "a cluster may still run from it"
 
 
 @pytest.mark.parametrize(
@@ -221,7 +314,7 @@ def test_invalid_arguments_are_rejected(bare: Path, command: str, error: str) ->
 @pytest.mark.parametrize("code", [0, 1])
 def test_the_build_shows_its_progress_and_keeps_its_exit_code(bare: Path, code: int) -> None:
     for name in ("cargo", "rustc", "python3"):
-        program(bare, name, "echo rustc 1.95.0")
+        program(bare, name, "echo rustc 1.100.0")
     program(bare / ".venv", "pip", "exit 0")
     program(bare / ".venv", "python", "exit 0")
     program(bare / ".venv", "maturin", f"echo Compiling knarr-store; exit {code}")
@@ -245,14 +338,14 @@ def test_a_build_that_is_done_is_not_done_again(bare: Path) -> None:
     os.utime(source, (later, later))
     program(bare, "curl", "exit 6")
     done = run(*ask, **environment)
-    assert done.code == 1 and "Rust 1.95 or later is needed" in done.err, "a changed source asks for the compiler"
+    assert done.code == 1 and "Rust 1.100 or later is needed" in done.err, "a changed source asks for the compiler"
 
 
 def test_the_build_goes_into_this_checkout_whatever_the_caller_has_activated(bare: Path) -> None:
     (bare / ".venv" / "bin").mkdir(parents=True)
     for name in ("cargo", "python3"):
         program(bare, name, "exit 0")
-    program(bare, "rustc", "echo rustc 1.95.0")
+    program(bare, "rustc", "echo rustc 1.100.0")
     programs = {"python": "exit 0", "pip": "exit 0", "maturin": "echo $VIRTUAL_ENV ${CONDA_PREFIX-none}"}
     for name, text in programs.items():
         program(bare, name, text)
@@ -271,7 +364,7 @@ def test_build_only_stops_after_the_build(bare: Path) -> None:
     (bare / ".venv" / "built").touch()
     for name in ("cargo", "cc", "make", "git"):
         program(bare, name, "exit 0")
-    program(bare, "rustc", "echo rustc 1.95.0")
+    program(bare, "rustc", "echo rustc 1.100.0")
     done = script(bare, "up.sh", BUILD_ONLY="1")
     assert done.code == 0 and done.err.splitlines()[-1].endswith("built: .venv/bin/knarr"), done
     assert "started" not in done.err

@@ -21,6 +21,8 @@ rejected() {
     not offline sh install.sh "$1" 2>/tmp/error
     grep "^error: .*$2" /tmp/error
 }
+runs_on() { "$1/bin/python" --version | grep -F "$2"; }
+is_old() { [ "$(knarr --version)" = 'knarr 0.5.0' ] && runs_on "$1" "$(/usr/bin/python3 --version)"; }
 is_removed() {
     not pgrep -f -- --data-dir
     [ -z "$(find /usr /opt -name 'knarr*')" ]
@@ -30,6 +32,7 @@ is_removed() {
 : the .deb brings its dependencies, and starts nothing
 sh install.sh "$deb"
 not command -v cc
+not command -v python3
 [ ! -e /var/lib/knarr ]
 /usr/lib/knarr/bin/python -c 'import acme, obstore'
 offline ip link set lo up
@@ -70,6 +73,52 @@ rm /opt/knarr/venv/lib/python*/site-packages/knarr/_core*.so # the same version 
 rejected "$wheel" 'no snapshot could be saved'
 offline sh install.sh --no-snapshot "$wheel"
 has_data
+sh install.sh --uninstall
+is_removed
+
+: without Python 3.15, the .deb of 0.5 stays as it is
+old_deb=$(echo /old/knarr_*.deb)
+old_wheel=$(echo /old/knarr-*.whl)
+mv /usr/local/bin/python3.15 /tmp
+sh /old/deploy/install.sh "$old_deb"
+rejected "$deb" 'Python 3.15 is needed'
+not dpkg --install "$deb" 2>/tmp/error
+grep '^error: knarr needs Python 3.15' /tmp/error
+[ -z "$(dpkg --audit; dpkg --verify knarr)" ]
+is_old /usr/lib/knarr
+
+: with a downloaded Python it is upgraded, and can go back
+mkdir -p /opt/knarr/cpython
+ln -s /opt/python /opt/knarr/cpython/cpython-3.15
+offline sh install.sh --no-snapshot "$deb"
+runs_on /usr/lib/knarr 3.15
+start
+has_data
+offline knarr down
+offline sh install.sh --no-snapshot "$old_deb"
+[ -z "$(dpkg --audit; dpkg --verify knarr)" ]
+is_old /usr/lib/knarr
+offline dpkg --install "$deb"
+sh install.sh --uninstall
+is_removed
+
+: without Python 3.15 or a dependency, the wheel of 0.5 stays as it is
+PIP_FIND_LINKS=/old/wheels sh /old/deploy/install.sh "$old_wheel"
+rejected "$wheel" 'Python 3.15 is needed'
+mv /tmp/python3.15 /usr/local/bin
+not env PIP_FIND_LINKS=/old/wheels sh install.sh --no-snapshot "$wheel" 2>/tmp/error
+grep '^error: pip could not install' /tmp/error
+is_old /opt/knarr/venv
+
+: with both it is upgraded, and can go back without its dependencies
+offline sh install.sh --no-snapshot "$wheel"
+runs_on /opt/knarr/venv 3.15
+[ "$(grep -c ^ExecStart= /usr/local/lib/systemd/system/knarr.service)" = 1 ]
+start
+has_data
+offline knarr down
+offline env -u PIP_FIND_LINKS sh install.sh --no-snapshot "$old_wheel"
+is_old /opt/knarr/venv
 sh install.sh --uninstall
 is_removed
 

@@ -1,14 +1,15 @@
 #!/bin/sh
 # Tests the packages that `sh deploy/package.sh` has built. Needs root and the package registries; not part of tests/run.sh.
 # usage: sh tests/manual.sh packages [pythons|install|arm64|source ...]      no argument: all of them
-#   pythons  the wheel on each Python, and with the lowest versions of its dependencies
-#   install  install.sh in a minimal Debian: install, upgrade, remove, install again
-#   arm64    the arm64 package under qemu-user
+#   pythons  the wheel with the newest and with the lowest versions of its dependencies
+#   install  install.sh in a minimal Debian: install, upgrade, remove, install again, upgrade from 0.5 and go back
+#   arm64    the arm64 package under qemu-user, with conda-forge's Python; needs micromamba
 #   source   pip install from the sdist, from git and from a directory; compiles three times
-# DIST=DIR: the packages (dist). PYTHONS: versions or paths, oldest first (3.11 3.12 3.13 3.14). SUITES: Debian's (bookworm trixie).
+# DIST=DIR: the packages (dist). SUITES: Debian's (bookworm trixie).
 set -eu
 cd "$(dirname "$0")/../../.."
 . deploy/lib.sh
+. tests/manual/packages/python.sh
 
 for stage in "$@"; do
     case $stage in
@@ -43,32 +44,42 @@ debian() {
     mv "$root.new" "$root"
 }
 
-# wheel_on PYTHON [OPTION ...]
-wheel_on() {
-    uv venv -q --no-project --clear --python "$1" "$scratch/venv"
-    shift
+# check_wheel [OPTION ...]
+check_wheel() {
+    uv venv -q --no-project --clear --python "$checkout/.cache/tools/bin/python" "$scratch/venv"
     uv pip install --python "$scratch/venv" --only-binary :all: "$@" "$dist"/knarr-*_"$(uname -m)".whl
     smoke
 }
 
 stage_pythons() {
-    : "${PYTHONS:=3.11 3.12 3.13 3.14}"
-    for python in $PYTHONS; do wheel_on "$python" -q; done
+    check_wheel -q
     say "the lowest versions that pyproject.toml allows"
-    wheel_on "${PYTHONS%% *}" --resolution lowest-direct -r pyproject.toml --all-extras
+    check_wheel --resolution lowest-direct -r pyproject.toml --all-extras
+}
+
+# old_packages DIRECTORY: the scripts of 0.5, and what they make of a stand-in for its wheel
+old_packages() {
+    mkdir "$1"
+    git archive e65d8f4e deploy LICENSE | tar -x -C "$1" || fail "this clone lacks the release 0.5" "run: git fetch --unshallow"
+    python tests/manual/packages/stand_in.py "$1"
+    python "$1/deploy/packaging/deb.py" "$1"/knarr-*.whl "$1"
 }
 
 stage_install() {
+    old_packages "$scratch/old"
     for suite in ${SUITES:-bookworm trixie}; do
         debian "$suite" "$suite"
         copy=$scratch/$suite
         cp -a "$root" "$copy"
         cp -r "$dist" "$copy/dist"
+        cp -r "$scratch/old" "$copy/old"
         cp -r tests/manual/packages "$copy/tests"
+        copy_python "$copy"
         cp /etc/hosts /etc/resolv.conf "$copy/etc"
-        # The wheel's dependencies, as for a host that cannot reach PyPI
+        # The wheels' dependencies, as for a host that cannot reach PyPI
+        pip download -q --only-binary :all: -d "$copy/wheels" "$dist"/knarr-*_"$(uname -m)".whl
         minor=$(chroot "$copy" apt-cache show python3 | sed -n 's/^Version: \(3\.[0-9]*\).*/\1/p')
-        pip download -q --only-binary :all: --python-version "$minor" -d "$copy/wheels" "$dist"/knarr-*_"$(uname -m)".whl
+        pip download -q --only-binary :all: --python-version "$minor" -d "$copy/old/wheels" pyyaml
         # All processes and mounts of the test end with these namespaces.
         unshare --pid --kill-child --root "$copy" --mount sh -c 'mount -t proc proc /proc && sh /tests/install.sh'
     done
@@ -76,9 +87,12 @@ stage_install() {
 
 stage_arm64() {
     install_packages qemu-aarch64-static=qemu-user-static
-    debian arm64 trixie --arch=arm64 --download-only --include=python3,libstdc++6
+    debian arm64 trixie --arch=arm64 --download-only --include=libstdc++6
     copy=$scratch/arm64
     for deb in "$root"/var/cache/apt/archives/*.deb "$dist"/knarr_*_arm64.deb; do dpkg-deb --extract "$deb" "$copy"; done
+    micromamba create -y -q -p "$copy$COPIED_PYTHON" --platform linux-aarch64 --override-channels -c conda-forge "python=$PYTHON_VERSION" ||
+        fail "cannot install Python $PYTHON_VERSION for arm64 from conda-forge" "install micromamba"
+    link_copied_python "$copy"
     cp tests/manual/packages/smoke.py "$copy"
     cp tests/manual/packages/emulate.sh "$scratch" # That namespace's root cannot enter another user's home.
     offline unshare --map-root-user --mount --pid --kill-child sh "$scratch/emulate.sh" "$copy" /usr/lib/knarr/bin/python /smoke.py

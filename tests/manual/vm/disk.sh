@@ -3,11 +3,13 @@
 # The disk's files stay in DIR/root, for bytecode.sh.
 # usage: sh tests/manual/vm/disk.sh DIR          MIRROR=URL: the Debian mirror, if not mmdebstrap's default
 set -eu
+. deploy/lib.sh
+. tests/manual/packages/python.sh
 out=$1
 root=$out/root
 system=linux-image-amd64,systemd-sysv,systemd-resolved,udev,dbus,libpam-systemd,apparmor,ufw,openssh-server,e2fsprogs,procps
 system=$system,nfs-common,nfs-kernel-server,wireguard-tools
-# The guest cannot download anything, so it comes with what knarr's package depends on.
+# The guest cannot download anything, so it comes with what knarr's package depends on. The tests use python3.
 runtimes=python3,containerd,runc,containernetworking-plugins,nftables,iptables,iproute2,kmod,tzdata,ca-certificates,docker.io,docker-cli
 runtimes=$runtimes,restic,rsync
 
@@ -19,6 +21,7 @@ mmdebstrap --quiet --variant=minbase --architectures=amd64 --include="$system,$r
         printf "virtio_pci\nvirtio_blk\next4\n" >"$1/etc/initramfs-tools/modules"' \
     trixie "$root" ${MIRROR:+"$MIRROR"}
 
+copy_python "$root"
 echo guest >"$root/etc/hostname"
 printf '127.0.0.1 localhost\n127.0.1.1 guest\n' >"$root/etc/hosts"
 echo '/dev/vda / ext4 defaults 0 1' >"$root/etc/fstab"
