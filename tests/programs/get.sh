@@ -182,7 +182,6 @@ copy_flannel_main() {
 # Traefik is built in a copy of its module, because its go.mod replaces other modules. One of them is missing from the
 # archive, and has only two empty types.
 copy_traefik() {
-    export GOTOOLCHAIN=go1.27.3
     "$go" mod download "$module@v$version"
     cp -R --no-preserve=mode "$("$go" env GOMODCACHE)/$module@v$version/." .
     mkdir -p pkg/config/dynamic/ext
@@ -231,7 +230,7 @@ from_go_module() {
     [ "$go_package" != . ] || cp "tests/programs/$name/main.go" "$directory/go/$name"
     cd "$directory/go/$name"
     export GOFLAGS='-mod=mod -buildvcs=false' CGO_ENABLED=0
-    printf 'module programs\n\ngo 1.24.0\n' >go.mod
+    printf 'module programs\n\ngo 1.27.0\n' >go.mod
     [ "$name" != allocator-cases ] || "$go" mod edit -module k8s.io/dynamic-resource-allocation/structured/cases # to import internal packages
     ldflags='-s -w'
     [ "$name" != victoria-logs ] || CGO_ENABLED=1 # as in its releases, which compress with the C library

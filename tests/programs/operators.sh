@@ -33,7 +33,7 @@ export GOFLAGS='-mod=mod -buildvcs=false' CGO_ENABLED=0
 [ -e go.mod ] || cat >go.mod <<END
 module operators
 
-go 1.26.8
+go 1.27.0
 
 require ($modules
 k8s.io/apiextensions-apiserver $libraries
