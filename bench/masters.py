@@ -75,7 +75,7 @@ class Group:
             time.sleep(0.05)
             try:
                 told = [host.status() for host in self.masters]
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 continue
             for host, found in zip(self.masters, told, strict=True):
                 others = [each for each in found["members"] if each["voter"] and each["heard"] and not each["lag"]]

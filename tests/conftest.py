@@ -64,7 +64,7 @@ def fork_server() -> Iterator[forked_commands.ForkServer]:
 
 @pytest.fixture(scope="module", autouse=True)
 def fork_commands(request: pytest.FixtureRequest) -> Iterator[None]:
-    if os.environ.get("FORK_COMMANDS") == "1" and forked_commands.IS_SUPPORTED and stages.may_fork(request.node.nodeid):
+    if os.environ.get("FORK_COMMANDS") == "1" and stages.may_fork(request.node.nodeid):
         forked_commands.server = request.getfixturevalue("fork_server")
     yield
     forked_commands.server = None

@@ -27,7 +27,7 @@ cd "$(dirname "$0")/.."
 use_coverage() {
     use_python
     pip install --disable-pip-version-check -q 'coverage>=7.17,<8'
-    [ "$(id -u)" != 0 ] || install_packages ip=iproute2 mount=mount node=nodejs systemd-analyze=systemd zstd=zstd
+    [ "$(id -u)" != 0 ] || install_packages ip=iproute2 mount=mount node=nodejs systemd-analyze=systemd
 }
 
 use_cluster() {

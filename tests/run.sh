@@ -73,14 +73,7 @@ install_system_packages() {
     fi
     ! is_selected rust || install_packages strace=strace kill=procps
     # Without root, the tests that need these are skipped.
-    ! is_selected python quick || [ "$(id -u)" != 0 ] || install_packages ip=iproute2 mount=mount node=nodejs systemd-analyze=systemd zstd=zstd
-}
-
-# Distributions build Python with profile-guided optimisation, unlike pyenv. The tests then need a fifth less CPU time.
-create_venv() {
-    [ ! -e .venv ] || return 0
-    PYTHON=$(PATH=/usr/bin && find_python /nonexistent && command -v "$PYTHON") || need_python "$PWD/.cache/python"
-    "$PYTHON" -m venv .venv
+    ! is_selected python quick || [ "$(id -u)" != 0 ] || install_packages ip=iproute2 mount=mount node=nodejs systemd-analyze=systemd
 }
 
 # Builds knarr, and meanwhile installs everything else.
@@ -99,7 +92,6 @@ prepare_all() {
     # The Go programs share packages, which are compiled only once if the builds take turns.
     in_advance sh -c ". tests/support/lib.sh; get_programs $programs; $etcd_command"
     ! is_selected quick lint python rust || in_advance "$go" mod download $GO_MODULES
-    ! is_selected quick lint python cluster long || create_venv
     install_system_packages &
     installer=$!
     if is_selected quick lint python cluster long; then

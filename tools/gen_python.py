@@ -124,7 +124,8 @@ def describe(name: str, definition: Definition) -> Iterator[str]:
         return
     found = members(module, node)
     fields = [each for each in found.values() if not isinstance(each.node, Function)]
-    lines = [f"class {node.name}({', '.join(map(ast.unparse, node.bases))})".removesuffix("()")]
+    parameters = f"[{', '.join(map(ast.unparse, node.type_params))}]" if node.type_params else ""
+    lines = [f"class {node.name}{parameters}({', '.join(map(ast.unparse, node.bases))})".removesuffix("()")]
     methods = {key: each for key, each in found.items() if each not in fields}
     special = [methods.pop(key) for key in list(methods) if key.startswith("__")]
     lines += [textwrap.indent(declaration(*each), "    ") for each in fields + special]

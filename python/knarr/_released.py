@@ -8,17 +8,13 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable
-from typing import Any, ParamSpec, TypeVar
-
-P = ParamSpec("P")
-R = TypeVar("R")
-T = TypeVar("T")
+from typing import Any
 
 #: Maps a function to its old implementation, and a class to the position and names of its reordered arguments.
 EARLIER: dict[object, Callable[..., Any] | tuple[int, tuple[str, ...]]] = {}
 
 
-def accepts_legacy_order(position: int, *names: str, when: Callable[[Any], bool]) -> Callable[[type[T]], type[T]]:
+def accepts_legacy_order[T](position: int, *names: str, when: Callable[[Any], bool]) -> Callable[[type[T]], type[T]]:
     """Let a class accept its old argument order, in which the positional arguments from `position` on were `names`.
     `when` detects the old order from the value at `position`."""
 
@@ -39,7 +35,7 @@ def accepts_legacy_order(position: int, *names: str, when: Callable[[Any], bool]
     return decorate
 
 
-def accepts_legacy_signature(earlier: Callable[..., R]) -> Callable[[Callable[P, R]], Callable[P, R]]:
+def accepts_legacy_signature[R, **P](earlier: Callable[..., R]) -> Callable[[Callable[P, R]], Callable[P, R]]:
     """Let a function accept its old signature: calls that match only `earlier` are forwarded to `earlier`."""
 
     def decorate(current: Callable[P, R]) -> Callable[P, R]:

@@ -75,7 +75,7 @@ def reached(answer: Answer, wanted: str) -> bool:
     path, _, text = wanted.partition(" = ")
     try:
         value = find(answer.json(), path)
-    except (KeyError, IndexError, TypeError):
+    except KeyError, IndexError, TypeError:
         return False
     return not text or value == text
 

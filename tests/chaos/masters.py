@@ -50,7 +50,7 @@ class Master(Server):
         """Its view of the group; empty if it does not respond."""
         try:
             code, found = self.request(self.connect(timeout=2), "GET", "/knarr/v1/members")
-        except (OSError, http.client.HTTPException, ValueError):
+        except OSError, http.client.HTTPException, ValueError:
             return {}
         return found if code == 200 else {}
 
@@ -59,7 +59,7 @@ class Master(Server):
             connection = self.connect(timeout=2)
             connection.request("GET", "/readyz")
             return connection.getresponse().status == 200
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return False
 
     def cut_off(self, others: list[str], hooks: tuple[str, ...]) -> None:

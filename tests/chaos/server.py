@@ -110,7 +110,7 @@ class Writer(threading.Thread):
             while not self.done.is_set():
                 try:
                     self.work(self.server.connect())
-                except (OSError, http.client.HTTPException, ValueError):
+                except OSError, http.client.HTTPException, ValueError:
                     # cut off during a response: the outcome of the pending request is unknown
                     self.unknown |= {each.name for each in self.objects}
                     time.sleep(0.02)
@@ -187,7 +187,7 @@ class Watcher(threading.Thread):
                         self.take(json.loads(line))
                     if self.done.is_set():
                         return
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 time.sleep(0.02)
             except AssertionError as error:
                 self.watched.errors.append(str(error))

@@ -16,8 +16,9 @@ import pkgutil
 import signal
 import socket
 import sys
-import threading
+import time
 import traceback
+from concurrent.futures import ThreadPoolExecutor
 
 from knarr.kits.system import relaunch
 
@@ -35,7 +36,6 @@ def import_packages() -> None:
         for module in pkgutil.walk_packages(package.__path__, f"knarr.{name}."):
             if not module.name.endswith("__main__"):
                 importlib.import_module(module.name)
-    assert relaunch.is_single_threaded(), "an import has started a thread"
 
 
 def leak_modules() -> None:
@@ -79,7 +79,8 @@ def enter_host(network: int, hostname: str) -> None:
         socket.sethostname(hostname)
 
 
-def serve(requests: socket.socket) -> None:
+def become_command(requests: socket.socket) -> None:
+    """Returns only in the children, each with the files, variables and arguments of its command."""
     text, (replies, network, *files) = fork_for_each_request(requests)
     fork_and_report(replies)
 
@@ -94,31 +95,32 @@ def serve(requests: socket.socket) -> None:
     sys.argv = request["words"]
     if not relaunch._set_command_line([sys.executable, *sys.argv]):  # knarr finds its processes by that.
         os.execv(sys.argv[0], sys.argv)
-    # This handles SystemExit and other exceptions as in a script, although it runs in a thread.
-    has_raised = ctypes.pythonapi.PyRun_SimpleString(b"import knarr.cli; knarr.cli.main()")
-    ctypes.pythonapi.Py_Exit(1 if has_raised else 0)
 
 
-def serve_or_exit(requests: socket.socket) -> None:
-    try:
-        serve(requests)
-    except Exception:  # noqa: BLE001 - a failed thread would leave the exit code 0
-        traceback.print_exc()
-        os._exit(os.EX_SOFTWARE)
+def wait_until_single_threaded() -> None:
+    """A thread that has been joined can take a moment to leave the kernel."""
+    deadline = time.monotonic() + 10
+    while not relaunch.is_single_threaded():
+        assert time.monotonic() < deadline, "an import has started a thread"
+        time.sleep(0.01)
 
 
 def main() -> None:
     atexit.register(leak_modules)  # The first handler runs last.
     gc.disable()
-    import_packages()
+    # Importing the core seeds Rust's RandomState for the importing thread, whose forks would all draw the same ids.
+    with ThreadPoolExecutor(1) as importer:
+        importer.submit(import_packages).result()
+    wait_until_single_threaded()
     gc.freeze()
     gc.enable()
     signal.signal(signal.SIGCHLD, signal.SIG_IGN)
-    # Importing the core seeded Rust's RandomState for this thread, so its forks would all draw the same ids.
-    # A new thread has no seed yet, and becomes the main thread of each fork.
-    thread = threading.Thread(target=serve_or_exit, args=[socket.socket(fileno=int(sys.argv[1]))])
-    thread.start()
-    thread.join()
+    try:
+        become_command(socket.socket(fileno=int(sys.argv[1])))
+    except Exception:  # noqa: BLE001 - the exit code must differ from that of a command which fails
+        traceback.print_exc()
+        os._exit(os.EX_SOFTWARE)
+    importlib.import_module("knarr.cli").main()
 
 
 if __name__ == "__main__":

@@ -18,7 +18,6 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import NamedTuple
 
-IS_SUPPORTED = sys.version_info < (3, 13)  # 3.13.0 crashes at the exit of a process that a thread has forked.
 KNARR = Path(sys.executable).with_name("knarr")
 SET_HOSTNAME = 'echo "$0" >/proc/sys/kernel/hostname && exec "$@"'
 # Neither the interpreter's start nor an import depends on these.

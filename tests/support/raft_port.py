@@ -34,7 +34,7 @@ def next_frame(connection: ssl.SSLSocket) -> int | None:
     try:
         with connection.makefile("rb") as reader:
             head = reader.read(5)
-    except (ssl.SSLError, ConnectionError):
+    except ssl.SSLError, ConnectionError:
         return None
     return head[4] if len(head) == 5 else None
 
@@ -46,7 +46,7 @@ def accepts(address: str, certificate: Path) -> bool:
         with connect(address, certificate, protocol) as connection:
             try:
                 connection.sendall(hello())
-            except (ssl.SSLError, ConnectionError):
+            except ssl.SSLError, ConnectionError:
                 continue
             if next_frame(connection) == REFUSAL:
                 return True

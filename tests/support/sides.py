@@ -104,7 +104,7 @@ class Side(ABC):
         try:
             with opener.open(request, timeout=5) as answer:
                 return bytes(answer.read())
-        except (urllib.error.URLError, OSError):
+        except urllib.error.URLError, OSError:
             return None
 
     def seconds_until(self, path: str) -> float:

@@ -100,7 +100,7 @@ class Target:
             connection.close()  # the server has closed it while it was idle; the request opens it again
         try:
             connection.request(method, path, body=data, headers=sent)
-        except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError):
+        except BrokenPipeError, ConnectionResetError, ssl.SSLEOFError:
             if not data:
                 raise
             # A server may reject a body before all of it is sent. Its response can still be read.

@@ -80,7 +80,7 @@ class Site:
                 connection.request("GET", path)
             with connection.getresponse() as response:
                 return response.read().decode() if response.status == 200 else ""
-        except (OSError, HTTPException):
+        except OSError, HTTPException:
             return ""
         finally:
             connection.close()

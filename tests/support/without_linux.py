@@ -14,11 +14,11 @@ import sys
 import types
 from typing import Any
 
-#: The names that are missing, by module. `os.waitid` is missing before Python 3.13.
+#: The names that are missing, by module.
 NAMES = {
     "fcntl": r"F_[GS]ETPIPE_SZ|F_\w*SEAL\w*|FICLONE\w*",
     "os": r"O_(PATH|TMPFILE|DIRECT|NOATIME)|P_PIDFD|CLONE_\w+|pipe2|fdatasync|(pidfd|eventfd|memfd|timerfd)\w*|\w+xattr"
-    r"|posix_fa\w+|sched_[gs]et(affinity|scheduler|param)|[gs]etres[ug]id|setns|unshare|splice|copy_file_range|waitid"
+    r"|posix_fa\w+|sched_[gs]et(affinity|scheduler|param)|[gs]etres[ug]id|setns|unshare|splice|copy_file_range"
     r"|getrandom",
     "resource": r"prlimit|RUSAGE_THREAD",
     "select": r"epoll|EPOLL\w+|POLLRDHUP",

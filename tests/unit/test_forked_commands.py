@@ -10,11 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.forked_commands import IS_SUPPORTED, KNARR, ForkServer, split_prefix
+from tests.support.forked_commands import KNARR, ForkServer, split_prefix
 from tests.support.hosts import HostCluster
 from tests.support.polling import DEADLINE_SECONDS
-
-pytestmark = pytest.mark.skipif(not IS_SUPPORTED, reason="commands are not forked on this Python")
 
 MANIFEST = '{"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "a"}}'
 LABEL = [str(KNARR), "label", "--local", "a=b", "-o", "yaml", "-f"]

@@ -38,7 +38,7 @@ def decode(text: str) -> Object:
     """The fields of a claim's metadata. A node writes the text, so nothing else is taken from it."""
     try:
         return _restorable({"metadata": json.loads(base64.urlsafe_b64decode(text))}, _ANNOTATION_PREFIXES)
-    except (ValueError, TypeError, AttributeError):
+    except ValueError, TypeError, AttributeError:
         return {}
 
 

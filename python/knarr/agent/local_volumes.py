@@ -179,9 +179,9 @@ class LocalVolumes:
         """Read a volume's record, or None. A damaged file gives an empty record, since the volume did exist."""
         try:
             return Record.parse(json.loads(self._record_file(name).read_bytes()))
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return None
-        except (OSError, ValueError, AttributeError):
+        except OSError, ValueError, AttributeError:
             return Record()
 
     def unrecorded(self) -> list[Path]:
@@ -487,5 +487,5 @@ def _ensure_disk_id(directory: Path) -> str:
 def _read_text_or_empty(file: Path) -> str:
     try:
         return file.read_text(errors="replace")
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return ""

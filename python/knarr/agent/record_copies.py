@@ -32,7 +32,7 @@ def read(volume: Path) -> dict[str, str]:
     """The copy of a volume's record; empty if there is no readable copy."""
     try:
         return dict(json.loads(_file(volume).read_bytes()))
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return {}
 
 

@@ -157,7 +157,7 @@ def _read_entry(path: Path) -> BinEntry | None:
         return None
     try:
         record = dict(json.loads(_record_file(path.parent, entry_id).read_bytes()))
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         record = {}
     claim = record.get("claim") or (f"{namespace}/{name}" if name else "")
     return BinEntry(path, entry_id, str(claim), when, reason, record)

@@ -89,7 +89,7 @@ def update_secret(local: Local, name: str, change: Callable[[Data], Data]) -> Da
         data = change(_decode_data(found))
         try:
             (local.update if found else local.create)((found or _empty_secret(name)) | {"data": {}, "stringData": data})
-        except (AlreadyExists, Conflict):
+        except AlreadyExists, Conflict:
             continue
         return data
     raise Conflict(f"the Secret {NAMESPACE}/{name} keeps changing", {"retryAfterSeconds": 1})

@@ -30,7 +30,7 @@ def pin_loaded_image(local: Local, name: str, *, looks_only: bool) -> PinnedImag
         listed = local.request("get", "", "v1", "configmaps", NAMESPACE, LIST).get("data") or {}
         entry = json.loads(listed[short_id(full_name(name))])
         pinned = pinned_name(entry["name"], entry["digest"])
-    except (NotFound, KeyError, ValueError):
+    except NotFound, KeyError, ValueError:
         return None
     key = short_id(pinned)
     text = json.dumps(entry | {"name": pinned})

@@ -86,5 +86,5 @@ def _parse_record(text: str) -> MasterQuota | None:
     try:
         record = json.loads(text)
         return MasterQuota(int(record["bytes"]), str(record["master"]), bool(record["is_set"]))
-    except (ValueError, TypeError, KeyError):
+    except ValueError, TypeError, KeyError:
         return None

@@ -8,7 +8,7 @@ import threading
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import astuple
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from knarr import _core
 from knarr.admission import configured_plugins
@@ -51,10 +51,7 @@ _NO_DRY_RUN = ("/knarr/", "/debug/flags/")
 ISSUER = "https://kubernetes.default.svc.cluster.local"
 
 
-T = TypeVar("T")
-
-
-class _ContextAttribute(Generic[T]):
+class _ContextAttribute[T]:
     """A public attribute of the server that is stored in its `RouteContext`, so that routes see assignments to it."""
 
     def __set_name__(self, owner: type, name: str) -> None:

@@ -121,7 +121,7 @@ def parse_sample(text: str, at: float) -> Sample:
         try:
             container = (named["namespace"], named["pod"], named["container"]) if of == "container" else _NODE
             value = float(number)
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             continue
         if 0 <= value < _VALUE_MAX:
             (sample.cpu if what.startswith("cpu") else sample.memory)[container] = value

@@ -7,7 +7,7 @@ Decorate a command or its group with `session_flags` and call `open_session`, or
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -18,7 +18,6 @@ if TYPE_CHECKING:
     from knarr.client.kubeconfig import Connection
     from knarr.kubectl.session import Session
 
-Decorated = TypeVar("Decorated", bound=Callable[..., Any])
 
 _KEY: Final = "knarr.global_flags"  # the key of the given flags in click's context
 #: These flags take effect only in requests that are sent through a Session.
@@ -39,15 +38,15 @@ class SessionOption(ConnectionOption):
         return flag != "namespace"
 
 
-def connection_flags(function: Decorated) -> Decorated:
+def connection_flags[Decorated: Callable[..., Any]](function: Decorated) -> Decorated:
     return _with_options(function, ConnectionOption)
 
 
-def session_flags(function: Decorated) -> Decorated:
+def session_flags[Decorated: Callable[..., Any]](function: Decorated) -> Decorated:
     return _with_options(function, SessionOption)
 
 
-def _with_options(function: Decorated, kind: type[ConnectionOption]) -> Decorated:
+def _with_options[Decorated: Callable[..., Any]](function: Decorated, kind: type[ConnectionOption]) -> Decorated:
     """Add the connection flags to a command.
 
     Only the two most common flags are options of click, so that the help stays short.

@@ -52,7 +52,7 @@ def option_for_setting(setting: Setting) -> Function:
         return given if setting.key == "tls-san" and "" in given else items
 
     def number_or_auto(context: click.Context, option: click.Parameter, given: str | None) -> object:
-        return given if given in (None, AUTO) else click.INT.convert(given, option, context)
+        return given if given in (None, AUTO) else click.INT(given, option, context)
 
     flag = f"--{setting.key}"
     if setting.accepts_auto:

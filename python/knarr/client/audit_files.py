@@ -184,7 +184,7 @@ def _inline_pem(file: KubeFile, section: dict[str, Any], at: FieldSteps, label: 
     at = at if name else (*at[:-1], f"{field}-data")
     try:
         pem = _read_referenced_file(file, name, at) if name else base64.b64decode("".join(data.split()), validate=True)
-    except (binascii.Error, UnicodeError):
+    except binascii.Error, UnicodeError:
         raise file.error(at, "is not base64") from None
     if label + b"-----" not in pem:
         raise file.error(at, f"contains no {label.decode().lower()} in PEM format")

@@ -141,7 +141,7 @@ class Recorder:
     async def _send(self, due: dict[tuple[str, ...], _PendingEvent]) -> dict[tuple[str, ...], _PendingEvent]:
         """Send events. Returns those whose Event object no longer exists."""
         sent = [self._sent.get(key) for key in due]
-        outcomes = await self._client.execute(list(map(self._build_request, due.values(), sent)))
+        outcomes = await self._client.execute(list(map(self._build_request, due.values(), sent, strict=True)))
         expired: dict[tuple[str, ...], _PendingEvent] = {}
         for (key, each), known, outcome in zip(due.items(), sent, outcomes, strict=True):
             if isinstance(outcome, Written):

@@ -62,7 +62,7 @@ class LogLine:
                 owners=tuple(record.get("owners", ())),
                 **{name: value for name, value in record.items() if name in _COPIED},
             )
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             raise ApiError(0, "", f"the log search returned an invalid record: {encoded[:100]!r}") from None
 
 
@@ -119,7 +119,7 @@ def pod_or_workload(resource: Resource, name: str) -> tuple[str, str]:
 
 async def search(
     http: HttpClient, query: LogQuery, on_open: Callable[[], object] = lambda: None
-) -> AsyncGenerator[list[bytes] | LogNotice, None]:
+) -> AsyncGenerator[list[bytes] | LogNotice]:
     """Yields lists of encoded lines, and notices. Raises InputError, ApiError, and PartialResult at the end."""
     try:
         path = f"{SEARCH_PATH}?{urlencode(query.params(), quote_via=quote)}"

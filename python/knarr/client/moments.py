@@ -26,7 +26,7 @@ def parse_moment(name: str, moment: Moment, now: datetime | None = None) -> date
     """The point in time, with a zone. A text without one is local. Raises InputError, which mentions `name`."""
     try:
         return max(_point_in_time(moment, now or clock.now()), _EPOCH).astimezone(UTC)
-    except (ValueError, TypeError, OverflowError):
+    except ValueError, TypeError, OverflowError:
         raise InputError(f"{name} must be {_EXPECTED}, not {moment!r}{_advice(moment)}") from None
 
 

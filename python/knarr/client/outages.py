@@ -7,12 +7,10 @@ import math
 import time
 from collections.abc import Awaitable, Callable
 from http import HTTPStatus
-from typing import Final, TypeVar
+from typing import Final
 
 from knarr.client.errors import ApiError, ConnectionFailed
 from knarr.client.wire import Wire
-
-T = TypeVar("T")
 
 OUTAGE_SECONDS_MAX: Final = 30.0
 RETRY_SECONDS: Final = 0.5
@@ -55,7 +53,7 @@ class Outage:
         await self._wire.sleep(min(max(RETRY_SECONDS, error.retry_after or 0), OUTAGE_SECONDS_MAX, left))
 
 
-async def retry_read(wire: Wire, read: Callable[[], Awaitable[T]], deadline: float = math.inf) -> T:
+async def retry_read[T](wire: Wire, read: Callable[[], Awaitable[T]], deadline: float = math.inf) -> T:
     """Repeat a read during an outage. Raises ApiError."""
     outage = Outage(wire, deadline)
     while True:

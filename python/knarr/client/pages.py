@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from http import HTTPStatus
-from typing import TYPE_CHECKING, Final, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from knarr.client.errors import ApiError
 from knarr.codec import json_loads
@@ -21,7 +21,6 @@ if TYPE_CHECKING:
     from knarr.client.http import HttpClient
     from knarr.client.protocol import Client, Params, Resource
 
-T = TypeVar("T")
 Query = dict[str, str]
 
 PAGE_SIZE: Final = 500
@@ -47,7 +46,7 @@ def _next_query(query: Query, token: str) -> Query | None:
     return {name: value for name, value in query.items() if name not in _FIRST_PAGE_ONLY} | {"continue": token}
 
 
-def follow_tokens(read: Callable[[Query], tuple[T, str]], params: Params | None = None) -> Iterator[T]:
+def follow_tokens[T](read: Callable[[Query], tuple[T, str]], params: Params | None = None) -> Iterator[T]:
     """Yield what `read` makes of each page. `read` returns its result and the page's continue token."""
     query: Query | None = _first_query(params)
     while query is not None:
@@ -56,7 +55,7 @@ def follow_tokens(read: Callable[[Query], tuple[T, str]], params: Params | None 
         query = _next_query(query, token)
 
 
-async def follow_tokens_async(
+async def follow_tokens_async[T](
     read: Callable[[Query], Awaitable[tuple[T, str]]], params: Params | None = None
 ) -> AsyncIterator[T]:
     """Like `follow_tokens`, for a coroutine function."""

@@ -22,7 +22,7 @@ async def watch_changes(
     labels: str = "",
     fields: str = "",
     deadline: float = math.inf,
-) -> AsyncGenerator[WatchEvent, None]:
+) -> AsyncGenerator[WatchEvent]:
     """Every change after a revision ("": the existing objects first), until the deadline on the monotonic clock. A
     watch is resumed after an outage. Raises ApiError; Expired if the server no longer has the changes."""
     outage = Outage(http.wire, deadline)
@@ -55,7 +55,7 @@ async def watch_changes(
 
 async def watch_object(
     http: HttpClient, resource: Resource, namespace: str, name: str, seconds: float = math.inf
-) -> AsyncGenerator[Object | None, None]:
+) -> AsyncGenerator[Object | None]:
     """Yield an object as it is now, and after each change; None while it does not exist. Raises ApiError."""
     deadline, fields = time.monotonic() + seconds, f"metadata.name={name}"
     current: Object | None

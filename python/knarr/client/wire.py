@@ -10,9 +10,7 @@ from __future__ import annotations
 
 import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
-from typing import Any, Protocol, TypeVar
-
-T = TypeVar("T")
+from typing import Any, Protocol
 
 
 class Wire(Protocol):
@@ -32,7 +30,7 @@ class Blocking:
         time.sleep(seconds)  # noqa: ASYNC251 - there is no loop
 
 
-def finish(work: Coroutine[Any, Any, T]) -> T:
+def finish[T](work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine with a Blocking wire to its end."""
     try:
         work.send(None)
@@ -43,7 +41,7 @@ def finish(work: Coroutine[Any, Any, T]) -> T:
     raise RuntimeError("the coroutine needs an event loop, but none is running")
 
 
-def iterate_blocking(items: AsyncIterator[T]) -> Iterator[T]:
+def iterate_blocking[T](items: AsyncIterator[T]) -> Iterator[T]:
     """Iterate without an event loop over an asynchronous iterator that uses a Blocking wire."""
     try:
         while True:

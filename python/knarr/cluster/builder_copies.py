@@ -82,7 +82,7 @@ def _read(config: Config) -> list[_Copy]:
     try:
         recorded = json.loads(config.paths.built_images.read_bytes())
         return [_Copy(tuple(builder), name, image_id) for builder, name, image_id in recorded]
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return []
 
 

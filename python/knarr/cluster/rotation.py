@@ -259,7 +259,7 @@ class RotationDriver:
                 return ""
             try:
                 _write_secret(self.config, published, {FIELD: keyring.sign_state(self.config.paths.pki, state)})
-            except (AlreadyExists, Conflict):
+            except AlreadyExists, Conflict:
                 return "somebody else is writing it"
             return ""
 

@@ -31,7 +31,7 @@ class StoreFiles:
         """List the store's files. An unreadable directory raises OSError, because it does not prove a loss."""
         try:
             names = os.listdir(config.paths.store)
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             names = []
         return cls._from_names(tuple(names))
 

@@ -39,7 +39,7 @@ def _kubeconfig_warning(config: Config, variable: str, home: str) -> str:
         return ""
     try:
         selected = load_kubeconfig(None if variable else Path(name))
-    except (ConfigError, OSError):
+    except ConfigError, OSError:
         return f"warning: {name} selects no usable cluster, so commands that read it do not reach this one"
     # Compare the CAs: a cluster has many addresses, and an earlier one may have had the same address.
     ours, theirs = (config.paths.pki / "ca.crt").read_bytes().strip(), selected.ca.strip()

@@ -73,5 +73,5 @@ def _last_part(image: str) -> str:
 def _read(config: Config) -> list[_Record]:
     try:
         return [_Record(*each) for each in json.loads(config.paths.compose_builds.read_bytes())]
-    except (OSError, ValueError, TypeError):
+    except OSError, ValueError, TypeError:
         return []

@@ -66,5 +66,5 @@ def _data_roots() -> list[str]:
 def _configured_root(config_file: Path) -> list[str]:
     try:
         return [str(json.loads(config_file.read_bytes())["data-root"])]
-    except (OSError, ValueError, LookupError, TypeError):
+    except OSError, ValueError, LookupError, TypeError:
         return []

@@ -47,5 +47,5 @@ def recorded_image(workload: Object | None) -> KnownImage | None:
         fields = json.loads(annotations_of(workload)[RECORD])
         config = ImageConfig.parse(fields["config"]) if "config" in fields else None
         return KnownImage(fields["name"], fields["reference"], config, fields.get("id", ""))
-    except (AttributeError, KeyError, TypeError, ValueError):
+    except AttributeError, KeyError, TypeError, ValueError:
         return None

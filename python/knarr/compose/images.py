@@ -74,7 +74,7 @@ def foresee_images(components: Sequence[Component], connection: Connection, data
     """
     try:
         config = building_host(components, connection, data_dir)
-    except (Refusal, OSError):
+    except Refusal, OSError:
         config = None
 
     def image_of(title: str, build: Build, name: str) -> str:

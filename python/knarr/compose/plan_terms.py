@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import TypeVar
 
 from knarr.compose.changed_keys import changed_keys
 from knarr.compose.removal import CLAIM
@@ -13,9 +12,6 @@ from knarr.compose.stored import DATA, WORKLOADS, service_of
 from knarr.diagnosis.data_table import runs_pods
 from knarr.kits.objects import Object, name_of
 from knarr.planning.report import Harm, ObjectChange, PlanReport, Unknown, WorkloadChange
-
-_Record = TypeVar("_Record", ObjectChange, WorkloadChange, Harm, Unknown)
-_Finding = TypeVar("_Finding", Harm, Unknown)
 
 
 @dataclass(slots=True)
@@ -72,7 +68,7 @@ class ProjectChange:
         """
         owners = {(each["kind"], name_of(each)): service_of(each) for each in (*self.before, *self.after)}
 
-        def renamed(record: _Record) -> _Record:
+        def renamed[Record: (ObjectChange, WorkloadChange, Harm, Unknown)](record: Record) -> Record:
             if record.namespace == self.namespace and record.kind == CLAIM:
                 return replace(record, kind="volume", namespace="")
             if record.namespace == self.namespace and (service := owners.get((record.kind, record.name))):
@@ -83,7 +79,7 @@ class ProjectChange:
             service = owners.get((mention[1], mention[2]))
             return f"service {self.titles.get(service, service)}" if service else mention[0]
 
-        def reworded(finding: _Finding) -> _Finding:
+        def reworded[Finding: (Harm, Unknown)](finding: Finding) -> Finding:
             mentions = rf"\b(Deployment|Job) (?:{re.escape(self.namespace)}/)?([-a-z0-9]++)(?!/)"
             message = re.sub(mentions, as_service, finding.message)
             is_own = finding.kind == "Service" and finding.namespace == self.namespace

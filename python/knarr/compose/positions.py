@@ -29,7 +29,7 @@ def _lines(file: Path, path: Sequence[str]) -> Iterator[int]:
     """The line of each key of the path, as far as the file has them."""
     try:
         node = yaml_nodes(file.read_bytes())[0]
-    except (OSError, YamlError, IndexError):
+    except OSError, YamlError, IndexError:
         return
     for name in path:
         entry = next((each for each in node.entries if each[0].text == name), None)

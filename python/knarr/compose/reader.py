@@ -184,7 +184,7 @@ def find_program() -> Program:
     for command in PROGRAMS:
         try:
             result = subprocess.run([*command, "version", "--short"], capture_output=True, text=True, check=True)
-        except (OSError, subprocess.CalledProcessError):
+        except OSError, subprocess.CalledProcessError:
             continue
         number = re.match(r"v?([0-9]+)\.", result.stdout)
         major_version = int(number[1]) if number else _CREATES_BY_DEFAULT_SINCE  # A build from source says `dev`.

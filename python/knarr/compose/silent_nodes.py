@@ -23,7 +23,7 @@ def cut_off_pods(stored: Stored, pods: Sequence[Object]) -> list[Object]:
 def _is_silent(stored: Stored, node: str) -> bool:
     try:
         return bool(condition(finish(stored.client.get(NODES, node)), "Ready", "Unknown"))
-    except (Forbidden, NotFound):
+    except Forbidden, NotFound:
         return False
 
 

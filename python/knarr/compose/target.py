@@ -43,7 +43,7 @@ def examine(client: HttpClient, project: Project, data_dir: str | None) -> Targe
 def _has_ipv6(client: HttpClient) -> bool | None:
     try:
         ranges = finish(client.list(resources.SERVICE_CIDRS))["items"]
-    except (Forbidden, NotFound):  # The API server then refuses a Service that needs IPv6.
+    except Forbidden, NotFound:  # The API server then refuses a Service that needs IPv6.
         return None
     return any(":" in cidr for each in ranges for cidr in each["spec"]["cidrs"])
 
@@ -52,7 +52,7 @@ def _this_node(client: HttpClient, data_dir: str | None) -> str:
     try:
         boot_id = BOOT_ID.read_text().strip()
         nodes = finish(client.list(resources.NODES))["items"]
-    except (OSError, Forbidden):
+    except OSError, Forbidden:
         return ""
     here = [each for each in nodes if ((each.get("status") or {}).get("nodeInfo") or {}).get("bootID") == boot_id]
     if len(here) > 1:  # Several nodes share this kernel.

@@ -16,11 +16,10 @@ import os
 import platform
 import posixpath
 import shutil
-import subprocess
 import tempfile
 import zlib
 from collections.abc import Iterable, Iterator, Mapping
-from contextlib import contextmanager
+from compression import zstd
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any, NamedTuple
@@ -252,17 +251,10 @@ class Archive:
         return ArchiveError(message, f"build or pull it with --platform linux/{own}")
 
 
-@contextmanager
-def _open_zstd(file: IO[bytes]) -> Iterator[IO[bytes] | None]:
-    """Decompress with the program zstd. Python has no module for zstd before 3.14."""
-    if shutil.which("zstd") is None:
-        raise ArchiveError(f"{file.name} is compressed with zstd, which is not installed", "apt-get install zstd")
-    command = ["zstd", "--decompress", "--stdout", "--quiet", "--long=31"]
-    with subprocess.Popen(command, stdin=file, stdout=subprocess.PIPE, stderr=subprocess.PIPE) as process:
-        yield process.stdout
-        errors = process.communicate()[1].decode(errors="replace").strip()
-    if process.returncode:
-        raise OSError(errors or f"zstd ended with {process.returncode}")
+def _open_zstd(file: IO[bytes]) -> zstd.ZstdFile:
+    """Also reads the output of `zstd --long`, whose window is larger than the default limit."""
+    window = zstd.DecompressionParameter.window_log_max
+    return zstd.ZstdFile(file, options={window: window.bounds()[1]})
 
 
 _DECOMPRESSORS: dict[bytes, Any] = {GZIP: gzip.open, b"BZh": bz2.open, b"\xfd7zXZ": lzma.open, ZSTD: _open_zstd}
@@ -297,12 +289,9 @@ def _decompress(file: IO[bytes], opened: Any) -> IO[bytes]:
     try:
         with file, opened(file) as stream:
             shutil.copyfileobj(stream, unpacked, 1 << 20)
-    except ArchiveError:
+    except (OSError, EOFError, zlib.error, lzma.LZMAError, zstd.ZstdError) as error:
         unpacked.close()
-        raise
-    except (OSError, EOFError, zlib.error, lzma.LZMAError) as error:
-        unpacked.close()
-        if isinstance(error, OSError) and error.errno:  # gzip, bz2 and zstd report bad data without an errno.
+        if isinstance(error, OSError) and error.errno:  # gzip and bz2 report bad data without an errno.
             raise
         raise ArchiveError(f"{file.name} is damaged: {error}", "create it again") from None
     unpacked.seek(0)  # also flushes the write buffer

@@ -6,29 +6,28 @@ Source: kubernetes `pkg/controller/controller_ref_manager.go`.
 from __future__ import annotations
 
 from collections.abc import Iterable
-from typing import TypeVar
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Resource
 from knarr.controllers.runtime.declare import Identity, ObjectRow, Outdated, Question, Views
 from knarr.controllers.runtime.wakes import SelectedBy
 
-R = TypeVar("R", bound=ObjectRow)
 
-
-def in_same_namespace(owner: ObjectRow, rows: Iterable[R]) -> list[R]:
+def in_same_namespace[R: ObjectRow](owner: ObjectRow, rows: Iterable[R]) -> list[R]:
     """The rows in the owner's namespace. Objects elsewhere may refer to the owner, but it does not own them."""
     return [row for row in rows if row.namespace == owner.namespace]
 
 
-def controlled_rows(views: Views, row: type[R], namespace: str, uid: str) -> list[R]:
+def controlled_rows[R: ObjectRow](views: Views, row: type[R], namespace: str, uid: str) -> list[R]:
     """The rows in a namespace that an owner controls. Rows in other namespaces are never decoded, because their
     free-form JSON could make that fail. The controller must also watch the kind as `Identity`."""
     names = (each.name for each in views[Identity].controlled_by(uid) if each.namespace == namespace)
     return [found for name in names if (found := views[row].get(namespace, name)) is not None]
 
 
-def confirm_adoptable(views: Views, resource: Resource, owner: ObjectRow, orphans: Iterable[R]) -> list[R]:
+def confirm_adoptable[R: ObjectRow](
+    views: Views, resource: Resource, owner: ObjectRow, orphans: Iterable[R]
+) -> list[R]:
     """Return the orphans once the server confirms that the owner exists and is not being deleted.
 
     The view may be stale, and the garbage collector would delete what a deleted owner adopts. Raises Outdated if the

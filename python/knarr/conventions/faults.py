@@ -10,13 +10,12 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import Any, Final, Literal, NamedTuple, TypeVar
+from typing import Any, Final, Literal, NamedTuple
 
 from knarr.kits.objects import Object, name_of, namespace_of
 from knarr.kits.text.timestamps import format_micro_time
 from knarr.kits.text.wording import format_count, printable
 
-T = TypeVar("T")
 Severity = Literal["error", "unknown", "progressing", "warning"]
 SEVERITIES: Final[tuple[Severity, ...]] = ("error", "unknown", "progressing", "warning")  # the worst first
 VERDICT_PATH: Final = "/knarr/v1/verdict"
@@ -169,7 +168,7 @@ def is_lasting(finding: Finding) -> bool:
     return finding.severity in ("error", "unknown")
 
 
-def by_turns(items: Iterable[T], namespace: Callable[[T], str]) -> list[T]:
+def by_turns[T](items: Iterable[T], namespace: Callable[[T], str]) -> list[T]:
     """The first item of each namespace, then the second of each, and so on. If the list is cut, one tenant's many
     faults then push out nobody else's."""
     groups: dict[str, list[T]] = {}

@@ -49,5 +49,5 @@ class SpaceResponse(NamedTuple):
         try:
             fields = json.loads(node["metadata"]["annotations"][RESPONSE_ANNOTATION])
             return cls(int(fields["revision"]), int(fields["size"]))
-        except (ValueError, LookupError, TypeError):
+        except ValueError, LookupError, TypeError:
             return cls()

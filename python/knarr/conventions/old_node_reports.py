@@ -31,7 +31,7 @@ def pod_traffic(node: Object) -> tuple[str, str] | None:
     """The message and the hint."""
     try:
         text = str(json.loads(annotations_of(node)["knarr.dev/conflicts"])[POD_TRAFFIC])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return None
     message, _, hint = text.partition(" (hint: ")
     return message, hint.removesuffix(")")

@@ -17,7 +17,7 @@ import json
 import re
 from collections.abc import Iterable, Mapping
 from enum import StrEnum
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 from urllib.parse import urljoin, urlsplit
 
 from knarr.kits.objects import Object, condition
@@ -105,9 +105,6 @@ class Hold(NamedTuple):
         return json.dumps({name: value for name, value in _given_fields(self).items() if name != "reason"})
 
 
-_Record = TypeVar("_Record", Check, Hold)
-
-
 def is_bad_status(status: int, status_max: int) -> bool:
     """Whether an HTTP status fails the gate.
 
@@ -187,7 +184,7 @@ def _given_fields(record: Check | Hold) -> dict[str, Any]:
     return {name: value for name, value in record._asdict().items() if value != record._field_defaults.get(name)}
 
 
-def _parse_record(kind: type[_Record], entry: object, **known: Any) -> _Record | None:
+def _parse_record[Record: (Check, Hold)](kind: type[Record], entry: object, **known: Any) -> Record | None:
     """Parse one record. Unknown keys are ignored, because a later release may add some."""
     if not isinstance(entry, dict):
         return None
@@ -200,7 +197,7 @@ def _parse_record(kind: type[_Record], entry: object, **known: Any) -> _Record |
 def _parse_json(text: str | None) -> object:
     try:
         return json.loads(text) if text and len(text) <= _TEXT_MAX else None
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

@@ -23,5 +23,5 @@ def settings_of(node: Object) -> dict[str, str]:
     """The values by setting. The agent replaces a damaged annotation at its next start."""
     try:
         return {name: str(value) for name, value in json.loads(annotations_of(node)[ANNOTATION]).items()}
-    except (KeyError, ValueError, AttributeError, RecursionError):
+    except KeyError, ValueError, AttributeError, RecursionError:
         return {}

@@ -62,7 +62,7 @@ class BackupResult:
         try:
             saved = json.loads(annotations_of(volume)[RESULT_ANNOTATION])
             return cls(**{each.name: str(saved.get(each.name, "")) for each in fields(cls)})
-        except (KeyError, ValueError, AttributeError):
+        except KeyError, ValueError, AttributeError:
             return cls()
 
     def text(self) -> str:

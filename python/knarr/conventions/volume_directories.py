@@ -58,6 +58,6 @@ def _time(value: object) -> float:
 def _json_object(item: Object, annotation: str) -> dict[str, Any]:
     try:
         parsed = json.loads(annotations_of(item).get(annotation) or "{}")
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return parsed if isinstance(parsed, dict) else {}

@@ -70,7 +70,7 @@ def _summarize(config_map: Object) -> TaskSummary | None:
             hint=str(state.get("hint", "")),
             ended=min(max(0.0, float(state.get("ended", 0))), 1 << 36),
         )
-    except (KeyError, ValueError, TypeError, AttributeError):
+    except KeyError, ValueError, TypeError, AttributeError:
         return None
 
 

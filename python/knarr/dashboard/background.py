@@ -13,12 +13,10 @@ from collections.abc import Awaitable, Callable, Coroutine, Generator
 from concurrent.futures import Future
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from knarr.client.http import HttpClient
 from knarr.client.wire import Wire
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,7 +40,7 @@ class _SuspendingWire:
         await _Request(partial(self._wire.sleep, seconds))
 
 
-async def compute_in_threads(http: HttpClient, work: Callable[[HttpClient], Coroutine[Any, Any, T]]) -> T:
+async def compute_in_threads[T](http: HttpClient, work: Callable[[HttpClient], Coroutine[Any, Any, T]]) -> T:
     """Run `work` with a copy of the client. `work` must not wait for anything but that client."""
     client = copy.copy(http)
     client.wire = _SuspendingWire(http.wire)

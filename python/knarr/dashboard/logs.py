@@ -15,7 +15,7 @@ from knarr.logs.query import LogQuery
 TAIL_LINES: Final = 1000
 LINE_BYTES_MAX: Final = 4096
 
-Batches = AsyncGenerator[list[Object], None]
+Batches = AsyncGenerator[list[Object]]
 
 
 def _decode_message(data: bytes) -> str:

@@ -95,7 +95,7 @@ async def list_masters(http: HttpClient) -> list[Object]:
     """List knarr's masters. On other servers, or without permission, list the API servers' addresses instead."""
     try:
         group = await http.call("GET", "/knarr/v1/members")
-    except (NotFound, Forbidden):
+    except NotFound, Forbidden:
         endpoints = (await http.get(ENDPOINT_SLICES, "kubernetes", "default")).get("endpoints") or []
         return [{"name": each["addresses"][0], "role": "API server"} for each in endpoints]
     return [

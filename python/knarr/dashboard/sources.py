@@ -9,7 +9,7 @@ import time
 from collections.abc import Awaitable, Callable, Hashable
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, Final, Generic, Protocol, TypeVar, cast
+from typing import Any, Final, Protocol, cast
 
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Object
@@ -17,7 +17,6 @@ from knarr.kits.tasks import TaskSet, describe_error
 
 _log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 
 SOURCES_MAX: Final = 24
 _COST_FACTOR: Final = 10  # repeated work takes at most about a tenth of the time
@@ -31,9 +30,6 @@ class Source(Protocol):
     ready: asyncio.Event  # set when there is something to show, which may be an error
 
     async def run(self) -> None: ...
-
-
-S = TypeVar("S", bound=Source)
 
 
 def error_json(error: ApiError | None) -> Object | None:
@@ -67,7 +63,7 @@ class SourceCache:
         self._running: dict[Hashable, _ActiveSource] = {}
         self._tasks = TaskSet("dashboard")
 
-    async def get(self, key: Hashable, create: Callable[[], S], idle_seconds: float = 60.0) -> S:
+    async def get[S: Source](self, key: Hashable, create: Callable[[], S], idle_seconds: float = 60.0) -> S:
         """Like `start`, but wait briefly for the first data."""
         source = self.start(key, create, idle_seconds)
         with suppress(TimeoutError):
@@ -75,7 +71,7 @@ class SourceCache:
                 await source.ready.wait()
         return source
 
-    def start(self, key: Hashable, create: Callable[[], S], idle_seconds: float = 60.0) -> S:
+    def start[S: Source](self, key: Hashable, create: Callable[[], S], idle_seconds: float = 60.0) -> S:
         expiry = asyncio.get_running_loop().call_later(idle_seconds, self._stop, key)
         if (running := self._running.pop(key, None)) is None:
             source = create()
@@ -99,7 +95,7 @@ class SourceCache:
         await self._tasks.close()
 
 
-class PollingSource(Generic[T]):
+class PollingSource[T]:
     """The latest result of a request that is repeated every `seconds`, or less often if it is slow. cheap: the request
     costs the server little, so slow responses do not lengthen the interval."""
 
@@ -127,7 +123,7 @@ class PollingSource(Generic[T]):
         return {"value": self.value, "error": error_json(self.error)}
 
 
-class OnDemandSource(PollingSource[T]):
+class OnDemandSource[T](PollingSource[T]):
     """A PollingSource for a verdict. It repeats its request only if a page still asks after the pause, and tells how
     old its result is. A result is stale if its successor is overdue: the server hangs, or no page has asked."""
 
@@ -153,7 +149,7 @@ class OnDemandSource(PollingSource[T]):
         return super().to_json() | {"ageSeconds": int(age_seconds), "stale": age_seconds > self._stale_seconds}
 
 
-class ThrottledCache(Generic[T]):
+class ThrottledCache[T]:
     """Caches a value for a time proportional to its computation time, so small clusters always get fresh data."""
 
     def __init__(self) -> None:

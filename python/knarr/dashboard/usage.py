@@ -37,7 +37,7 @@ async def usage_columns(
         key = item["metadata"].get("namespace", ""), item["metadata"]["name"]
         try:
             cells = usage_cells(item)
-        except (AttributeError, TypeError, ValueError):
+        except AttributeError, TypeError, ValueError:
             cells = dict.fromkeys(columns, "<invalid>")
         for column, text in cells.items():
             columns[column][key] = text

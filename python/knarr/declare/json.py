@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from typing import Any, TypeAlias
+from typing import Any
 
 from knarr._arguments import check_list, check_mapping, check_text
 
 #: A node of a declaration: a JSON object with a tag (`rule`, `default`, `step`) and the node's own fields.
-Node: TypeAlias = Mapping[str, Any]
-Nodes: TypeAlias = Sequence[Node]
+type Node = Mapping[str, Any]
+type Nodes = Sequence[Node]
 
 _ITEM_CHECKS = {
     **dict.fromkeys(("rules", "then", "else_", "steps", "defaults"), check_mapping),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Hashable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, Literal, NamedTuple, TypeVar, cast
+from typing import Any, Final, Literal, NamedTuple, cast
 
 from knarr.client.kubeconfig import did_you_mean
 from knarr.client.protocol import Object, Resource
@@ -23,8 +23,6 @@ from knarr.kits.objects import controller_of, namespace_of
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.kits.text.wording import printable
-
-T = TypeVar("T")
 
 #: How long a controller may take to react, and how long a start may take, before either counts as trouble.
 REACTION_SECONDS: Final = 30
@@ -183,7 +181,7 @@ class Inquiry:
         cause.affected.append(where)
         return cause
 
-    async def once(self, compute: Callable[..., Awaitable[T]], *arguments: Hashable) -> T:
+    async def once[T](self, compute: Callable[..., Awaitable[T]], *arguments: Hashable) -> T:
         """The result of `compute(self, *arguments)`, which is kept. This is for indexes that many checks use."""
         key = (compute, *arguments)
         if key not in self._computed:

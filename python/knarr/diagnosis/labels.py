@@ -4,19 +4,18 @@ from __future__ import annotations
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.diagnosis.budget import Budget
 from knarr.pods import selects
 
-T = TypeVar("T")
 Label = tuple[str, str]
 
 _ANY: Final = ("", "")  # No label has an empty key, so this pair stands for all objects.
 
 
-class Labelled(NamedTuple, Generic[T]):
+class Labelled[T](NamedTuple):
     """An item with its labels. size: the steps that it takes to look at the item."""
 
     item: T
@@ -24,7 +23,7 @@ class Labelled(NamedTuple, Generic[T]):
     size: int
 
 
-class LabelIndex(Generic[T]):
+class LabelIndex[T]:
     """The items of one namespace, by their labels."""
 
     def __init__(self, budget: Budget, namespace: str, entries: Iterable[Labelled[T]]) -> None:

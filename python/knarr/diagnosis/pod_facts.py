@@ -152,7 +152,7 @@ class PodFactReader:
                 self._failures[node] = error.message
                 if isinstance(port := error.details.get("unreachablePort"), int):
                     self.unreachable_ports[node] = port
-        except (ValueError, TypeError, KeyError, AttributeError):
+        except ValueError, TypeError, KeyError, AttributeError:
             self._failures[node] = f"the report of node {node} is invalid"
         return {}
 

@@ -8,7 +8,7 @@ from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import islice
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.client.workloads import container_ports
@@ -22,8 +22,6 @@ from knarr.diagnosis.labels import LabelIndex, Labelled
 from knarr.kits.objects import at, condition, controller_of
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.pods import pod_total
-
-T = TypeVar("T", bound=Hashable)
 
 _PERIODIC_SECONDS_MAX: Final = 3600  # OOM kills that are farther apart are single events.
 _RECOVERY_SECONDS_MIN: Final = 120
@@ -208,7 +206,7 @@ class PodIndex:
                 groups[pod.namespace, claim].append(pod)
         return dict(groups)
 
-    def _intern(self, value: T) -> T:
+    def _intern[T: Hashable](self, value: T) -> T:
         known: T = self._values.setdefault(value, value)
         return known
 

@@ -519,7 +519,7 @@ class Reader:
                 async with aclosing(search(self._http, query)) as results:
                     async for result in results:
                         lines += [] if isinstance(result, LogNotice) else map(LogLine.decode, result)
-        except (ApiError, InputError, PartialResult):
+        except ApiError, InputError, PartialResult:
             pass  # The log store has only the evidence of faults that are reported anyway.
         runs = [(line.uid, line.container, line.attempt) for line in lines]
         return [line.message for line, run in zip(lines, runs, strict=True) if run == runs[-1]]

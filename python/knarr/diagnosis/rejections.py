@@ -91,7 +91,7 @@ async def _quota_exceeded_cause(
     for resource, value in _parse_quantities(requested).items():
         try:
             excess = Quantity(value) + usage.get(resource, 0) - hard[resource]
-        except (KeyError, QuantityError):
+        except KeyError, QuantityError:
             continue
         if excess > 0:
             state = f"{usage.get(resource, 0)} of {hard[resource]} used"

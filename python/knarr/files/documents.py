@@ -70,7 +70,7 @@ def _json_stream(data: bytes) -> Generator[Any, None, bytes]:
         try:
             _, end = decoder.raw_decode(text, start)
             document = json_loads(text[start:end])
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return text[start:].encode() if start else data
         yield document
         start = len(text) - len(text[end:].lstrip())

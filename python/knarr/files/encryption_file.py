@@ -59,7 +59,7 @@ def read_keys(path: Path) -> list[Key]:
         for position, each in enumerate(provider.get("aesgcm", {}).get("keys", ())):
             try:
                 secret = base64.b64decode(each["secret"], validate=True)
-            except (TypeError, ValueError):
+            except TypeError, ValueError:
                 secret = b""
             if len(secret) != KEY_BYTES:
                 raise file.error((*steps, "aesgcm", "keys", position, "secret"), f"must be {KEY_BYTES} bytes in base64")

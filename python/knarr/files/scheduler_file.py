@@ -7,20 +7,18 @@ import os
 import re
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from knarr.codec import YamlNode
 from knarr.files.kube_file import field_path_of
 from knarr.files.own_files import FileError, ValueBuilder, syntax_trees
-
-T = TypeVar("T")
 
 #: These fields apply only to a standalone scheduler. Files of kube-scheduler usually have them.
 _PROCESS_FIELDS: Final = ("clientConnection", "leaderElection")
 _NOT_A_WEIGHT: Final = re.compile(r'(?<=\.weight: Invalid value: )("(?:[^"\\]|\\.)*"|-?\d*\.\d+|true|false): .*')
 
 
-def create_with_config(
+def create_with_config[T](
     path: str | os.PathLike[str] | None, create: Callable[[bytes | None], T], warn: Callable[[str], None] | None = None
 ) -> T:
     """Call `create` with the configuration. If `warn` is given, the fields for a standalone scheduler are dropped with

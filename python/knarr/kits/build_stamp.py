@@ -24,7 +24,7 @@ class Build(NamedTuple):
 def read_stamp(path: Path) -> Build:
     try:
         commit, tree_state, date = path.read_text().split()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return Build(_core.__version__)
     return Build(_core.__version__, commit, tree_state, date)
 

@@ -5,11 +5,10 @@ an object that does not exist.
 """
 
 from collections.abc import Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 Object = dict[str, Any]
 _Readable = Mapping[str, Any]  # also the TypedDicts of knarr.types
-_Condition = TypeVar("_Condition", bound=_Readable)
 
 
 def at(item: Any, *path: str) -> Any:
@@ -88,7 +87,7 @@ def controller_uid(item: _Readable) -> str:
     return str(controller_of(item).get("uid", ""))
 
 
-def find_condition(conditions: Iterable[_Condition] | None, type_: str) -> _Condition | None:
+def find_condition[Condition: _Readable](conditions: Iterable[Condition] | None, type_: str) -> Condition | None:
     """The condition of this type in a list. `condition` takes a whole object."""
     return next((each for each in conditions or () if each.get("type") == type_), None)
 

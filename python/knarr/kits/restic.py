@@ -109,5 +109,5 @@ def _message_of(line: str) -> str:
             return f"cannot read {report.get('item')}"
         why = os.strerror(error["Err"]) if isinstance(error.get("Err"), int) else error  # restic 0.14 has no message.
         return str(error.get("message") or f"cannot read {report.get('item')}: {why}")
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         return line

@@ -13,12 +13,9 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import asynccontextmanager
 from contextvars import ContextVar
 from functools import cached_property, partial
-from typing import Any, Generic, ParamSpec, TypeVar
+from typing import Any
 
 from knarr.kits.cpu_share import TenantRate
-
-T = TypeVar("T")
-P = ParamSpec("P")
 
 TENANT: ContextVar[str] = ContextVar("tenant", default="")
 """The tenant of the current task. "" is the process itself, which has a share on top of a pool's size."""
@@ -28,7 +25,7 @@ def _tenant_or_current(tenant: str | None) -> str:
     return TENANT.get() if tenant is None else tenant
 
 
-class _TenantQueues(Generic[T]):
+class _TenantQueues[T]:
     """Picks the next item from the tenant with the fewest running items. Tied tenants take turns."""
 
     def __init__(self, size: int, share: int) -> None:
@@ -101,10 +98,10 @@ class FairThreads(ThreadPoolExecutor):
         self._queues: _TenantQueues[tuple[Future[Any], Callable[[], object]]] = _TenantQueues(size, share)
         self._queues_lock = threading.Lock()
 
-    def submit(self, work: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Future[T]:
+    def submit[**P, T](self, work: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Future[T]:
         return self.submit_for(TENANT.get(), partial(work, *arguments, **keywords))
 
-    def submit_for(self, tenant: str, work: Callable[[], T]) -> Future[T]:
+    def submit_for[T](self, tenant: str, work: Callable[[], T]) -> Future[T]:
         """Run `work` in this tenant's share. With a share of 1, a tenant's calls run in order."""
         result: Future[T] = Future()
         with self._queues_lock:

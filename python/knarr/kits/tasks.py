@@ -178,7 +178,7 @@ async def supervise(
                 # Use a separate task: a failing TaskGroup can leave its own task marked as cancelling.
                 await asyncio.ensure_future(run())
                 return
-            except (KeyboardInterrupt, SystemExit, GeneratorExit):
+            except KeyboardInterrupt, SystemExit, GeneratorExit:
                 raise
             except BaseException as error:  # a panic in the Rust core is not an Exception
                 # Awaiting a task that somebody else cancelled also raises CancelledError: that is a failure.

@@ -79,7 +79,7 @@ def complete(
             else _complete_argument(session, " ".join(path), line, partial)
         )
         return [(prefix + word, about) for word, about in found if word.startswith(partial)], path in ([], ["cp"])
-    except (ApiError, CommandError, ConfigError, OSError):
+    except ApiError, CommandError, ConfigError, OSError:
         return [], False
 
 
@@ -94,7 +94,7 @@ def complete_objects(session: Session, kind: str, words: Sequence[str], current:
         else:
             candidates = _complete_argument(session, "get", Line(session.flags, list(words)), current)
         return [(word, about) for word, about in candidates if word.startswith(current)]
-    except (ApiError, CommandError, ConfigError, OSError):
+    except ApiError, CommandError, ConfigError, OSError:
         return []
 
 

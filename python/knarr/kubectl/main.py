@@ -66,7 +66,7 @@ def is_alias(arguments: Sequence[str]) -> bool:
     at = _command_index(arguments, commands)
     try:
         return at is not None and arguments[at] in kuberc.load(arguments, quiet=True).aliases
-    except (CommandError, OSError):
+    except CommandError, OSError:
         return True  # `main` reports the error
 
 

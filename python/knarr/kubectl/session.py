@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from math import ceil
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from knarr.client.discovery import ServedResource, discover, find_by_name, stale_message
 from knarr.client.errors import ApiError, error_from_status
@@ -28,7 +28,6 @@ from knarr.kubectl.flags import Flag, Flags
 from knarr.kubectl.held_kinds import why_held_back
 from knarr.values import duration_seconds
 
-T = TypeVar("T")
 Params = Mapping[str, str]
 
 JSON: Final = "application/json"
@@ -223,7 +222,7 @@ class Session:
     def namespace(self) -> str:
         return self.flags.namespace or self.connection.namespace
 
-    def finish(self, work: Coroutine[Any, Any, T]) -> T:
+    def finish[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine of the client to its end, and show each of the server's warnings once."""
         try:
             return finish(work)

@@ -27,7 +27,7 @@ def similar_workload(session: Session, name: str) -> str:
     """The workload or pod that a bare name may stand for, such as `deployment/web`; "" also if there is no server."""
     try:
         return similar_object(session.http, WORKLOADS, session.namespace, name)
-    except (ApiError, CommandError, ConfigError, OSError):
+    except ApiError, CommandError, ConfigError, OSError:
         return ""
 
 

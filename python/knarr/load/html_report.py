@@ -95,7 +95,7 @@ def _render_table(rows: Sequence[Sequence[str]]) -> str:
         return f'<{tag} class="broken">missed' if text == "MISSED" else f"<{tag}>{escape(text)}"
 
     head = "".join(f"<th>{escape(text)}" for text in rows[0])
-    body = "".join("<tr>" + "".join(map(cell, rows[0], row)) for row in rows[1:])
+    body = "".join("<tr>" + "".join(map(cell, rows[0], row, strict=False)) for row in rows[1:])
     return f'<div class="table"><table><tr>{head}{body}</table></div>'
 
 

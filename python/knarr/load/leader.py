@@ -21,7 +21,7 @@ async def list_members(client: HttpClient) -> list[dict[str, Any]]:
     """The masters of a knarr cluster; empty for any other."""
     try:
         found: list[dict[str, Any]] = json.loads(await client.request("GET", _MEMBERS, timeout_seconds=5))["members"]
-    except (ApiError, ValueError, KeyError):
+    except ApiError, ValueError, KeyError:
         return []
     return found
 

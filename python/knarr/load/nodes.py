@@ -151,7 +151,7 @@ class HollowNodes:
         for word, selector in _KUBELET_WATCHES[:left]:
             try:
                 path = (await kinds.find(word)).resource.path()
-            except (InputError, ApiError):
+            except InputError, ApiError:
                 continue
             left -= 1
             yield f"{path}?{selector.format(name=f'{self.prefix}$N')}" if selector else path

@@ -184,7 +184,7 @@ class Removal:
                 async for item in items
                 if run_of(item) == self._run  # An aggregated API may ignore the selector.
             ]
-        except (NotFound, Forbidden):
+        except NotFound, Forbidden:
             if resource in (NAMESPACES, NODES, LEASES):
                 raise
             return []  # Its CRD was just deleted, or this user has no access to the kind.

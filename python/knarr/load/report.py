@@ -185,7 +185,7 @@ def load_result(path: str) -> Result:
     try:
         result: Result = json.loads(Path(path).read_bytes())
         format_result(result)
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         raise Refusal(
             f"{path} is not the result of a run", "create one with: knarr load SCENARIO -o json > FILE"
         ) from None

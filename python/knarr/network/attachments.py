@@ -109,7 +109,7 @@ def parse_result(sandbox_id: str, record: CniRecord) -> CniResult:
     interfaces = record["result"].get("interfaces") or ()
     try:
         return CniResult(parse_attachment(sandbox_id, record), False)
-    except (LookupError, ValueError, TypeError):
+    except LookupError, ValueError, TypeError:
         return CniResult(None, bool(interfaces) and all(each.get("sandbox") for each in interfaces))
 
 
@@ -141,6 +141,6 @@ class LocalPods:
         for path in (*libcni, self._cni_dir / "results" / f"{sandbox_id}.json"):
             try:
                 return parse_result(sandbox_id, json.loads(path.read_bytes()))
-            except (FileNotFoundError, LookupError, ValueError):
+            except FileNotFoundError, LookupError, ValueError:
                 continue  # another runtime, or the sandbox is being removed
         return None

@@ -66,7 +66,7 @@ def is_other_network(path: Path, bridge: str) -> bool:
         return False
     try:
         network = read_network(path)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
     text = json.dumps(network)
     return network["plugins"][0]["type"] != "loopback" and f'"{bridge}"' not in text and OWN_FILE not in text

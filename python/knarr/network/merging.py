@@ -11,14 +11,13 @@ from __future__ import annotations
 
 from bisect import bisect_left, insort
 from collections.abc import Iterable, Iterator, Mapping
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
-Value = TypeVar("Value")
 Owner = tuple[str, ...]
-Maps = Mapping[str, Mapping[str, Value]]
+type Maps[Value] = Mapping[str, Mapping[str, Value]]
 
 
-class Change(NamedTuple, Generic[Value]):
+class Change[Value](NamedTuple):
     """The change of one map entry. None means that the key is absent."""
 
     map: str
@@ -27,7 +26,7 @@ class Change(NamedTuple, Generic[Value]):
     after: Value | None
 
 
-def merge_maps(parts: Iterable[Maps[Value]]) -> dict[str, dict[str, Value]]:
+def merge_maps[Value](parts: Iterable[Maps[Value]]) -> dict[str, dict[str, Value]]:
     """Merge maps in one pass, without tracking changes. The first part that has a key decides its value."""
     whole: dict[str, dict[str, Value]] = {}
     for part in parts:
@@ -38,7 +37,7 @@ def merge_maps(parts: Iterable[Maps[Value]]) -> dict[str, dict[str, Value]]:
     return whole
 
 
-def diff_maps(before: Maps[Value], after: Maps[Value]) -> Iterator[Change[Value]]:
+def diff_maps[Value](before: Maps[Value], after: Maps[Value]) -> Iterator[Change[Value]]:
     for name in sorted({*before, *after}):
         old = before.get(name, {})
         new = after.get(name, {})
@@ -48,7 +47,7 @@ def diff_maps(before: Maps[Value], after: Maps[Value]) -> Iterator[Change[Value]
         yield from (Change(name, key, None, value) for key, value in new.items() if key not in old)
 
 
-class MergedMaps(Generic[Value]):
+class MergedMaps[Value]:
     """Merges the map entries of all owners, and tracks what has changed since the last `take`."""
 
     def __init__(self) -> None:

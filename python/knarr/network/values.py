@@ -10,10 +10,7 @@ import re
 import socket
 from collections.abc import Callable, Iterable
 from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network, ip_address, ip_network
-from typing import TypeVar
 
-Given = TypeVar("Given")
-Parsed = TypeVar("Parsed")
 Warn = Callable[[str], None]
 """Receives a message for each part of an object that cannot be used."""
 
@@ -48,7 +45,7 @@ def _is_canonical_ipv6(text: str) -> bool:
     """The fast path, like `CANONICAL_IPV4`. The C library writes dots only where Python's form differs."""
     try:
         return "." not in text and socket.inet_ntop(socket.AF_INET6, socket.inet_pton(socket.AF_INET6, text)) == text
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return False
 
 
@@ -94,7 +91,9 @@ def parse_protocol(text: str | None) -> str:
     return protocol
 
 
-def parse_each(parse: Callable[[Given], Parsed], given: Iterable[Given] | None, warn: Warn) -> tuple[Parsed, ...]:
+def parse_each[Given, Parsed](
+    parse: Callable[[Given], Parsed], given: Iterable[Given] | None, warn: Warn
+) -> tuple[Parsed, ...]:
     """Parse all values. Values that raise ValueError are left out, with a warning."""
     parsed = []
     for value in given or ():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import datetime
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 from knarr._arguments import check_mapping, wrong_shape
 from knarr.client.protocol import Resource
@@ -42,9 +42,6 @@ class Deletion(ObjectRow):
     since: Annotated[str | None, "metadata.deletionTimestamp"]
 
 
-R = TypeVar("R", bound=Row)
-
-
 def _resource_of(name: str, row: type[Row]) -> Resource:
     resource: Resource | None = getattr(row, "_resource", None)
     if resource is None:
@@ -52,7 +49,7 @@ def _resource_of(name: str, row: type[Row]) -> Resource:
     return resource
 
 
-def controller(
+def controller[R: Row](
     row: type[R],
     *,
     owns: Sequence[type[Row]] = (),

@@ -7,7 +7,7 @@ write. These go to `report`, which raises in tests and logs in production.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, TypeVar
+from typing import Any
 
 from knarr._arguments import check_mapping, wrong_shape
 from knarr.client.protocol import Object, Resource
@@ -17,8 +17,6 @@ from knarr.operators.arguments import UsageError, check_labels, check_selector, 
 from knarr.operators.owning import Deletion
 from knarr.operators.rewrites import Reads
 from knarr.operators.schemas import check_resource, path_problems, shape_of
-
-R = TypeVar("R")
 
 
 class _NotWatched(UsageError, KeyError):
@@ -71,7 +69,7 @@ class CheckedViews(Views):
         self._controller, self._report, self._key, self._namespace = controller, report, key, namespace
         self.reads = Reads()
 
-    def __getitem__(self, row: type[R]) -> Lens[R]:
+    def __getitem__[R](self, row: type[R]) -> Lens[R]:
         watches = [watch for watch in self._controller.watches if watch.row is row]
         if not watches:
             classes = (watch.row for watch in self._controller.watches)
@@ -81,7 +79,7 @@ class CheckedViews(Views):
             self._report(f"views[{row.__name__}] has only the last of its kinds; give each kind its own row class")
         return _CheckedLens(self, watches[-1], self._lenses[row])
 
-    def counts(self, row: type[R]) -> Counts[R]:
+    def counts[R](self, row: type[R]) -> Counts[R]:
         if not any(row in watch.counts for watch in self._controller.watches):
             raise _NotWatched(f"{self._controller.name} has no Watch with {row!r} in its counts")
         return _CheckedCounts(self, self._lenses[row])
@@ -98,7 +96,7 @@ class CheckedViews(Views):
         check_mapping("answers", answers)
         return CheckedViews(super().answered(answers), self._controller, self._report, self._key, self._namespace)
 
-    def note_value(self, value: R) -> R:
+    def note_value[R](self, value: R) -> R:
         self.reads.values.append(value)
         return value
 
@@ -221,7 +219,7 @@ class _CheckedLens:
     def _noted_row(self, row: Any) -> Any:
         return None if row is None else self._noted([row])[0]
 
-    def _look_up(self, method: Callable[..., R], field: str, *values: str) -> R:
+    def _look_up[R](self, method: Callable[..., R], field: str, *values: str) -> R:
         try:
             return method(field, *values)
         except ValueError:

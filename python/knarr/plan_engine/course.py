@@ -3,14 +3,11 @@
 from __future__ import annotations
 
 from collections import Counter
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from knarr.client.protocol import Object
 from knarr.conventions.workload_kinds import INTERMEDIATE_KINDS
 from knarr.plan_engine.records import Key, Pod, Ref, State
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 
 class Moment(NamedTuple):
@@ -24,12 +21,12 @@ class Moment(NamedTuple):
         _update(state.routing, self.routing)
 
 
-def _changes(old: dict[K, V], new: dict[K, V]) -> dict[K, V | None]:
+def _changes[K, V](old: dict[K, V], new: dict[K, V]) -> dict[K, V | None]:
     changed: dict[K, V | None] = {key: value for key, value in new.items() if old.get(key) is not value}
     return changed | dict.fromkeys(old.keys() - new.keys())
 
 
-def _update(table: dict[K, V], changes: dict[K, V | None]) -> None:
+def _update[K, V](table: dict[K, V], changes: dict[K, V | None]) -> None:
     for key, value in changes.items():
         if value is None:
             del table[key]

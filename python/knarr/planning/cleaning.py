@@ -137,7 +137,7 @@ class Cleaner:
         try:
             manifest = json.loads(text)
             masked = self.clean(resources.SECRETS, manifest)
-        except (ValueError, TypeError, AttributeError):
+        except ValueError, TypeError, AttributeError:
             return self._mask(text)
         return json.dumps(masked, sort_keys=True, separators=(",", ":")) + "\n"
 

@@ -191,7 +191,7 @@ class Mirror:
             if self._copied_resource(target):
                 return self._send_to_copy("GET", path)
             return self._read(path, target._replace(subresource=""))
-        except (Forbidden, NotFound):
+        except Forbidden, NotFound:
             return None
 
     def _write_to_copy(self, resource: Resource, write: _Write, result: Object | None) -> Object:

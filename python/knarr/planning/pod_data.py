@@ -50,7 +50,7 @@ def judge_ended_pods(
         if is_knarr and place not in reports and len(reports) < _REQUESTS_MAX and failures < _FAILURES_MAX:
             try:
                 reports[place] = finish(fetch_facts(real, *place))
-            except (ApiError, ValueError, TypeError, KeyError, AttributeError):
+            except ApiError, ValueError, TypeError, KeyError, AttributeError:
                 reports[place] = {}
                 failures += 1
         facts = reports.get(place, {}).get(pod.uid)

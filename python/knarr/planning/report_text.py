@@ -119,7 +119,7 @@ def _workload_lines(report: Content) -> Iterator[str]:
         rows.append((printable(each.title), *ready, _format_counts([each])))
     widths = [max(len(row[column]) for row in rows) for column in range(len(rows[0]))]
     for row in rows:
-        yield "   ".join(map(str.ljust, row, widths)).rstrip()
+        yield "   ".join(map(str.ljust, row, widths, strict=False)).rstrip()
     if more := len(report.workloads) - len(shown):
         yield f"and {more:,} more, which -o json shows. In all: {_format_counts(report.workloads)}"
 

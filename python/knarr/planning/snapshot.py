@@ -105,7 +105,7 @@ class Snapshot:
         try:
             listed = self._get(resources.SERVICE_CIDRS.path())["items"] or ()
             cidrs = [cidr for each in listed for cidr in each["spec"]["cidrs"] if ":" in cidr]
-        except (Forbidden, NotFound):
+        except Forbidden, NotFound:
             cidrs = [str(ipaddress.ip_network(f"{self._ipv6_address}/64", strict=False))] if self._ipv6_address else []
         self.coverage.has_ipv6 = bool(cidrs)
         for number, cidr in enumerate(cidrs):

@@ -274,7 +274,7 @@ class Failure:
         probes = Probes(self._http, items)
         try:
             probes.restore(self._turn.record.answers)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             return None
         return probes
 

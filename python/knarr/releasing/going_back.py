@@ -46,7 +46,7 @@ def entry_changes(http: HttpClient, entry: str) -> list[Change] | None:
     """
     try:
         return finish(read_changes(http, entry=entry, secrets=True))
-    except (Forbidden, HistoryUnavailable):
+    except Forbidden, HistoryUnavailable:
         return None
 
 

@@ -120,7 +120,7 @@ class ManifestChange(Change):
     def _dry_run_result(self, manifest: Manifest, before: Object | None) -> Object:
         try:
             return self.write(self._http, manifest, is_trial=True, is_dry_run=True)
-        except (Forbidden, NotFound):
+        except Forbidden, NotFound:
             earlier = (each for each in self._writes.values() if each.resource.kind in _PREREQUISITES)
             if before or not any(map(is_changed, earlier)):
                 raise

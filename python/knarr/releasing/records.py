@@ -180,7 +180,7 @@ def _version(lease: Object) -> tuple[str, str]:
 def _json_in(lease: Object, annotation: str) -> Any:
     try:
         return json.loads(annotations_of(lease).get(annotation, ""))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
 
 

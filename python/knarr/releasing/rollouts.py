@@ -157,7 +157,7 @@ def read_deleted_job(http: HttpClient, job: Object) -> Rollout | None:
 
     try:
         return finish(read())
-    except (Expired, Forbidden):
+    except Expired, Forbidden:
         return None
 
 

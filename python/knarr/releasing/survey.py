@@ -124,5 +124,5 @@ class Survey:
             return finish(fetch_facts(self._http, node, namespace))
         except ConnectionFailed:
             raise
-        except (ApiError, ValueError, TypeError, KeyError, AttributeError):
+        except ApiError, ValueError, TypeError, KeyError, AttributeError:
             return {}

@@ -6,7 +6,7 @@ import time
 from collections.abc import Callable, Collection, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from knarr.client.errors import ApiError, Forbidden
 from knarr.client.http import HttpClient
@@ -24,8 +24,6 @@ from knarr.releasing.rollouts import Rollout, container_statuses, read_deleted_j
 from knarr.releasing.symptoms import RESTARTS_MAX, symptoms
 from knarr.releasing.writes import deletes_itself, runs_now
 from knarr.undo.stuck_pods import delete_stuck_pods
-
-T = TypeVar("T")
 
 POLL_SECONDS: Final = 0.2
 OTHER_ANSWER: Final = "if it is meant to answer differently now, use --accept entrance"
@@ -161,7 +159,7 @@ class Switching:
         self._outage_since = None
         return True
 
-    def retry_read(self, read: Callable[[], T]) -> T:
+    def retry_read[T](self, read: Callable[[], T]) -> T:
         """Run a read-only step, and repeat it while the server is unavailable."""
         while True:
             try:

@@ -349,6 +349,6 @@ def _user_name(http: HttpClient) -> str:
     reviews = resources.SELF_SUBJECT_REVIEWS
     try:
         review = finish(http.create(reviews, {"apiVersion": reviews.api_version, "kind": reviews.kind}))
-    except (Forbidden, NotFound):
+    except Forbidden, NotFound:
         return "an unknown user"
     return str(at(review, "status", "userInfo", "username"))

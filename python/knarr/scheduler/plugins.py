@@ -10,11 +10,10 @@ from __future__ import annotations
 import inspect
 import threading
 from collections.abc import Callable, Iterator, Mapping, Sequence, Set
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from knarr._arguments import check_number, wrong_shape
 
-T = TypeVar("T")
 PluginResult = tuple[str, str, int, list[int], bytes, bytes]
 """A plugin's result for the core: its name, rejection message and weight, the pod indexes, and the filter and score
 tables, which have one byte per pod and node."""
@@ -97,7 +96,7 @@ class PluginRunner:
         if concerned:
             yield from attempt(concerned)
 
-    def _run_with_timeout(self, work: Callable[[], T]) -> T:
+    def _run_with_timeout[T](self, work: Callable[[], T]) -> T:
         """Run `work` in a thread. After a timeout the thread keeps running, because it cannot be stopped."""
         if self._running is not None and self._running.is_alive():
             raise _PluginTimeout

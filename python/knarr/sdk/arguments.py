@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Mapping, Set
 from datetime import datetime, timedelta
 from functools import wraps
 from numbers import Real
-from typing import Any, Final, TypeVar, cast
+from typing import Any, Final, cast
 
 from knarr._arguments import Check, is_flag, warn_caller, wrong_shape
 from knarr.client.errors import InputError
@@ -24,8 +24,6 @@ from knarr.client.protocol import Resource
 from knarr.sdk.kinds import ALL, Target
 from knarr.sdk.objects import Object, reject_model
 from knarr.sdk.selectors import field_selector, label_selector
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 _DNS_LABEL: Final = r"[a-z0-9]([-a-z0-9]*[a-z0-9])?"
 _DECADE_SECONDS: Final = 10 * 365 * 86400
@@ -216,7 +214,7 @@ def check_arguments(**arguments: object) -> None:
         _CHECKS[name](name, value)
 
 
-def checked(**special: Check) -> Callable[[F], F]:
+def checked[F: Callable[..., Any]](**special: Check) -> Callable[[F], F]:
     """Check a method's arguments at each call. special: the checks of those that do not have their usual meaning."""
 
     def decorate(method: F) -> F:

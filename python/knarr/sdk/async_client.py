@@ -6,7 +6,7 @@ import math
 import os
 import time
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator, Mapping
-from typing import TYPE_CHECKING, Any, Final, Generic, Literal, NamedTuple, Self, Unpack, overload
+from typing import TYPE_CHECKING, Any, Final, Literal, NamedTuple, Self, Unpack, overload
 
 from knarr.client.errors import ConnectionFailed, Expired, NotFound
 from knarr.client.http import HttpClient
@@ -35,7 +35,6 @@ from knarr.sdk.selectors import Selector, field_selector, label_selector
 from knarr.sdk.signatures import (
     Index,
     InformerOptions,
-    Item,
     K,
     ListOptions,
     Untyped,
@@ -62,7 +61,7 @@ PAGE: Final = 500
 _NOT_CREATED: Final = "does not exist; if something is about to create it, wait for 'create' first"
 
 
-class Event(NamedTuple, Generic[Item]):
+class Event[Item = Any](NamedTuple):
     """A change from a watch. type: ADDED, MODIFIED or DELETED."""
 
     type: str
@@ -145,7 +144,7 @@ class AsyncClient(Planning, Containers, HistoryReading, Undoing, LogSearch):
     ) -> Listing[Any]:
         """`await` returns the complete list; `async for` keeps only one page in memory. at: as for `get`."""
 
-        async def pages() -> AsyncGenerator[Iterable[Any], None]:
+        async def pages() -> AsyncGenerator[Iterable[Any]]:
             async for items, _ in self._pages(kind, namespace, labels, fields, page, at):
                 yield items
 
@@ -161,7 +160,7 @@ class AsyncClient(Planning, Containers, HistoryReading, Undoing, LogSearch):
         at: Moment | None = None,
         *,
         patient: bool = False,
-    ) -> AsyncGenerator[tuple[Iterable[Any], str], None]:
+    ) -> AsyncGenerator[tuple[Iterable[Any], str]]:
         """Yield each page's objects, with the resourceVersion of the list. patient: outlast an outage."""
         resource = (await self._kinds.find(kind)).resource
         scope = self._kinds.search_namespace(resource, namespace)
@@ -182,11 +181,11 @@ class AsyncClient(Planning, Containers, HistoryReading, Undoing, LogSearch):
     @overload
     def watch(
         self, kind: type[K], namespace: str | None = None, **options: Unpack[WatchOptions]
-    ) -> AsyncGenerator[Event[K], None]: ...
+    ) -> AsyncGenerator[Event[K]]: ...
     @overload
     def watch(
         self, kind: Untyped, namespace: str | None = None, **options: Unpack[WatchOptions]
-    ) -> AsyncGenerator[Event[Any], None]: ...
+    ) -> AsyncGenerator[Event[Any]]: ...
     @checked(since=resource_version)
     async def watch(
         self,
@@ -197,7 +196,7 @@ class AsyncClient(Planning, Containers, HistoryReading, Undoing, LogSearch):
         fields: Selector = None,
         since: str = "",
         timeout: float | None = None,  # noqa: ASYNC109 - the server gets this timeout too
-    ) -> AsyncGenerator[Event, None]:
+    ) -> AsyncGenerator[Event]:
         """Yields the existing objects as ADDED, then every change, for `timeout` seconds or forever. since: a
         resourceVersion; yields only later changes. If the server goes away, the watch reconnects for up to half a
         minute, and misses nothing. Raises Expired if the server no longer has the changes since then."""

@@ -82,7 +82,7 @@ class Containers:
         the log continues without a lost or repeated line. A LogNotice warns if the node no longer serves some lines.
         """
 
-        async def chunks() -> AsyncGenerator[bytes, None]:
+        async def chunks() -> AsyncGenerator[bytes]:
             http = self._http._patient() if follow else self._http
             found, _, chosen = await self._resolve_pod(pod, namespace, workloads.logs_sort_key, http)
             if chosen is None and (follow or not container):

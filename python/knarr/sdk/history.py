@@ -8,7 +8,7 @@ import warnings
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import asynccontextmanager, suppress
 from functools import wraps
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from knarr.client.command_headers import one_command
 from knarr.client.errors import Forbidden, InputError
@@ -24,10 +24,8 @@ if TYPE_CHECKING:
 
 _SEARCHED_CHANGES_MAX: Final = 500  # for a kind that is no longer served
 
-Method = TypeVar("Method", bound=Callable[..., Awaitable[Any]])
 
-
-def one_entry(method: Method) -> Method:
+def one_entry[Method: Callable[..., Awaitable[Any]]](method: Method) -> Method:
     """Make the writes of each call of a method of `Client` one entry of the history."""
 
     @wraps(method)

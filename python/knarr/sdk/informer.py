@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Set, ValuesVi
 from concurrent.futures import Future
 from contextlib import AbstractAsyncContextManager
 from functools import partial
-from typing import Any, Generic, Protocol, cast
+from typing import Any, Protocol, cast
 
 from knarr._core import check
 from knarr.client.errors import ApiError, BadRequest, Forbidden, Unauthorized
@@ -19,7 +19,7 @@ from knarr.client.protocol import Resource
 from knarr.sdk.arguments import ONE_NAMESPACE
 from knarr.sdk.kinds import Kinds
 from knarr.sdk.objects import InputError, Object
-from knarr.sdk.signatures import Index, Item
+from knarr.sdk.signatures import Index
 
 
 class _Client(Protocol):
@@ -31,7 +31,7 @@ class _Client(Protocol):
     def http(self) -> HttpClient: ...
 
 
-class Informer(Generic[Item]):
+class Informer[Item = Any]:
     """Starts with `async with`, which waits for the first list. on_change(type, new, old) is called for each change.
     An exception in it or in an index function stops the informer, and is raised by each read and at the block's end."""
 
@@ -176,7 +176,7 @@ def _index_function(index: Index) -> Callable[[Any], Iterable[Any]]:
     return read
 
 
-class SyncInformer(Generic[Item]):
+class SyncInformer[Item = Any]:
     """An Informer whose event loop runs in its own thread. `make` is called in that thread."""
 
     def __init__(self, make: Callable[[], tuple[AbstractAsyncContextManager[object], Informer[Item]]]) -> None:

@@ -45,7 +45,7 @@ class LogSearch:
         system: bool = False,
         component: str = "",
         on_notice: Callable[[LogNotice], object] | None = None,
-    ) -> AsyncGenerator[LogLine, None]:
+    ) -> AsyncGenerator[LogLine]:
         """Yields stored log lines in the order of time, also of pods that no longer exist.
 
         target: a pod or workload; None: all of the namespace.
@@ -91,14 +91,14 @@ class LogSearch:
 
 async def _search_once(
     http: HttpClient, query: LogQuery, on_open: Callable[[], object] = lambda: None
-) -> AsyncGenerator[LogLine | LogNotice, None]:
+) -> AsyncGenerator[LogLine | LogNotice]:
     async with aclosing(search(http, query, on_open)) as items:
         async for item in items:
             for each in [item] if isinstance(item, LogNotice) else map(LogLine.decode, item):
                 yield each
 
 
-async def _follow(http: HttpClient, query: LogQuery) -> AsyncGenerator[LogLine | LogNotice, None]:
+async def _follow(http: HttpClient, query: LogQuery) -> AsyncGenerator[LogLine | LogNotice]:
     """A search that continues after an outage."""
     cursor = Cursor(query, time.time_ns())
     outage = Outage(http.wire)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
-from typing import TYPE_CHECKING, Any, Literal, TypedDict, TypeVar
+from typing import Any, Literal, TypedDict, TypeVar
 
 from knarr.client.moments import Moment
 from knarr.client.protocol import Params, PatchType, Resource
@@ -11,13 +11,6 @@ from knarr.sdk.objects import Object
 from knarr.sdk.selectors import Selector
 
 K = TypeVar("K", bound=Object)
-if TYPE_CHECKING:
-    import typing_extensions
-
-    # With the default, a plain `Event` or `Informer` is a complete annotation.
-    Item = typing_extensions.TypeVar("Item", default=Any)
-else:
-    Item = TypeVar("Item")
 
 Untyped = str | Mapping[str, Any] | Resource
 """A kind or an object whose fields a type checker does not know."""

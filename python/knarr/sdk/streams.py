@@ -7,7 +7,7 @@ in client.logs("web-0", follow=True)`.
 from __future__ import annotations
 
 from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Generator, Iterable
-from typing import TYPE_CHECKING, Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from knarr.client.containers.remote import STDERR as STDERR
 from knarr.client.containers.remote import STDIN as STDIN
@@ -17,20 +17,11 @@ from knarr.client.containers.remote import Session as Session
 from knarr.client.containers.remote import feed_in_background
 from knarr.client.wire import split_lines
 
-T = TypeVar("T")
-if TYPE_CHECKING:
-    import typing_extensions
 
-    # With the default, a plain `Ended` or `Command` is a complete annotation.
-    _Output = typing_extensions.TypeVar("_Output", default=str)
-else:
-    _Output = TypeVar("_Output")
-
-
-class Listing(Generic[T]):
+class Listing[T]:
     """Objects in pages. `await` returns all of them as a list; `async for` keeps only one page in memory."""
 
-    def __init__(self, pages: Callable[[], AsyncGenerator[Iterable[T], None]]) -> None:
+    def __init__(self, pages: Callable[[], AsyncGenerator[Iterable[T]]]) -> None:
         self._pages = pages
 
     def __await__(self) -> Generator[Any, None, list[T]]:
@@ -48,7 +39,7 @@ class Listing(Generic[T]):
 class Logs:
     """A container's output. `await` returns the current text; `async for` yields lines without newlines."""
 
-    def __init__(self, chunks: Callable[[], AsyncGenerator[bytes, None]]) -> None:
+    def __init__(self, chunks: Callable[[], AsyncGenerator[bytes]]) -> None:
         self._chunks = chunks
 
     def __await__(self) -> Generator[Any, None, str]:
@@ -62,16 +53,16 @@ class Logs:
             yield line.decode(errors="replace")
 
 
-class Ended(NamedTuple, Generic[_Output]):
+class Ended[Output = str](NamedTuple):
     """The result of a command. stdout and stderr are text, or bytes with text=False. With a terminal everything is
     in stdout."""
 
     exit_code: int
-    stdout: _Output
-    stderr: _Output
+    stdout: Output
+    stderr: Output
 
 
-class Command(Generic[_Output]):
+class Command[Output = str]:
     """A command in a container that has not started yet. `await` runs it to its end; `async with` opens an interactive
     session."""
 
@@ -81,10 +72,10 @@ class Command(Generic[_Output]):
         self._is_text = text
         self._session: Session | None = None
 
-    def __await__(self) -> Generator[Any, None, Ended[_Output]]:
+    def __await__(self) -> Generator[Any, None, Ended[Output]]:
         return self._run().__await__()
 
-    async def _run(self) -> Ended[_Output]:
+    async def _run(self) -> Ended[Output]:
         session = await self._begin()
         out: dict[int, list[bytes]] = {STDOUT: [], STDERR: []}
         try:

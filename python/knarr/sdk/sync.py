@@ -8,7 +8,7 @@ from collections.abc import AsyncGenerator, Callable, Coroutine, Iterable, Itera
 from contextlib import AbstractAsyncContextManager
 from functools import wraps
 from itertools import chain
-from typing import Any, Concatenate, Generic, Literal, ParamSpec, TypeVar, Unpack, overload
+from typing import Any, Concatenate, Literal, Unpack, overload
 
 from knarr.client.http import HttpClient
 from knarr.client.kubeconfig import Connection
@@ -42,11 +42,8 @@ from knarr.sdk.streams import Ended, Session
 from knarr.sdk.wait import Condition
 from knarr.sdk.writing import Manifest
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-class SyncContext(Generic[T]):
+class SyncContext[T]:
     """Converts an `async with` to a `with`."""
 
     def __init__(self, context: AbstractAsyncContextManager[T]) -> None:
@@ -114,7 +111,7 @@ class SyncHttp:
         return iterate_blocking(self._http.stream(path, **options))
 
 
-def _blocking(
+def _blocking[**P, T](
     method: Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]],
 ) -> Callable[Concatenate[SyncClient, P], T]:
     """Wrap an async method of `Client` as a blocking method of `SyncClient`."""
@@ -126,8 +123,8 @@ def _blocking(
     return call
 
 
-def _blocking_iterator(
-    method: Callable[Concatenate[AsyncClient, P], AsyncGenerator[T, None]],
+def _blocking_iterator[**P, T](
+    method: Callable[Concatenate[AsyncClient, P], AsyncGenerator[T]],
 ) -> Callable[Concatenate[SyncClient, P], Iterator[T]]:
     """Wrap an async generator method of `Client` as a blocking method of `SyncClient`."""
 

@@ -21,7 +21,7 @@ import time
 from collections.abc import Callable, Coroutine, Iterable, Mapping
 from datetime import timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 from knarr._arguments import wrong_shape
 from knarr.apiserver import ApiServer, Options
@@ -46,7 +46,6 @@ if TYPE_CHECKING:
     from knarr.testing.live_copy import LiveCopy
     from knarr.testing.operator import RunningOperator, StrictOperator
 
-T = TypeVar("T")
 _HOST: Final = "127.0.0.1"
 _JUMPS_MAX: Final = 50
 _POLL_SECONDS: Final = 0.002
@@ -288,7 +287,7 @@ class Cluster:
             raise RuntimeError("the cluster is not running: use it inside `with Cluster() as c:`")
         return self._server, self._loop
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Run a coroutine in the controllers' loop and wait for it."""
         return asyncio.run_coroutine_threadsafe(work, self._running()[1]).result()
 
@@ -299,7 +298,6 @@ class Cluster:
         run = RunConfig(
             kubeconfig=self.kubeconfig,
             root_ca=config.paths.pki / "ca.crt",
-            # Imported in this thread: pytest's import hook fails on Python 3.11 if two threads use it at once.
             controllers=tuple(each for each in load(self._controllers) if is_knarrs_own(each)),
             own_accounts=False,
             settings=assembly.controller_settings(config.paths.pki),

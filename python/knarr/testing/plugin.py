@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 @pytest.hookimpl(hookwrapper=True)
-def pytest_runtest_call() -> Generator[None, Any, None]:
+def pytest_runtest_call() -> Generator[None, Any]:
     """Fail the test during which an operator made a mistake, not a later one."""
     outcome = yield
     if "knarr.testing.operator" not in sys.modules:

@@ -177,5 +177,5 @@ async def _has_volume(client: HttpClient, claim: Key) -> bool:
 def _decode_task_field(task: Object, name: str) -> Object:
     try:
         return dict(json.loads(at(task, "data", name) or "{}"))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return {}

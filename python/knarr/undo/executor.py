@@ -7,7 +7,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import Final, TypeVar
+from typing import Final
 
 from knarr.client import resources as kinds
 from knarr.client.errors import AlreadyExists, ApiError, Conflict, Forbidden, Invalid, NotFound
@@ -30,8 +30,6 @@ _SERVED_SECONDS_MAX: Final = 30.0  # how long an object waits for the kind of it
 _VERBS: Final = {"create": "create", "update": "patch", "finish": "patch", "delete": "delete"}
 _AGAIN: Final = "what was done so far stays; run the same undo again to continue"
 _GUARD_FAILURE: Final = "resourceVersion should not be set"  # A master of 0.5 gives no reason.
-
-_Result = TypeVar("_Result")
 
 
 class _Replaced(UndoFailed):
@@ -178,7 +176,7 @@ class Executor:
         dependents[:] = [each for each in dependents if not is_adoptable(each[0])]
         return sorted(found, key=lambda each: not each[0].key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS))
 
-    async def _with_webhooks(self, step: Step, write: Callable[[], Awaitable[_Result]]) -> _Result:
+    async def _with_webhooks[Result](self, step: Step, write: Callable[[], Awaitable[Result]]) -> Result:
         """Repeat a write until the webhooks that earlier steps have brought back respond."""
         end = time.monotonic() + self._seconds
         is_announced = False
@@ -197,7 +195,7 @@ class Executor:
         self._writing = step.key
         try:
             await self._restore_owners_and_managers(step, written)
-        except (NotFound, _Replaced):
+        except NotFound, _Replaced:
             if not recreation.is_replaceable(step.key, step.before):
                 raise
 

@@ -83,7 +83,7 @@ class _Reader:
         facts = self._facts
         try:
             found = await list_by_key(self._client, resource, namespace)
-        except (Forbidden, NotFound):
+        except Forbidden, NotFound:
             self._lists[resource, namespace] = False
             return False
         place = namespace or None

@@ -50,8 +50,7 @@ def main() -> int:
     subprocess.run([sys.executable, ROOT / "deploy/images/build.py", folder / "images.tar"], check=True)
     results = []
     with ExitStack() as stack:
-        if forked_commands.IS_SUPPORTED:
-            forked_commands.server = stack.enter_context(closing(forked_commands.ForkServer()))
+        forked_commands.server = stack.enter_context(closing(forked_commands.ForkServer()))
         site = stack.enter_context(running_site(folder, folder / "images.tar"))
         began = time.monotonic()
         seeds = range(arguments.first, arguments.last + 1)

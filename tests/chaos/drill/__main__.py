@@ -153,7 +153,9 @@ def main() -> int:
         os.environ["PYTHONPATH"] = str(faulty_copy(FAULTS[arguments.fault], Path(folder, "python")))
         only = only or [FAULTS[arguments.fault].accident]
     options = Options(folder, knarr, arguments.runtime, arguments.steps, only)
-    subprocess.run(["cc", "-shared", "-fPIC", "-O2", "-o", options.clock, HERE / "clock.c", "-ldl"], check=True)
+    subprocess.run(
+        ["cc", "-std=gnu23", "-shared", "-fPIC", "-O2", "-o", options.clock, HERE / "clock.c", "-ldl"], check=True
+    )
     if options.runtime == "cri":
         subprocess.run([sys.executable, ROOT / "deploy/images/build.py", options.images], check=True)
     drill = Drill(arguments, options, list(range(arguments.seed, arguments.seed + arguments.sequences)))

@@ -138,7 +138,7 @@ class Host:
         try:
             group = json.loads((self.data_dir / "group.json").read_bytes())["group"]
             return Group(int(group["founded"]), int(group["recoveries"]), str(group["id"]))
-        except (OSError, ValueError, KeyError, TypeError):
+        except OSError, ValueError, KeyError, TypeError:
             return None
 
     def fallback_address(self) -> str | None:
@@ -148,7 +148,7 @@ class Host:
                 return None
         try:
             return str(json.loads((self.data_dir / "config.json").read_bytes())["join"]).rpartition(":")[0]
-        except (OSError, ValueError, KeyError):
+        except OSError, ValueError, KeyError:
             return None
 
     def request(self, method: str, path: str, body: Any = None, seconds: float = REQUEST_SECONDS) -> Response:
@@ -162,7 +162,7 @@ class Host:
             connection.request(method, path, body and json.dumps(body), {"Content-Type": "application/json"})
             response = connection.getresponse()
             content = response.read()
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return Response(0)
         finally:
             connection.close()

@@ -99,7 +99,7 @@ class Volume:
             connection.request("GET", f"/cgi-bin/files?{query}")
             response = connection.getresponse()
             lines = response.read().decode().splitlines()
-        except (OSError, http.client.HTTPException):
+        except OSError, http.client.HTTPException:
             return None
         finally:
             connection.close()

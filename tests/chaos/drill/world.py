@@ -13,7 +13,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from knarr.agent.local_volumes import LocalVolumes, Record
 
@@ -34,14 +34,13 @@ from tests.chaos.drill.volumes import FIRST_PORT, Volume, files_in, stateful_set
 from tests.support.clusters import COMMAND_SECONDS, Done
 from tests.support.polling import DEADLINE_SECONDS
 
-T = TypeVar("T")
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
 INTERRUPTED = -1  # the exit code of a command that the owner did not wait for
 START_SECONDS = 30.0  # `up` may wait for another host, whose turn comes next
 CLUSTER_COMMANDS = ("get", "describe", "why", "delete", "uncordon")  # these take a kubeconfig, not a data directory
 
 
-def in_parallel(work: Callable[[Host], T], hosts: Iterable[Host]) -> list[T]:
+def in_parallel[T](work: Callable[[Host], T], hosts: Iterable[Host]) -> list[T]:
     with ThreadPoolExecutor(len(HOSTS)) as pool:
         return list(pool.map(work, hosts))
 

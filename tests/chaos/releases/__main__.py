@@ -72,10 +72,9 @@ def run_cluster(folder: Path, host_count: int, arguments: argparse.Namespace, *,
     print(f"== hosts: {host_count}", flush=True)
     with running_site(folder, host_count=host_count) as site, ExitStack() as stack:
         load_images(site)
-        if forked_commands.IS_SUPPORTED:
-            forked_commands.server = stack.enter_context(closing(forked_commands.ForkServer()))
-            # A signal to the process group also ends the fork server, and the hosts must still be shut down.
-            stack.callback(setattr, forked_commands, "server", None)
+        forked_commands.server = stack.enter_context(closing(forked_commands.ForkServer()))
+        # A signal to the process group also ends the fork server, and the hosts must still be shut down.
+        stack.callback(setattr, forked_commands, "server", None)
         for result in stack.enter_context(closing(trials(site, arguments, is_last=is_last))):
             print(describe(result, is_verbose=arguments.verbose), flush=True)
             passed_count += not result.faults

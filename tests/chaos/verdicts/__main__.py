@@ -56,10 +56,9 @@ def main() -> int:
     folder = Path(tempfile.mkdtemp(prefix="verdicts-")).resolve()
     with ExitStack() as stack:
         site = stack.enter_context(running_site(folder))
-        if forked_commands.IS_SUPPORTED:
-            forked_commands.server = stack.enter_context(closing(forked_commands.ForkServer()))
-            # A signal to the process group also ends the fork server, and the hosts must still be shut down.
-            stack.callback(setattr, forked_commands, "server", None)
+        forked_commands.server = stack.enter_context(closing(forked_commands.ForkServer()))
+        # A signal to the process group also ends the fork server, and the hosts must still be shut down.
+        stack.callback(setattr, forked_commands, "server", None)
         began = time.monotonic()
         for result in stack.enter_context(closing(run_seeds(site, settings, arguments.jobs))):
             results.append(result)

@@ -78,7 +78,11 @@ def build_archive(path: Path, configs: Mapping[str, Object], shell: Path | None 
     """Images of app.c. configs: by the name of each image. shell: a static program to add as /bin/sh."""
     program = path.with_suffix("")
     # The linker warns that a static program resolves only by files and DNS.
-    subprocess.run(["cc", "-static", "-s", "-pthread", "-o", program, HERE / "app.c"], check=True, capture_output=True)
+    subprocess.run(
+        ["cc", "-std=gnu23", "-static", "-s", "-pthread", "-o", program, HERE / "app.c"],
+        check=True,
+        capture_output=True,
+    )
 
     def fill(tar: tarfile.TarFile) -> None:
         add_file(tar, "app", program.read_bytes())

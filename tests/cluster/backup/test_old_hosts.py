@@ -49,7 +49,7 @@ def without_additions(found: Any, expected: Any) -> Any:
     if isinstance(found, dict) and isinstance(expected, dict):
         return {key: without_additions(value, expected[key]) for key, value in found.items() if key in expected}
     if isinstance(found, list) and isinstance(expected, list) and len(found) == len(expected):
-        return list(map(without_additions, found, expected))
+        return list(map(without_additions, found, expected, strict=False))
     return found
 
 

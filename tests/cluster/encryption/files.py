@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import ctypes
 import hashlib
 from collections.abc import Iterator
+from compression import zstd
 from contextlib import suppress
 from pathlib import Path
 
 SECTOR_BYTES, SECTOR_HEADER_BYTES = 512, 24
-PAGE_BYTES_MAX = 16 << 20
 
 
 def holders(directory: Path, value: bytes) -> list[str]:
@@ -34,15 +33,9 @@ def contents(path: Path) -> Iterator[bytes]:
 
 
 def pages(data: bytes) -> Iterator[bytes]:
-    zstd = ctypes.CDLL("libzstd.so.1")
-    zstd.ZSTD_decompress.restype = ctypes.c_ssize_t
-    zstd.ZSTD_decompress.argtypes = (ctypes.c_char_p, ctypes.c_size_t, ctypes.c_char_p, ctypes.c_size_t)
-    buffer = ctypes.create_string_buffer(PAGE_BYTES_MAX)
     at = 8 + int.from_bytes(data[:4], "little")  # the first page is not compressed
     while length := int.from_bytes(data[at : at + 4], "little"):
-        size = zstd.ZSTD_decompress(buffer, PAGE_BYTES_MAX, data[at + 8 : at + 8 + length], length)
-        assert size >= 0
-        yield buffer[:size]
+        yield zstd.decompress(data[at + 8 : at + 8 + length])
         at += 8 + length
 
 

@@ -4,10 +4,10 @@ plain text. A full disk fails no write. Method: servers in this process, whose f
 from __future__ import annotations
 
 import base64
-import ctypes
 import os
 import re
 import subprocess
+from compression import zstd
 from contextlib import suppress
 from pathlib import Path
 
@@ -22,16 +22,10 @@ from tests.support.polling import eventually
 MAPS, SECRETS = (f"/api/v1/namespaces/default/{plural}" for plural in ("configmaps", "secrets"))
 WORD = b"a password that nobody may find"
 ENCODED = base64.b64encode(WORD).decode()
-BLOCK_BYTES_MAX = 16 << 20
 
 
 def contents(directory: Path) -> bytes:
     """All files of a history, as they are and decompressed."""
-    zstd = ctypes.CDLL("libzstd.so.1")
-    zstd.ZSTD_findFrameCompressedSize.restype = zstd.ZSTD_decompress.restype = ctypes.c_ssize_t
-    zstd.ZSTD_findFrameCompressedSize.argtypes = (ctypes.c_char_p, ctypes.c_size_t)
-    zstd.ZSTD_decompress.argtypes = (ctypes.c_char_p, ctypes.c_size_t, ctypes.c_char_p, ctypes.c_size_t)
-    buffer = ctypes.create_string_buffer(BLOCK_BYTES_MAX)
     parts = []
     for path in directory.iterdir():
         data = b""
@@ -39,8 +33,8 @@ def contents(directory: Path) -> bytes:
             data = path.read_bytes()
         parts.append(data)
         for frame in (data[magic.start() :] for magic in re.finditer(re.escape(b"\x28\xb5\x2f\xfd"), data)):
-            length = max(0, zstd.ZSTD_findFrameCompressedSize(frame, len(frame)))
-            parts.append(buffer[: max(0, zstd.ZSTD_decompress(buffer, BLOCK_BYTES_MAX, frame, length))])
+            with suppress(zstd.ZstdError):  # The magic number can occur by chance.
+                parts.append(zstd.ZstdDecompressor().decompress(frame))
     return b"".join(parts)
 
 

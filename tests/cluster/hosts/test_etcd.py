@@ -260,7 +260,7 @@ def answer(made: Cluster, path: str) -> tuple[int, Any]:
     """The response to a GET; (0, None) while the server restarts."""
     try:
         return made.http("GET", path)
-    except (OSError, http.client.IncompleteRead):  # The old server may accept a watch just before it ends.
+    except OSError, http.client.IncompleteRead:  # The old server may accept a watch just before it ends.
         return 0, None
 
 

@@ -10,9 +10,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from socketserver import BaseRequestHandler, BaseServer, UDPServer
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
-Server = TypeVar("Server", bound=BaseServer)
 DNS_HEADER_BYTES = 12
 TYPE_A = 1
 ANSWER, NO_SUCH_NAME = 0x8180, 0x8183  # the flags of a response
@@ -83,7 +82,7 @@ class Upstream(UDPServer):
 
 
 @contextmanager
-def serving(server: Server) -> Iterator[Server]:
+def serving[Server: BaseServer](server: Server) -> Iterator[Server]:
     with server:
         thread = threading.Thread(target=server.serve_forever)
         thread.start()

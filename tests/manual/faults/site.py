@@ -165,7 +165,16 @@ class Site:
 
     def own_clock(self) -> Path:
         """Builds the library that shifts the clock of a host's processes."""
-        check("cc", "-shared", "-fPIC", "-o", self.folder / "clock.so", ROOT / "tests/chaos/drill/clock.c", "-ldl")
+        check(
+            "cc",
+            "-std=gnu23",
+            "-shared",
+            "-fPIC",
+            "-o",
+            self.folder / "clock.so",
+            ROOT / "tests/chaos/drill/clock.c",
+            "-ldl",
+        )
         (self.folder / "shift").write_bytes(bytes(8))
         return self.folder
 

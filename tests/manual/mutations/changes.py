@@ -49,7 +49,7 @@ def mutations(path: Path) -> list[Mutation]:
 
 
 def _nodes_in_functions(node: ast.AST, in_function: bool) -> Iterator[ast.AST]:
-    """Leaves out assertions, and f-strings, in which Python 3.11 gives wrong positions."""
+    """Leaves out assertions, and f-strings, which are mostly messages."""
     for child in ast.iter_child_nodes(node):
         if isinstance(child, ast.Assert | ast.JoinedStr):
             continue

@@ -74,7 +74,7 @@ def test_the_values_of_a_secret_are_decoded_if_they_are_text():
 )
 def test_notes_say_what_is_missing(history, since, expected):
     found = notes(history, since, wants_details=True)
-    assert len(found) == len(expected) and all(map(str.__contains__, found, expected))
+    assert len(found) == len(expected) and all(map(str.__contains__, found, expected, strict=True))
 
 
 @pytest.mark.parametrize(

@@ -166,7 +166,7 @@ def test_the_chain_leads_back_through_four_rotations(first: Config) -> None:
         for _ in rotation_state.STAGES:
             advance(first, ("ca",))
     chain = certificates(first, "apiserver")
-    assert all(map(is_issued_by, chain, chain[1:]))
+    assert all(map(is_issued_by, chain, chain[1:], strict=False))
     assert [any(is_issued_by(link, each) for link in chain) for each in earlier] == [True] * 4 + [False]
 
 

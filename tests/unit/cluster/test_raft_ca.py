@@ -171,7 +171,7 @@ def greeted(listener: socket.socket, certificate: Path) -> bool:
             with context.wrap_socket(listener.accept()[0], server_side=True) as connection:
                 if raft_port.next_frame(connection) == raft_port.HELLO:
                     return True
-        except (ssl.SSLError, ConnectionError):
+        except ssl.SSLError, ConnectionError:
             continue
     return False
 

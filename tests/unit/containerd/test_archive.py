@@ -6,9 +6,8 @@ from __future__ import annotations
 import gzip
 import hashlib
 import json
-import shutil
-import subprocess
 import tarfile
+from compression import zstd
 from pathlib import Path
 from typing import Any
 
@@ -126,7 +125,8 @@ def test_what_cannot_be_loaded_is_refused(tmp_path: Path) -> None:
     packed = gzip.compress(good)
     for damaged in (packed[:-20], packed[:-8] + bytes(8), packed[:10] + b"\xff" * 40, b"BZh9 no bzip2"):
         refused(damaged, "wrong.tar is damaged")
-    refused(b"\x28\xb5\x2f\xfd", "is compressed with zstd|is damaged")
+    refused(b"\x28\xb5\x2f\xfd", "wrong.tar is damaged")
+    refused(b"\x28\xb5\x2f\xfd no zstd at all", "wrong.tar is damaged")
     refused(good[:700], "is not an image archive")
     refused(tar(tmp_path / "x.tar", {"other.json": b"{}"}).read_bytes(), "is not an image archive")
     refused(saved(tmp_path, architecture="s390x").read_bytes(), f"is for s390x, and this machine is {HERE}")
@@ -136,15 +136,13 @@ def test_what_cannot_be_loaded_is_refused(tmp_path: Path) -> None:
         read(tmp_path / "absent.tar")
 
 
-@pytest.mark.skipif(not shutil.which("zstd"), reason="needs zstd")
-def test_zstd_unpacks_an_archive_if_it_is_installed(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("window_log", [20, 31])
+def test_an_archive_may_be_compressed_with_zstd(tmp_path, window_log):
     plain, path = saved(tmp_path), tmp_path / "a.tar.zst"
-    subprocess.run(["zstd", "-q", plain, "-o", path], check=True)
+    with zstd.open(path, "wb", options={zstd.CompressionParameter.window_log: window_log}) as file:
+        file.write(plain.read_bytes())
     with read(path) as unpacked, read(plain) as original:
         assert unpacked.images == original.images
     path.write_bytes(path.read_bytes()[:-9])
     with pytest.raises(ArchiveError, match="is damaged"):
-        read(path)
-    monkeypatch.setenv("PATH", str(tmp_path))
-    with pytest.raises(ArchiveError, match="zstd, which is not installed"):
         read(path)

@@ -187,7 +187,7 @@ def test_hints_prefer_this_node_then_its_zone(hints: tuple[str, ...], zone: str,
     item = {"metadata": metadata, "ports": [{"port": 80}]}
     state = ServiceState("here")
     state.put_service(item | {"spec": {"clusterIP": "10.96.0.5", "ports": item["ports"]}}, print)
-    state.put_slice(item | {"endpoints": [*map(endpoint, range(2), hints), unready]}, print)
+    state.put_slice(item | {"endpoints": [*map(endpoint, range(2), hints, strict=False), unready]}, print)
     state.sync_all(None)
     state.set_zone(zone)
     assert sorted(state.sync_all(None).whole().maps["endpoints"].values()) == [

@@ -64,6 +64,12 @@ def test_an_invalid_link_counts_as_none(text: str) -> None:
     assert parse_link({"metadata": {"annotations": {ANNOTATION: text}}}) is None
 
 
+def test_an_ipv4_mapped_address_is_no_next_hop():
+    link = NodeLink(IPv4Network("192.0.2.0/24"), 1500, routes_ipv6=True)
+    text = link._replace(ipv6="::ffff:192.0.2.9/64").annotation()
+    assert parse_link({"metadata": {"annotations": {ANNOTATION: text}}}) == link
+
+
 def test_a_range_that_two_claim_has_one_route_and_ours_has_none() -> None:
     claims = [peer("c", "192.168.1.12", "10.244.1.0/24"), peer("b", "192.168.1.11", "10.244.1.0/24", "10.244.0.0/25")]
     assert wanted(HERE, claims)["routes"] == {"10.244.1.0/24": "192.168.1.11"}

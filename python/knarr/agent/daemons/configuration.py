@@ -107,7 +107,7 @@ class Configuration:
             config = self.active or tomllib.loads(drop_ins.read(self.data_dir / CONFIG))
             drop_ins.programs(drop_ins.default_handler(config))  # Fails if the file is truncated.
             return config
-        except (OSError, ValueError, KeyError):
+        except OSError, ValueError, KeyError:
             return self._merge({})
 
     def _read_record(self) -> _Record:

@@ -43,7 +43,7 @@ class StrayShims:
         shims = await asyncio.to_thread(self._containerd.shims, NAMESPACE)
         try:
             known = await self._known_ids() if shims else set()
-        except (Error, RuntimeCallError, TimeoutError):  # Without an answer, no shim counts as stray.
+        except Error, RuntimeCallError, TimeoutError:  # Without an answer, no shim counts as stray.
             self._stray_since = {}
             return
         now = self._clock()

@@ -358,7 +358,7 @@ class Cgroups:
         """Network interfaces of the processes in this group, except loopback; [] if none is running."""
         try:
             return interfaces((self.network_directory(path) / "dev").read_text(errors="replace"))
-        except (OSError, IndexError):  # The container has exited.
+        except OSError, IndexError:  # The container has exited.
             return []
 
 

@@ -94,7 +94,7 @@ def _with_chained_plugins(plain: Object, existing: Object) -> Object:
 def _read_valid(path: Path) -> Object | None:
     try:
         return read_network(path)
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return None
 
 
@@ -107,7 +107,7 @@ def ranges(directory: Path) -> tuple[str, ...]:
     """Read the pod CIDRs from the CNI configuration; empty if the file is missing or damaged."""
     try:
         return tuple(each["subnet"] for (each,) in read_network(directory / OWN_FILE)["plugins"][0]["ipam"]["ranges"])
-    except (FileNotFoundError, ValueError, LookupError, TypeError):
+    except FileNotFoundError, ValueError, LookupError, TypeError:
         return ()
 
 

@@ -54,7 +54,7 @@ def refresh(config: AgentConfig) -> None:
         sources += STANDARD_DIR.iterdir()
     try:
         recorded: dict[str, str] = json.loads((own / COPIES_FILE).read_bytes())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         recorded = {}
     copies = dict(recorded)
     for name, source in {each.name: each for each in sources if each.is_file() and each.name[0] != "."}.items():

@@ -16,6 +16,6 @@ def stamp(path: Path | str | None) -> str:
     """A text that changes when the file is replaced, written or made executable; "" if it is missing."""
     try:
         status = os.stat(path or "")
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ""
     return f"{status.st_ino}:{status.st_size}:{status.st_mtime_ns}:{status.st_mode}"

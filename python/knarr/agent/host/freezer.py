@@ -68,7 +68,7 @@ class Freezer:
         return any(read_or_empty(group / "cgroup.procs") for group in self._groups(path))
 
     def _groups(self, path: str) -> Iterator[Path]:
-        """The cgroup and all below it. Unlike Python 3.11's rglob, this continues if a cgroup vanishes."""
+        """The cgroup and all below it. The walk continues if a cgroup vanishes."""
         return (Path(group) for group, _, _ in os.walk(self.root / path.lstrip("/")))
 
     def _try_to_freeze(self, file: Path) -> bool:

@@ -15,6 +15,7 @@ import tarfile
 import threading
 import zlib
 from collections.abc import Iterator
+from compression.zstd import ZstdError
 from contextlib import suppress
 from pathlib import Path
 from typing import IO
@@ -23,7 +24,6 @@ from knarr.kits import tree
 
 WHITEOUT, OPAQUE = ".wh.", ".wh..wh..opq"
 DIRECTORY_MODE = 0o755
-ZSTD_MAGIC = b"\x28\xb5\x2f\xfd"
 
 
 def unpack(archive: IO[bytes], root: Path, cancelled: threading.Event) -> None:
@@ -34,13 +34,11 @@ def unpack(archive: IO[bytes], root: Path, cancelled: threading.Event) -> None:
         with tarfile.open(fileobj=archive) as outer:
             for name in json.load(_content(outer, "manifest.json"))[0]["Layers"] or ():
                 apply_layer(_content(outer, name), root, cancelled)
-    except (tarfile.TarError, zlib.error, EOFError, LookupError, ValueError, OverflowError) as error:
+    except (tarfile.TarError, zlib.error, ZstdError, EOFError, LookupError, ValueError, OverflowError) as error:
         raise OSError(f"cannot unpack the image: {error}") from None
 
 
 def apply_layer(layer: IO[bytes], root: Path, cancelled: threading.Event) -> None:
-    if layer.read(len(ZSTD_MAGIC)) == ZSTD_MAGIC:
-        raise OSError("layers that are compressed with zstd cannot be mounted on Docker")
     # Whiteouts come first, because they hide only the files of lower layers.
     if os.listdir(root):
         for _, _, (*parents, name) in _entries(layer, cancelled):

@@ -70,7 +70,7 @@ def _parse_auth_entries(name: str, content: str) -> list[tuple[str, Any]]:
         if name != ".dockerconfigjson":
             return list(document.items())
         return [entry for key, auths in document.items() if key.lower() == "auths" for entry in (auths or {}).items()]
-    except (ValueError, TypeError, AttributeError, RecursionError):
+    except ValueError, TypeError, AttributeError, RecursionError:
         return []
 
 
@@ -83,7 +83,7 @@ def _parse_logins(entries: Sequence[tuple[str, Any, str]]) -> Iterator[tuple[str
             password = fields.get("password") or ""
             if fields.get("auth"):
                 username, password = _decode_base64(fields["auth"]).split(":", 1)
-        except (ValueError, TypeError, AttributeError):
+        except ValueError, TypeError, AttributeError:
             continue
         if isinstance(username, str) and isinstance(password, str):
             yield _normalize_server(server), SecretLogin({"username": username, "password": password}, secret_uid)
@@ -107,7 +107,7 @@ def _key_matches_repository(key: str, repository: str) -> bool:
     labels, port, path = _split_host_port_path(repository)
     if key_port != port or len(patterns) != len(labels) or not f"{path}/".startswith(prefix):
         return False
-    return all(map(_label_matches, labels, patterns))
+    return all(map(_label_matches, labels, patterns, strict=True))
 
 
 def _label_matches(label: str, pattern: str) -> bool:

@@ -66,10 +66,10 @@ def client_certificate_error(cert: str, key: str, suffix: str = "") -> str:
 
     try:
         public_key = x509.load_pem_x509_certificate(Path(cert).read_bytes()).public_key()
-    except (ValueError, UnsupportedAlgorithm):
+    except ValueError, UnsupportedAlgorithm:
         return f"cert{suffix}: {cert} has no certificate in PEM format"
     try:
         private_key = load_pem_private_key(Path(key).read_bytes(), None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         return f"key{suffix}: {key} has no private key in PEM format without a passphrase"
     return "" if private_key.public_key() == public_key else f"key{suffix}: {key} does not belong to {cert}"

@@ -42,7 +42,7 @@ def transfers_of(node: Mapping[str, Any]) -> dict[str, Transfer]:
             name: Transfer(str(fields["step"]), int(fields["seconds"]), str(fields["error"]))
             for name, fields in json.loads(text).items()
         }
-    except (ValueError, LookupError, TypeError, AttributeError):
+    except ValueError, LookupError, TypeError, AttributeError:
         return {}
 
 

@@ -90,7 +90,7 @@ def retry_after_seconds(header: str, now: float) -> float:
         else:
             date = parsedate_to_datetime(header)
             seconds = date.replace(tzinfo=date.tzinfo or UTC).timestamp() - now
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return 0.0
     return min(max(seconds, 0.0), _RETRY_AFTER_SECONDS_MAX)
 

@@ -10,7 +10,6 @@ from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from knarr.kits import tree
 from knarr.kits.shares import TENANT
@@ -26,7 +25,6 @@ from ..volumes.disk_queue import SCAN_THREADS, in_disk_thread
 from .pressure import NamespaceUsage, Observation, PodDiskUsage, Usage, is_critical, resource
 from .volume_sizes import VolumeSizes
 
-T = TypeVar("T")
 Stats = Mapping[str, ContainerStats]
 IMAGE_USERS_MAX = 100
 """Only the last users of an image are charged for it. A node does not learn that a namespace was deleted."""
@@ -186,7 +184,7 @@ class DiskAccounting:
         return 0
 
 
-async def _scan_as_tenant(namespace: str, scan: Callable[[], T]) -> T:
+async def _scan_as_tenant[T](namespace: str, scan: Callable[[], T]) -> T:
     """Run a scan within the namespace's thread share. This sets TENANT, so call it from a separate task."""
     TENANT.set(namespace)
     return await in_disk_thread(scan, SCAN_THREADS)

@@ -99,7 +99,7 @@ class Heartbeat:
             try:
                 pause = await self._renew_if_healthy(client)
                 failures, self._problem = 0, ""
-            except (NotFound, Conflict, AlreadyExists):  # Another client has changed the Lease.
+            except NotFound, Conflict, AlreadyExists:  # Another client has changed the Lease.
                 self._lease, pause = None, 0.2
             except ApiError as error:
                 log.warning("could not renew the lease", extra={"error": error})

@@ -73,7 +73,7 @@ def remove_cni_results(network: str, folder: Path = RESULTS) -> None:
     for path in folder.glob(f"{network}-*"):
         try:
             known = json.loads(path.read_bytes())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue
         sandboxes = [link["sandbox"] for link in known["result"].get("interfaces", ()) if link.get("sandbox")]
         if known["networkName"] == network and not any(Path(sandbox).exists() for sandbox in sandboxes):

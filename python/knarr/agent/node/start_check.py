@@ -140,7 +140,7 @@ class StartCheck:
             return False
         try:
             network = cni_files.read_network(cni_files.list_files(cni.conf_dir(self._config))[0])
-        except (OSError, ValueError, IndexError):
+        except OSError, ValueError, IndexError:
             return False
         return all(plugin["type"] in CNI_PLUGINS for plugin in network["plugins"])
 

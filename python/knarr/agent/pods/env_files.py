@@ -63,7 +63,7 @@ def _read_below(root: Path, path: str, bytes_max: int) -> bytes:
             return file.read(bytes_max)
     except FileNotFoundError:
         raise ConfigError(UNREADABLE) from None
-    except (OSError, VolumeError):
+    except OSError, VolumeError:
         raise ConfigError(f"{UNREADABLE}: {path} is not a regular file inside its volume") from None
 
 

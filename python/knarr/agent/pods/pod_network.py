@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from ..runtime import Sandbox
 from .podspec import cgroup
@@ -14,10 +14,8 @@ from .shared import WorkerContext
 if TYPE_CHECKING:
     from . import v1
 
-T = TypeVar("T")
 
-
-async def read_network(
+async def read_network[T](
     shared: WorkerContext, pod: v1.Pod, sandboxes: Iterable[Sandbox], read: Callable[[Path], T]
 ) -> T | None:
     """Call `read` in a thread, with the /proc/PID/net of the pod. Returns None if that cannot be read."""
@@ -29,5 +27,5 @@ async def read_network(
     group = f"{cgroup(pod, shared.facts())}/{sandbox.id}"
     try:
         return await asyncio.to_thread(lambda: read(cgroups.network_directory(group)))
-    except (OSError, IndexError, ValueError):  # The sandbox has ended, or has too many sockets.
+    except OSError, IndexError, ValueError:  # The sandbox has ended, or has too many sockets.
         return None

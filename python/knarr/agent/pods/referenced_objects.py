@@ -242,7 +242,7 @@ def _account_uid(token: str) -> str:
     try:
         claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
         return str(claims["kubernetes.io"]["serviceaccount"]["uid"])
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         return ""
 
 

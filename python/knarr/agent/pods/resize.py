@@ -180,7 +180,7 @@ def check_in_turn(
     for other in sorted(deferred, key=DeferredResize.rank):
         if other.rank() < request.rank() and check(other.pod) is None:
             uid = other.pod["metadata"]["uid"]
-            larger = tuple(map(max, held[uid].requests, demands(other.pod).requests))
+            larger = tuple(map(max, held[uid].requests, demands(other.pod).requests, strict=False))
             reserved[uid] = replace(held[uid], requests=larger)
     return check(request.pod)
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 from knarr.conventions.docker_habits import USER_NAME
 
@@ -33,8 +33,6 @@ MASKED_PATHS = (
 READONLY_PATHS = ("/proc/bus", "/proc/fs", "/proc/irq", "/proc/sys", "/proc/sysrq-trigger")
 UID_MAX = 2**31 - 1
 APPARMOR_ANNOTATION = "container.apparmor.security.beta.kubernetes.io/"
-
-_T = TypeVar("_T")
 
 
 def namespaces(pod: v1.Pod) -> Namespaces:
@@ -115,7 +113,7 @@ def sandbox_security(pod: v1.Pod) -> Security:
     )
 
 
-def _own_or_shared(own: _T | None, shared: _T | None) -> _T | None:
+def _own_or_shared[T](own: T | None, shared: T | None) -> T | None:
     return shared if own is None else own
 
 

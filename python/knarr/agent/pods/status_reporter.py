@@ -182,7 +182,7 @@ class Reporter:
                 response: v1.Pod = {}
                 try:
                     response = await self._patch(patch)
-                except (NotFound, Conflict):  # A conflict means that another pod has this name now.
+                except NotFound, Conflict:  # A conflict means that another pod has this name now.
                     self._pod_is_gone = True
                 except ApiError as error:
                     log.warning(
@@ -223,7 +223,7 @@ class Reporter:
                     PODS, self._name, self._namespace, grace_period=0, preconditions=Preconditions(uid=self._uid)
                 )
                 return
-            except (NotFound, Conflict):
+            except NotFound, Conflict:
                 return
             except ApiError as error:
                 log.warning("could not delete a pod", extra={"pod": f"{self._namespace}/{self._name}", "error": error})

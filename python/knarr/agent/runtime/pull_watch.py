@@ -11,7 +11,7 @@ import logging
 from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from knarr.kits.text.human_time import duration
 
@@ -26,8 +26,6 @@ STALL_POLLS = 9
 """Three minutes. containerd 1.7 and later end a pull after five, but without saying why."""
 IDLE_POLLS_MAX = 720
 """Four hours. After that long without progress, a pull no longer counts as unpacking."""
-
-_T = TypeVar("_T")
 
 
 class PullStalled(ImagePullError):
@@ -57,9 +55,9 @@ def is_stalled(progress: Progress, others_advance: bool, silent_seconds: Sequenc
     return has_silent or progress.is_unpacking is not None
 
 
-async def watch_pull(
-    pull: Coroutine[Any, Any, _T], read_progress: Callable[[], Awaitable[Progress]], socket_path: str
-) -> _T:
+async def watch_pull[T](
+    pull: Coroutine[Any, Any, T], read_progress: Callable[[], Awaitable[Progress]], socket_path: str
+) -> T:
     """Run a pull of the runtime at `socket_path`. If it stalls, cancel it and raise PullStalled."""
     task = asyncio.create_task(pull)
     before, idle_polls, others_idle_polls = Progress(), 0, STALL_POLLS

@@ -28,7 +28,7 @@ def open_entry(root: Path, parts: Sequence[str]) -> bytes | BinaryIO:
         except NotADirectoryError:
             with tree.open_directory(root, parts[:-1]) as parent:
                 return tree.open_file(parts[-1], parent)
-    except (OSError, ValueError):
+    except OSError, ValueError:
         raise LookupError("404 page not found\n") from None
 
 

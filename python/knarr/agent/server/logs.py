@@ -104,7 +104,7 @@ def _parse_docker_line(line: bytes) -> tuple[bytes, bytes] | None:
     try:
         record = json.loads(line)
         return record["time"].encode(), record["log"].encode()
-    except (ValueError, LookupError, TypeError, AttributeError):
+    except ValueError, LookupError, TypeError, AttributeError:
         return None
 
 
@@ -243,9 +243,7 @@ async def read(
         file.close()
 
 
-async def _read_rotated(
-    paths: list[Path], since: str, lines: _LineFilter, disk: DiskQueue
-) -> AsyncGenerator[bytes, None]:
+async def _read_rotated(paths: list[Path], since: str, lines: _LineFilter, disk: DiskQueue) -> AsyncGenerator[bytes]:
     for path in paths:
         file = _open_if_present(path) or _open_if_present(path.with_name(f"{path.name}.gz"))
         if file is None:

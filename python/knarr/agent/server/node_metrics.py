@@ -82,7 +82,7 @@ def _certificate_metrics(config: AgentConfig) -> list[Family]:
 def _read_count(file: Path) -> int:
     try:
         return int(file.read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
 
 

@@ -77,7 +77,7 @@ class PodNetworkChecks:
     def _check(self, situation: _PodContext, containers: Sequence[RunningContainer]) -> Iterator[Trouble]:
         try:
             yield from self._find(situation, containers)
-        except (FileNotFoundError, ProcessLookupError):  # The container has ended.
+        except FileNotFoundError, ProcessLookupError:  # The container has ended.
             return
         except OSError as error:
             yield Trouble("network-untried", detail=error.strerror or str(error))

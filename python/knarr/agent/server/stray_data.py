@@ -49,7 +49,7 @@ def find_stray_data(container: RunningContainer, claims: Sequence[tuple[str, str
     """
     try:
         return _find(container, claims)
-    except (FileNotFoundError, ProcessLookupError):  # The container has ended.
+    except FileNotFoundError, ProcessLookupError:  # The container has ended.
         return None
     except OSError as error:
         return Trouble("unexamined", container.name, detail=error.strerror or str(error))
@@ -144,9 +144,7 @@ def _list_files(parent: int | None, name: str, point: str) -> list[File]:
         return [(file, status) for file, status in first if stat.S_ISREG(status.st_mode) and status.st_size]
 
 
-def _walk(
-    parent: int | None, name: str, path: PurePosixPath, is_skipped: Callable[[str], object]
-) -> Generator[File, None, None]:
+def _walk(parent: int | None, name: str, path: PurePosixPath, is_skipped: Callable[[str], object]) -> Generator[File]:
     """Yield the files of a tree, without following links or changing access times."""
     directory = os.open(name, _OPEN | os.O_NOATIME, dir_fd=parent)
     try:

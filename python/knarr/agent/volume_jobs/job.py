@@ -13,7 +13,7 @@ import secrets
 import socket
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, closing, contextmanager, suppress
-from typing import TYPE_CHECKING, Final, Generic, TypeVar
+from typing import TYPE_CHECKING, Final
 
 from knarr.kits.tasks import TaskSet
 
@@ -23,7 +23,6 @@ if TYPE_CHECKING:
 RELAY_BYTES: Final = 256 << 10
 _ACCEPTED: Final = b"HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: knarr-channel\r\n\r\n"
 
-Request = TypeVar("Request", covariant=True)
 Gate = Callable[[bytes], Awaitable[None]]
 """Gets each chunk of data that a local program sends, and may delay it."""
 
@@ -34,11 +33,11 @@ class JobError(Exception):
         self.hint = hint
 
 
-class Job(Generic[Request]):
+class Job[Request]:
     """channel_urls: where the node's server forwards the master's channels to, by their secret."""
 
     def __init__(self, request: Request, channel_urls: dict[str, str]) -> None:
-        self.request = request
+        self.request: Final = request
         self.messages: asyncio.Queue[Message] = asyncio.Queue()
         self.received_bytes = 0
         self._channel_urls = channel_urls

@@ -61,7 +61,7 @@ def _command(text: str) -> list[str]:
     """
     try:
         words = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         words = None
     is_list = isinstance(words, list) and words and all(isinstance(word, str) for word in words)
     return words if is_list else ["sh", "-c", text]

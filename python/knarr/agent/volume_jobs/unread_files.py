@@ -37,7 +37,7 @@ class UnreadFiles:
             if report["message_type"] != "error":
                 return
             error = report["error"]
-        except (ValueError, KeyError, TypeError):
+        except ValueError, KeyError, TypeError:
             return
         self.count += 1
         if error.get("Err") != errno.ENOENT and not error.get("message", "").endswith("no such file or directory"):
@@ -55,9 +55,9 @@ class UnreadFiles:
             *directories, name = (parent / item).relative_to(parent / self._directory.name).parts
             with tree.open_directory(self._directory, directories) as holder, tree.open_nofollow(name, holder) as file:
                 return _birth_time_ns(file) > self._began_ns
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return True
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return False
 
 

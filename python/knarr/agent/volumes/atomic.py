@@ -137,6 +137,6 @@ def _link_path(folder: Path, path: PurePosixPath) -> PurePosixPath:
         try:
             with tree.open_directory(folder, path.parts[:length]):
                 continue
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return PurePosixPath(*path.parts[:length])
     return path

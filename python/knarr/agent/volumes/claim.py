@@ -205,7 +205,7 @@ class Claim(Volume):
     def _resolve_local_path(self, was_created: bool) -> None:
         try:
             self.path = self._find_directory(was_created)
-        except (VolumeError, OSError):
+        except VolumeError, OSError:
             if self._context.mounts:  # Release the disk, which may have been unmounted for a repair.
                 pod_paths.unbind(self._context.directory(LOCAL_PLUGIN, self.volume_name))
             raise

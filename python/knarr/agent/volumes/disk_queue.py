@@ -5,11 +5,8 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from concurrent.futures import Executor
-from typing import TypeVar
 
 from ..pools import threads
-
-T = TypeVar("T")
 
 BLOCKING_THREADS = threads(128, "volumes")
 """Threads for calls that may hang, as on NFS. A namespace's share has a thread for each pod of a full node."""
@@ -17,7 +14,7 @@ WRITE_THREADS, SCAN_THREADS = threads(2, "volume-files"), threads(2, "disk-usage
 """These threads write API volumes and measure directories. They are few, because they compete for the GIL."""
 
 
-def in_disk_thread(work: Callable[[], T], pool: Executor = BLOCKING_THREADS) -> asyncio.Future[T]:
+def in_disk_thread[T](work: Callable[[], T], pool: Executor = BLOCKING_THREADS) -> asyncio.Future[T]:
     """Run a blocking file operation in a thread that counts against the current namespace's share."""
     return asyncio.get_running_loop().run_in_executor(pool, work)
 
@@ -29,7 +26,7 @@ class DiskQueue:
     def __init__(self) -> None:
         self._lock = asyncio.Lock()
 
-    async def run(self, work: Callable[[], T], pool: Executor = BLOCKING_THREADS) -> T:
+    async def run[T](self, work: Callable[[], T], pool: Executor = BLOCKING_THREADS) -> T:
         await self._lock.acquire()
         running = in_disk_thread(work, pool)
         running.add_done_callback(lambda _: self._lock.release())

@@ -129,7 +129,7 @@ class ApiServiceMonitor(threading.Thread):
         local = fenced_client(self._registry.local, term)
         try:
             local.request("update", *RESOURCE, "", desired["metadata"]["name"], "status", body=desired)
-        except (Conflict, NotFound):
+        except Conflict, NotFound:
             return  # The APIService has changed, so `update` or `stop` will be called.
 
     def _warn(self, message: str, error: str) -> None:

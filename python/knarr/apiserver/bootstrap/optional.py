@@ -58,7 +58,7 @@ def _saved_class(local: Local) -> Object | None:
     text = (local.get(_SYSTEM) or {"metadata": {}})["metadata"].get("annotations", {}).get(SAVED_CLASS)
     try:
         return storage_class() | json.loads(text) if text else None
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return storage_class()
 
 

@@ -17,7 +17,7 @@ from __future__ import annotations
 import json
 from collections.abc import Mapping
 from dataclasses import asdict, dataclass, field, fields
-from typing import Any, TypeVar
+from typing import Any
 
 from knarr import _core
 
@@ -51,14 +51,11 @@ class Master:
     responds: bool  # Only the leader knows this about other masters.
 
 
-Record = TypeVar("Record", KeyChange, MasterProgress)
-
-
 def encode(record: KeyChange | MasterProgress) -> bytes:
     return json.dumps(asdict(record)).encode()
 
 
-def decode(kind: type[Record], value: bytes) -> Record:
+def decode[Record: (KeyChange, MasterProgress)](kind: type[Record], value: bytes) -> Record:
     """Parse a record, ignoring fields that later releases have added."""
     found: dict[str, Any] = json.loads(value)
     return kind(**{each.name: found[each.name] for each in fields(kind) if each.name in found})

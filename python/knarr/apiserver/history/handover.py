@@ -46,5 +46,5 @@ def _subjects(namespace: Object) -> set[Subject]:
     try:
         options = dict(json.loads(text))
         return {_ANYBODY, *((field, str(name)) for field in ("users", "groups") for name in options.get(field, ()))}
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return {_ANYBODY}

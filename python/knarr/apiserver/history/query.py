@@ -98,7 +98,7 @@ def whole_number(given: Mapping[str, str], name: str) -> int:
 def parse_seconds(name: str, text: str) -> float:
     try:
         return max(parse_time(text).timestamp(), 0.0)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise StatusError.bad_request(f"{name} must be a time such as 2026-01-31T12:00:00Z, not {text!r}") from None
 
 

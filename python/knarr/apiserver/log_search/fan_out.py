@@ -29,8 +29,8 @@ from knarr.kits.tasks import Backoff
 from knarr.logs.cursor import Cursor
 from knarr.logs.query import LogQuery
 
-Read = Callable[[Address, LogQuery, asyncio.Semaphore], AsyncGenerator[bytes, None]]
-Source = AsyncGenerator[Item, None]
+Read = Callable[[Address, LogQuery, asyncio.Semaphore], AsyncGenerator[bytes]]
+Source = AsyncGenerator[Item]
 
 NODES_MAX: Final = USER_WEIGHT_MAX
 TAIL_BYTES_MAX = 16 << 20
@@ -56,7 +56,7 @@ class FanOut:
         self._held_bytes = 0
         self._partial = False
 
-    async def run(self) -> AsyncGenerator[bytes, None]:
+    async def run(self) -> AsyncGenerator[bytes]:
         """Run the search, and yield chunks of whole records."""
         left = self._query.limit
         try:

@@ -68,7 +68,7 @@ class NodeList:
 
 async def stream_node_response(
     pki_dir: str | None, address: Address, query: LogQuery, connecting: asyncio.Semaphore
-) -> AsyncGenerator[bytes, None]:
+) -> AsyncGenerator[bytes]:
     """The body of a node's response. It is read only as fast as it is consumed. Raises NodeError."""
     try:
         url = URL.build(scheme="https", host=str(ip_address(address[0])), port=address[1], path="/logSearch")
@@ -88,7 +88,7 @@ async def stream_node_response(
         raise NodeError(f"it did not respond for {SILENCE_SECONDS_MAX:g} s") from None
     except aiohttp.ClientConnectorCertificateError:
         raise NodeError("its certificate is not valid") from None
-    except (aiohttp.ClientPayloadError, aiohttp.ServerDisconnectedError):
+    except aiohttp.ClientPayloadError, aiohttp.ServerDisconnectedError:
         raise NodeError("its response was cut off") from None
     except (OSError, aiohttp.ClientError) as error:
         number = None if isinstance(error, ssl.SSLError) else getattr(error, "errno", None)

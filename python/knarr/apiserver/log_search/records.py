@@ -163,6 +163,6 @@ def _parse_record(text: bytes) -> Record:
     """Parse a JSON object. Any other text gives an empty record."""
     try:
         record = _DECODER.decode(text.decode())
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return {}
     return record if isinstance(record, dict) else {}

@@ -49,7 +49,7 @@ class StoreError(Exception):
     """A request to VictoriaLogs failed, so the result is incomplete."""
 
 
-async def search(store: LogEndpoint, query: LogQuery, absent_nodes: Sequence[str] = ()) -> AsyncGenerator[bytes, None]:
+async def search(store: LogEndpoint, query: LogQuery, absent_nodes: Sequence[str] = ()) -> AsyncGenerator[bytes]:
     """Run a search, and yield chunks of whole records and then the end record. A failure is sent as a notice.
     absent_nodes: those that send nothing to the store."""
     partial, left = bool(absent_nodes), query.limit
@@ -85,7 +85,7 @@ class _Client:
 
     async def pages(
         self, start: int, stop: int, *, backwards: bool = False, size: int | None = None, extra_filter: str = ""
-    ) -> AsyncGenerator[list[Row], None]:
+    ) -> AsyncGenerator[list[Row]]:
         """The matching lines from `start` to before `stop`, each page in the order of time and without duplicates.
 
         `size` limits the rows of the first page.
@@ -123,7 +123,7 @@ class _Client:
             async for chunk in chunks:
                 try:
                     found |= {int(row["knarr.sent"]): int(row["rows"]) for row in map(json.loads, chunk.splitlines())}
-                except (ValueError, KeyError, TypeError):
+                except ValueError, KeyError, TypeError:
                     raise StoreError("its response was cut off or invalid") from None
         return found
 
@@ -148,7 +148,7 @@ class _Client:
                     break
         return rows, size
 
-    async def _stream_query(self, text: str) -> AsyncGenerator[bytes, None]:
+    async def _stream_query(self, text: str) -> AsyncGenerator[bytes]:
         """Send a query, and yield the response in chunks of whole rows."""
         form = {"query": f"{self._query.logsql} {text}", "allow_partial_response": "0"}
         try:
@@ -178,7 +178,7 @@ class _Search:
         self._client, self._query = client, query
         self._seen_rows: tuple[set[int], set[int]] = set(), set()  # the newer and the older half
 
-    async def run(self) -> AsyncGenerator[list[Row] | bytes, None]:
+    async def run(self) -> AsyncGenerator[list[Row] | bytes]:
         """Yield pages of log lines, and encoded control records."""
         polled = time.time_ns()
         known = await self._batches(polled) if self._query.follow else {}
@@ -219,7 +219,7 @@ class _Search:
         start, stop = self._time_range(polled - _LATENESS_MAX)
         return await self._client.batches(polled - _CLOCK_SKEW_MAX, start, stop) if start < stop else {}
 
-    async def _stored_pages(self, start: int, stop: int) -> AsyncGenerator[list[Row], None]:
+    async def _stored_pages(self, start: int, stop: int) -> AsyncGenerator[list[Row]]:
         count, limit = self._query.tail, self._query.limit
         first: Row | None = None
         if count is not None:

@@ -14,7 +14,7 @@ import logging
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from knarr.apiserver.discovery import GroupVersion, Kind, group_version, subresource_gvk
 from knarr.apiserver.openapi import checks, custom_schemas, gnostic
@@ -26,7 +26,6 @@ from knarr.kits.objects import Object
 
 log = logging.getLogger("knarr.apiserver")
 
-T = TypeVar("T")
 
 SECURITY = {
     "BearerToken": {
@@ -336,7 +335,7 @@ class CustomDocuments:
     def build_v3(self) -> list[Object]:
         return [self._publish(3, kind, _v3_part) for kind in self.kinds]
 
-    def _publish(self, version: int, kind: Kind, finish: Callable[[Object], T]) -> T:
+    def _publish[T](self, version: int, kind: Kind, finish: Callable[[Object], T]) -> T:
         """One kind's part. If its schema cannot be published, it is described as an object with any fields."""
         try:
             schema = self._schema_of(kind)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from knarr.cli.colors import highlight
-from knarr.cli.global_flags import Decorated, open_session
+from knarr.cli.global_flags import open_session
 from knarr.cluster.refusal import Refusal
 from knarr.kits.text.color import Style, paint
 
@@ -35,12 +35,14 @@ SERVICES: Final = click.argument("services", metavar="[SERVICE]...", nargs=-1)
 COMMAND_FOLLOWS: Final = {"allow_interspersed_args": False}
 
 
-def always(*flags: str) -> Callable[[Decorated], Decorated]:
+def always[Decorated: Callable[..., Any]](*flags: str) -> Callable[[Decorated], Decorated]:
     """Accept flags that users of Docker Compose type by habit. Their effect is always on."""
     return click.option(*flags, is_flag=True, expose_value=False, help="Accepted, and always the case.")
 
 
-def rejected_flag(*flags: str, way: str, is_flag: bool = False) -> Callable[[Decorated], Decorated]:
+def rejected_flag[Decorated: Callable[..., Any]](
+    *flags: str, way: str, is_flag: bool = False
+) -> Callable[[Decorated], Decorated]:
     """Declare a flag of Docker Compose that knarr rejects.
 
     If it were not declared, it might be taken for a global flag of the same name.
@@ -53,7 +55,7 @@ def rejected_flag(*flags: str, way: str, is_flag: bool = False) -> Callable[[Dec
     return click.option(*flags, is_flag=is_flag, expose_value=False, callback=reject, help=f"Not supported: {way}.")
 
 
-def stream_flags(function: Decorated) -> Decorated:
+def stream_flags[Decorated: Callable[..., Any]](function: Decorated) -> Decorated:
     """The flags that `exec` and `run` have in common."""
     for option in (
         click.option("-w", "--workdir", metavar="DIR", help="The directory to run the command in."),

@@ -77,7 +77,7 @@ class LogFollower:
         self._was_closed = False  # whether the node ended the last followed stream normally
         self._is_deleted = False
 
-    async def chunks(self) -> AsyncGenerator[bytes, None]:
+    async def chunks(self) -> AsyncGenerator[bytes]:
         """Yield whole lines, several at a time. Only the very last one may lack its newline. Raises ApiError."""
         if container_named(self._pod, self._request.container) is None:
             raise BadRequest(
@@ -133,7 +133,7 @@ class LogFollower:
 
     # ---- reading ----
 
-    async def _attempt(self) -> AsyncGenerator[bytes, None]:
+    async def _attempt(self) -> AsyncGenerator[bytes]:
         """Read what is missing, and then follow the log if its run goes on."""
         if self._tail is not None:
             yield await self._read_tail(self._tail)
@@ -148,7 +148,7 @@ class LogFollower:
         async for chunk in self._read_new(previous=self._is_previous(), follow=not self._has_run_ended()):
             yield chunk
 
-    async def _catch_up(self) -> AsyncGenerator[bytes, None]:
+    async def _catch_up(self) -> AsyncGenerator[bytes]:
         """Read from the position to the present end.
 
         The status can be late, so the last line read identifies the run.
@@ -159,7 +159,7 @@ class LogFollower:
             try:
                 async for chunk in self._read_new(previous=previous, follow=False):
                     yield chunk
-            except (BadRequest, NotFound):
+            except BadRequest, NotFound:
                 if previous == expected:
                     raise
                 break
@@ -174,7 +174,7 @@ class LogFollower:
             warnings.warn_explicit(notice, LogNotice, __file__, 0)
         self._position.forget_line()
 
-    async def _read_new(self, *, previous: bool, follow: bool) -> AsyncGenerator[bytes, None]:
+    async def _read_new(self, *, previous: bool, follow: bool) -> AsyncGenerator[bytes]:
         """One request from the position on."""
         params = self._params(previous=previous, follow=follow)
         if since := self._position.begin_response():
@@ -225,10 +225,10 @@ class LogFollower:
         request = LogRequest(container=self._request.container, since=since, previous=previous, timestamps=True)
         return request.params(follow=follow)
 
-    def _stream(self, params: dict[str, str]) -> AsyncGenerator[bytes, None]:
+    def _stream(self, params: dict[str, str]) -> AsyncGenerator[bytes]:
         path = PODS.path(self._namespace, self._name, "log")
         chunks = self._http.stream(path, params=params, accept="*/*", on_open=self._outage.note_open)
-        return cast("AsyncGenerator[bytes, None]", chunks)
+        return cast("AsyncGenerator[bytes]", chunks)
 
     def _format(self, lines: list[bytes]) -> bytes:
         return b"\n".join(lines if self._request.timestamps else map(without_stamp, lines))

@@ -1,6 +1,6 @@
 """Unpacks an archive that a container made, and therefore trusts nothing in it.
 
-tarfile's extraction filters are missing before Python 3.11.4.
+tarfile's extraction filters allow writing through a symbolic link that stays inside the destination. This does not.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ from __future__ import annotations
 import json
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, TypeVar, cast
+from typing import TYPE_CHECKING, Any, cast
 
 from knarr.client.errors import ApiError, ConnectionFailed, NotFound, Unauthorized
 from knarr.client.http import HttpClient
@@ -21,7 +21,6 @@ from knarr.kits.system.load import stretch
 if TYPE_CHECKING:
     from knarr.cluster.api.documents import Members
 
-T = TypeVar("T")
 
 SECONDS_MAX = 5.0  # The timeout of a probe, and of a request while there is another master to try.
 LAST_SERVER_SECONDS_MAX = 60.0
@@ -33,7 +32,7 @@ CERTIFICATE_REJECTED = (
 )
 
 
-def send(connection: Connection, request: Callable[[HttpClient], Awaitable[T]], seconds: float) -> T:
+def send[T](connection: Connection, request: Callable[[HttpClient], Awaitable[T]], seconds: float) -> T:
     """Send a request to one server. Raises ApiError, ConfigError."""
 
     async def run() -> T:
@@ -55,7 +54,7 @@ def no_response_message(url: str, cause: Exception) -> str:
     return f"{url} does not respond: {str(cause).removeprefix(f'{url}: ')}"
 
 
-def send_to_master(
+def send_to_master[T](
     config: Config,
     request: Callable[[HttpClient], Awaitable[T]],
     *,

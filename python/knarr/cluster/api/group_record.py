@@ -99,7 +99,7 @@ def _with_progress(config: Config, record: GroupRecord) -> GroupRecord:
     try:
         line = config.paths.progress.read_bytes()
         later = dataclasses.replace(record, applied=int(line.partition(b" ")[0]))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return record
     return later if later.applied > record.applied and line == _progress_line(later) else record
 
@@ -143,7 +143,7 @@ def write_label(store: Path, group: Group) -> None:
 def _read_json(path: Path) -> Any:
     try:
         return json.loads(path.read_bytes())
-    except (FileNotFoundError, NotADirectoryError, ValueError):
+    except FileNotFoundError, NotADirectoryError, ValueError:
         return None
 
 

@@ -49,7 +49,7 @@ def known_addresses(config: Config) -> list[str]:
     """ADDRESS:PORT of each known master."""
     try:
         listed = json.loads(config.paths.masters.read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         listed = []
     found = [each for each in listed if isinstance(each, str)] if isinstance(listed, list) else []
     return found or [own_address(config) if config.master else config.join]

@@ -35,7 +35,7 @@ def probe(config: Config, addresses: Iterable[str], authority: bytes | None = No
     try:
         ca = authority or (config.paths.pki / "ca.crt").read_bytes()
         answers = _core.ask_masters(ca, list(targets.values()), SECONDS_MAX) if ca else [None] * len(targets)
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return []
     return [
         Peer(address, answer[0], Group(*answer[1][0]) if answer[1] else None, answer[1][1] if answer[1] else 0)
@@ -59,7 +59,7 @@ def try_connection(address: str) -> Literal["held", "closed", "unreachable"]:
                 return "held"
     except ConnectionError:
         return "closed"
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return "unreachable"
     return "closed"
 

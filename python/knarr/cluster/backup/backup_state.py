@@ -73,7 +73,7 @@ def read(config: Config, fallback: bool = False) -> BackupState:
         backups = tuple(Backup(str(path), int(size), float(taken)) for path, size, taken in saved["backups"])
         pending = Backup(*saved["pending"]) if saved["pending"] else None
         return BackupState(backups, pending, saved["error"], saved["hint"], float(saved["failed"]))
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return BackupState()
 
 

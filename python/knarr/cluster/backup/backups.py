@@ -63,7 +63,7 @@ def _save_fallback(config: Config) -> Backup | None:
             if made[-1].taken <= time.time() < following:
                 return made[-1]
         return _save_locally(replace(config, snapshot_dir=None), fallback=True)
-    except (Refusal, OSError):  # The caller reports the first failure, which often has the same cause.
+    except Refusal, OSError:  # The caller reports the first failure, which often has the same cause.
         return None
 
 

@@ -93,6 +93,6 @@ def from_members(members: Mapping[str, bytes]) -> list[Directory]:
             if any(os.path.isabs(name) or ".." in Path(name).parts for name in files):
                 raise ValueError
             directories.append(Directory(str(each["path"]), bool(each["admission"]), files, dict(each["omitted"])))
-    except (ValueError, KeyError, TypeError, AttributeError):
+    except ValueError, KeyError, TypeError, AttributeError:
         raise Refusal(f"the snapshot's {INDEX} is invalid", "use another copy of it, or an older snapshot") from None
     return directories

@@ -110,7 +110,7 @@ def read(file: Path, identities: Sequence[bytes] = (), store: Path | None = None
         raise damaged_snapshot_error(file, "its checksums do not match")
     try:
         about = cast(About, dict(json.loads(files.pop(ABOUT))))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise damaged_snapshot_error(file, f"{ABOUT} is invalid") from None
     if about.pop("checksums", False) and sums is None:
         raise damaged_snapshot_error(file, f"it lacks {SUMS}")

@@ -33,7 +33,7 @@ class Host:
         """The text of a file; "" if there is none. Raises OSError."""
         try:
             return self.path(name).read_text(errors="replace").strip()
-        except (FileNotFoundError, NotADirectoryError, IsADirectoryError):
+        except FileNotFoundError, NotADirectoryError, IsADirectoryError:
             return ""
 
     def is_read_only(self, name: str | Path) -> bool:

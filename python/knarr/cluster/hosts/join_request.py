@@ -176,7 +176,7 @@ def fetch_pinned_ca(url: str, ca_hash: str) -> str:
         now = asyncio.run(server_time(unverified, RESPONSE_SECONDS_MAX))
     except (ConnectionFailed, OSError, EOFError) as cause:
         raise Refusal(no_response_message(url, cause), _vpn_hint(url) or NO_RESPONSE_HINT) from None
-    except (ApiError, ValueError):
+    except ApiError, ValueError:
         raise Refusal(f"{url} is not a knarr server: it does not publish a CA", NEW_COMMAND_HINT) from None
     if not pinned:
         raise Refusal(f"{url} does not belong to the cluster of --ca-hash: its CA has {actual_hash}", NEW_COMMAND_HINT)
@@ -191,7 +191,7 @@ def _vpn_hint(url: str) -> str:
         if not address.is_on_vpn(address.source_address(host)):
             return ""
         master = socket.gethostbyname(host)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return ""
     return (
         "a master serves only at its own address. If `knarr status` there shows another one, run there"
@@ -215,7 +215,7 @@ def _certificate_problem(url: str, authority: str) -> str:
         asyncio.run(server_time(Connection((url,), ca=authority.encode()), HANDSHAKE_SECONDS_MAX))
     except UntrustedCertificate as error:
         return f"its certificate is not trusted ({error.verify_message})"
-    except (OSError, EOFError, ValueError):
+    except OSError, EOFError, ValueError:
         pass
     return ""
 

@@ -265,7 +265,7 @@ def duplicate_host_address(config: Config) -> str:
 
     try:
         node, lease = (get_object(config, path + config.node_name, others=True) for path in (NODES, LEASES))
-    except (ApiError, Refusal):
+    except ApiError, Refusal:
         return ""
     # A copy that has never started still has the original's address in its settings.
     other = foreign_address(node, config.node_ip if address.is_local(config.node_ip) else "")

@@ -97,7 +97,7 @@ def peer_applied_index(config: Config, peer: Peer) -> int:
     """The last entry that a master has applied; 0 if it does not respond."""
     try:
         return int(call_at(config, peer.address, "GET", MEMBERS)["standing"].get("applied", 0))
-    except (ApiError, Refusal):
+    except ApiError, Refusal:
         return 0
 
 

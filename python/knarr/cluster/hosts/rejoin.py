@@ -149,7 +149,7 @@ def reason_to_replace_identity(known: Config, cluster: JoinTarget, authority: st
         listed = call_at(known, cluster.address, "GET", MEMBERS if known.master else "/version")
     except Unauthorized:
         return "the cluster rejects its certificate"
-    except (ApiError, Refusal):
+    except ApiError, Refusal:
         listed = {}
     if given.get("node_name") not in (None, known.node_name) and (address := duplicate_host_address(known)):
         return f"it is a copy of {known.node_name} at {address}"

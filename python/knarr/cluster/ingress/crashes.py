@@ -21,7 +21,7 @@ def find_crash(config: Config) -> Refusal | None:
     """The error to stop with. None if Traefik does not crash, or if that cannot be told."""
     try:
         return send_to_master(config, read_crash, seconds=SECONDS_MAX)
-    except (ApiError, Refusal):
+    except ApiError, Refusal:
         return None
 
 

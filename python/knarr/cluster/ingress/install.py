@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Iterable, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from knarr.client.errors import NotFound
 from knarr.client.http import HttpClient
@@ -28,7 +28,6 @@ from knarr.kits.objects import Object
 from knarr.network.family import IPV6
 from knarr.network.virtual.pool import parse_pool
 
-T = TypeVar("T")
 _NAMES_SHOWN_MAX: Final = 10
 _KEPT_KINDS: Final = ("Namespace",)  # The namespace holds the settings and the ACME account.
 
@@ -43,7 +42,7 @@ def disable(config: Config) -> bool:
     return _as_administrator(config, "cannot disable ingress", _disable)
 
 
-def _as_administrator(config: Config, failure: str, work: Callable[[HttpClient], Awaitable[T]]) -> T:
+def _as_administrator[T](config: Config, failure: str, work: Callable[[HttpClient], Awaitable[T]]) -> T:
     async def run() -> T:
         async with HttpClient(admin_client.admin_connection(config), user_agent=MANAGER) as client:
             return await work(client)

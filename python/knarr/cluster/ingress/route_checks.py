@@ -6,7 +6,7 @@ import logging
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import Final, TypeVar
+from typing import Final
 
 from knarr.client.kubeconfig import did_you_mean
 from knarr.cluster.ingress import conflicts
@@ -25,7 +25,6 @@ from knarr.diagnosis.traefik_rules import options_of, split_names
 from knarr.kits.objects import Object, name_of, namespace_of
 from knarr.kits.text.wording import format_names
 
-T = TypeVar("T")
 Key = tuple[str, str]  # namespace and name
 _CANDIDATES_MAX: Final = 64  # the most faults per object to examine; many may be equal
 log = logging.getLogger(__name__)
@@ -56,7 +55,7 @@ def find_faults(facts: Facts) -> list[tuple[Object, list[Fault]]]:
     return found
 
 
-def _until_malformed(route: Object, items: Iterable[T]) -> Iterator[T]:
+def _until_malformed[T](route: Object, items: Iterable[T]) -> Iterator[T]:
     """Yield the items until a malformed route raises an error.
 
     With other CRDs, a route can have any shape. The error must affect only this route.

@@ -50,7 +50,7 @@ class IngressSettings:
         """Raises Refusal if the ConfigMap is damaged."""
         try:
             stored = dict(json.loads(((config_map or {}).get("data") or {}).get(SETTINGS, "{}")))
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             hint = "delete it, and run `knarr ingress enable` with all options"
             raise Refusal(f"the ConfigMap {NAMESPACE}/{SETTINGS} is damaged", hint) from None
         return cls(**{each.name: stored[each.name] for each in fields(cls) if each.name in stored})
@@ -94,7 +94,7 @@ def parse_copies(secret: Object | None) -> dict[str, Object]:
     """The copies of the ingress' objects, by KIND/NAME; none if the Secret is missing or damaged."""
     try:
         return dict(json.loads(base64.b64decode((secret or {})["data"][COPIES_KEY])))
-    except (KeyError, ValueError, TypeError):
+    except KeyError, ValueError, TypeError:
         return {}
 
 

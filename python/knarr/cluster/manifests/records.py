@@ -75,6 +75,6 @@ async def offer(client: HttpClient, file: str, digest: str, master: str, is_edit
                 await client.update(SECRETS, name, secret, NAMESPACE)
             else:
                 await client.create(SECRETS, secret, NAMESPACE)
-        except (AlreadyExists, Conflict):
+        except AlreadyExists, Conflict:
             continue  # another master has offered its copy meanwhile
         return record

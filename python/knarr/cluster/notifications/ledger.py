@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from knarr.cluster.notifications.faults import Fault
 
@@ -79,9 +79,6 @@ class Message:
         )
 
 
-Entry = TypeVar("Entry", Incident, Message)
-
-
 @dataclass(frozen=True, slots=True)
 class Ledger:
     incidents: tuple[Incident, ...] = ()
@@ -145,7 +142,7 @@ def without_delivered(ledger: Ledger, settings: Collection[str]) -> Ledger:
 
 
 def merge(ours: Ledger, theirs: Ledger) -> Ledger:
-    def merge_entries(
+    def merge_entries[Entry: (Incident, Message)](
         own: Sequence[Entry], other: Sequence[Entry], join: Callable[[Entry, Entry], Entry]
     ) -> list[Entry]:
         by_id = {each.id: each for each in other}

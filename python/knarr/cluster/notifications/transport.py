@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from contextlib import suppress
 from http.client import HTTPException
-from typing import Final, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 from urllib.error import URLError
 from urllib.parse import SplitResult, unquote_to_bytes
 
@@ -20,8 +20,6 @@ from knarr.client.kubeconfig import proxy_of_environment
 from knarr.cluster.notifications.formats import Body
 from knarr.kits.crypto.tls import client_context
 from knarr.logs.http import describe_failure
-
-T = TypeVar("T")
 
 REQUEST_SECONDS_MAX = 10.0
 COMMAND_SECONDS_MAX = 30.0
@@ -37,7 +35,7 @@ class Response(NamedTuple):
     start: bytes  # the first bytes of the body
 
 
-def within(seconds: float, work: Callable[[], T]) -> T:
+def within[T](seconds: float, work: Callable[[], T]) -> T:
     """The result of `work`. Raises TimeoutError, and then leaves its thread to the end of this short-lived process."""
     result: Future[T] = Future()
 

@@ -151,7 +151,7 @@ def read_certificate(path: Path) -> x509.Certificate:
 def read_key(path: Path) -> ec.EllipticCurvePrivateKey:
     try:
         key = serialization.load_pem_private_key(_read_file(path), None)
-    except (ValueError, TypeError, UnsupportedAlgorithm):
+    except ValueError, TypeError, UnsupportedAlgorithm:
         key = None
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise Refusal(f"{path} is damaged: it contains no ECDSA key", repair_hint(path))

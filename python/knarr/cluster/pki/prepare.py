@@ -107,7 +107,7 @@ def make_data_dir(paths: Paths) -> None:
     try:
         make_directory(directory, 0o700)
         entries = [entry.name for entry in directory.iterdir()]
-    except (FileExistsError, NotADirectoryError):
+    except FileExistsError, NotADirectoryError:
         raise Refusal(f"{directory} is not a directory", another) from None
     except PermissionError as cause:
         raise Refusal(f"{directory} cannot be used by this user: {cause.strerror}", another) from None
@@ -174,7 +174,7 @@ def certificates_current(config: Config) -> bool:
         age = time.time() - stamp["at"]
         same = stamp["version"] == STAMP_VERSION and stamp["for"] == repr(config)
         return bool(same and 0 <= age < RENEWAL_CHECK_SECONDS and stamp["files"] == credential_digests(config))
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return False
 
 
@@ -183,7 +183,7 @@ def may_need_renewal(config: Config) -> bool:
     try:
         stamp: CertificateStamp = json.loads((config.paths.pki / STAMP).read_bytes())
         return stamp["due"]
-    except (OSError, ValueError, KeyError, TypeError):
+    except OSError, ValueError, KeyError, TypeError:
         return True
 
 

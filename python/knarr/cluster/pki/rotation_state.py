@@ -60,7 +60,7 @@ def parse(document: str) -> Rotation:
         signed: SignedRotation = json.loads(document)
         fields = json.loads(signed["state"])
         return Rotation(**{name: fields[name] for name in Rotation.__slots__})
-    except (KeyError, TypeError, json.JSONDecodeError):
+    except KeyError, TypeError, json.JSONDecodeError:
         raise ValueError("it is not the state of a rotation") from None
 
 
@@ -78,7 +78,7 @@ def local_document(pki: Path) -> str:
     try:
         document = (pki / FILE).read_text()
         parse(document)
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return ""
     return document
 

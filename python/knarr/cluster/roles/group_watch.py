@@ -150,7 +150,7 @@ class GroupWatch:
         """The inode of the store's lock file. The store keeps the file open, so the number is never reused."""
         try:
             return self._lock_file.stat().st_ino
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             return None
 
     def _check_files(self) -> None:

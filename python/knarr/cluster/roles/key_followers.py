@@ -37,7 +37,7 @@ def loaded_serial(config: Config, role: str) -> int:
     """The serial of the rotation state that a role's process has loaded; 0 if none."""
     try:
         return int(read_if_present(config.paths.loaded_keys(role)) or 0)
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return 0
 
 
@@ -66,7 +66,7 @@ def _has_lower_serial(document: str, other: str) -> bool:
     """Compare two documents' serials. After a start, a master's store briefly lags behind its files."""
     try:
         return rotation_state.parse(document).serial < rotation_state.parse(other).serial
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         return False
 
 

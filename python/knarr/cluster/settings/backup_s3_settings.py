@@ -17,7 +17,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import S3, Config
 
 FIELDS: Final = tuple(each.field for each in S3)
-REQUIREMENT: Final = "obstore>=0.12,<0.13"  # The same requirement as for the extra `s3` in pyproject.toml.
+REQUIREMENT: Final = "obstore>=0.12.1,<0.13"  # The same requirement as for the extra `s3` in pyproject.toml.
 DEFAULT_REGION: Final = "us-east-1"
 KEY_NAMES: Final = ("aws_access_key_id", "aws_secret_access_key", "aws_session_token")
 FILE_BYTES_MAX: Final = 1 << 20
@@ -128,7 +128,7 @@ def _read_keys(path: str) -> list[str]:
     hint = f"write the lines `[default]`, `{KEY_NAMES[0]} = ...` and `{KEY_NAMES[1]} = ...`"
     try:
         parser.read_string(_read(flag, path).decode("utf-8-sig"))
-    except (configparser.Error, UnicodeDecodeError):
+    except configparser.Error, UnicodeDecodeError:
         raise Refusal(f"{flag} {path} is not a credentials file", hint) from None
     profile = parser.sections()[0] if len(parser.sections()) == 1 else "default"
     keys = [parser.get(profile, name, fallback="") for name in KEY_NAMES]

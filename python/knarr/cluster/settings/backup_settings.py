@@ -10,8 +10,9 @@ from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_s3_settings
-from knarr.cluster.settings.declarations import Config, as_config
+from knarr.cluster.settings.declarations import Config
 from knarr.cluster.settings.parsing import NEVER
+from knarr.cluster.settings.unchecked import as_config
 
 STORE_RESERVE_BYTES: Final = 64 << 20
 """The space that a backup leaves free on the store's disk, because a full disk stops the store."""

@@ -5,7 +5,6 @@ from __future__ import annotations
 import dataclasses
 import ipaddress
 import json
-from collections.abc import Mapping
 from dataclasses import KW_ONLY, dataclass
 from typing import Any
 
@@ -594,9 +593,3 @@ SYNCED = tuple(each.field for each in HOST if each.scope == "synced")
 FOLLOWED = (*SYNCED, "cluster_id")  # The fields whose changes spread to all hosts.
 S3 = tuple(each for each in HOST if each.key.startswith("snapshot-s3-"))
 STORE_ACCESS = tuple(each for each in HOST if each.key in ("store-ca", "store-cert", "store-key", "store-prefix"))
-
-
-def as_config(values: Mapping[str, Any]) -> Config:
-    """Saved or given values by field, unchecked, for reading them by name. Missing ones are empty or the defaults."""
-    required: dict[str, Any] = {"data_dir": "", "node_name": "", "node_ip": ""}
-    return Config(**required | {name: value for name, value in values.items() if name in DEFAULTS})

@@ -60,7 +60,7 @@ def _authorities(content: bytes) -> set[str]:
     own = next(each for each in document["clusters"] if each["name"] == _OWN_NAMES["clusters"])
     try:
         bundle = base64.b64decode(own["cluster"]["certificate-authority-data"]).decode()
-    except (LookupError, TypeError, ValueError):
+    except LookupError, TypeError, ValueError:
         return set()
     return {each.strip() for each in bundle.split("-----END CERTIFICATE-----")} - {""}
 
@@ -75,6 +75,6 @@ def _parse_own(content: bytes) -> dict[str, Any] | None:
         has_entries = all(name in [each["name"] for each in document[key]] for key, name in _OWN_NAMES.items())
         contexts = [each.get("context") or {} for each in document.get("contexts") or ()]
         pairs = [(each.get("cluster"), each.get("user")) for each in contexts]
-    except (YamlError, ValueError, LookupError, TypeError, AttributeError):
+    except YamlError, ValueError, LookupError, TypeError, AttributeError:
         return None
     return document if has_entries and (not pairs or tuple(_OWN_NAMES.values()) in pairs) else None

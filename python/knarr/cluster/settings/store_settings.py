@@ -14,8 +14,9 @@ from typing import Any
 
 from knarr.cluster.child import run_in_child
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.settings.declarations import Config, as_config
+from knarr.cluster.settings.declarations import Config
 from knarr.cluster.settings.setting import flag_of
+from knarr.cluster.settings.unchecked import as_config
 
 SCHEME = "etcd://"
 MEMBER = re.compile(r"(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?):([0-9]{1,5})")

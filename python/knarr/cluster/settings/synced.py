@@ -71,7 +71,7 @@ def decode(document: str | bytes) -> Changes:
         fields = json.loads(document)
         usable = {name: each for name, each in fields.items() if _has_right_type(name, each["value"])}
         changes = {name: Change(int(each["time"]), json.dumps(each["value"])) for name, each in usable.items()}
-    except (ValueError, TypeError, KeyError, AttributeError, OverflowError):
+    except ValueError, TypeError, KeyError, AttributeError, OverflowError:
         return {}
     whole = changes.pop(_POOL_WITH_IPV6, None)
     # Otherwise release 0.4 has changed the pool since.

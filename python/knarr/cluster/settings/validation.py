@@ -125,7 +125,7 @@ def check_volumes_dir(config: Config) -> None:
 def saved_volumes_dir(config: Config) -> object:
     try:
         return json.loads(config.paths.config.read_bytes())["volumes_dir"]
-    except (OSError, ValueError, KeyError, TypeError):  # config.py reports a damaged file
+    except OSError, ValueError, KeyError, TypeError:  # config.py reports a damaged file
         return None
 
 

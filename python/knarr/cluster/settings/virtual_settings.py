@@ -7,7 +7,7 @@ import select
 import time
 from collections.abc import Callable, Collection
 from contextlib import closing
-from ipaddress import IPv4Address, ip_address, ip_network
+from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
 
 from knarr.cluster.address import is_on_vpn
 from knarr.cluster.refusal import Refusal
@@ -52,7 +52,7 @@ def check(config: Config) -> None:
         if flag == POOL and config.api_address in addresses:
             raise Refusal(f"{POOL} contains {API} {config.api_address}", "leave that address out of the pool")
         for each in map(ip_address, addresses):
-            if each.is_loopback or each.is_multicast or each.is_unspecified or each.is_reserved or each.is_link_local:
+            if _is_reserved(each):
                 raise Refusal(f"{flag} {each} is a reserved address", FREE_HINT)
             for other, network in ranges:
                 if each in network:
@@ -112,3 +112,10 @@ def _find_user(link: Link, addresses: set[str]) -> Packet | None:
                 if answer := next(answers, None):
                     return answer
     return None
+
+
+def _is_reserved(address: IPv4Address | IPv6Address) -> bool:
+    if isinstance(address, IPv6Address) and address.ipv4_mapped:
+        return True
+    is_local = address.is_loopback or address.is_link_local
+    return is_local or address.is_multicast or address.is_unspecified or address.is_reserved

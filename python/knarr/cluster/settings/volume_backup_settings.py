@@ -11,7 +11,8 @@ from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_s3_settings
-from knarr.cluster.settings.declarations import DEFAULTS, Config, as_config
+from knarr.cluster.settings.declarations import DEFAULTS, Config
+from knarr.cluster.settings.unchecked import as_config
 
 PLACE_FIELDS: Final = ("volume_backup_dir", "volume_backup_password_file")
 POLICY_FIELDS: Final = tuple(

@@ -147,7 +147,7 @@ def stuck_controllers(config: Config, role: Role | None) -> Iterator[Finding]:
             connection.connect(path)
             connection.sendall(b"GET /healthz HTTP/1.0\r\n\r\n")
             connection.recv(1024)
-    except (TimeoutError, BlockingIOError):  # BlockingIOError: the queue of connections is full.
+    except TimeoutError, BlockingIOError:  # BlockingIOError: the queue of connections is full.
         message = "the controllers on this master do not respond, so rollouts and backups of volumes may stand still"
         log = config.paths.log("controllers")
         hint = f"see {log}, and this host's load. If it lasts, run `kill -9 {role['pid']}`; knarr starts them again"

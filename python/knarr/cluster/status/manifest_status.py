@@ -40,7 +40,7 @@ def status(config: Config, is_ready: bool) -> Manifests:
     root = Path(config.manifests_dir)
     try:
         state: dict[str, FileState] = json.loads(config.paths.manifest_state.read_bytes())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         state = {}
     in_force = _records(config) if is_ready else {}
     files: list[ManifestFile] = []

@@ -178,6 +178,6 @@ async def _seconds_ahead(address: str) -> float | None:
     """How far this clock is ahead of a master's. Only for hints: TLS is unverified, as a wrong clock breaks it."""
     try:
         theirs = await server_time(Connection((f"https://{address}",), insecure=True), CLOCK_RESPONSE_SECONDS_MAX)
-    except (OSError, EOFError, ValueError):
+    except OSError, EOFError, ValueError:
         return None
     return time.time() - theirs.timestamp() if theirs else None

@@ -25,7 +25,7 @@ def require_no_last_copies(config: Config) -> None:
         return
     try:
         node = call(config, "GET", NODES.path("", config.node_name), seconds=_SECONDS_MAX)
-    except (ApiError, Refusal):
+    except ApiError, Refusal:
         return
     if pods := sorted({each.pod for each in directory_reports(node).values() if each.pod}):
         raise Refusal(

@@ -86,7 +86,7 @@ def _fetch_fingerprints(config: Config, member: Member) -> dict[str, str] | None
         response = send_to_master(config, lambda http: http.request("GET", PATH), seconds=SECONDS_MAX, at=address)
         theirs: Security = json.loads(response)
         return theirs["fingerprints"]
-    except (Refusal, ValueError):
+    except Refusal, ValueError:
         return None
     except ApiError as error:
         return {} if error.code == 404 else None  # a release without these settings has no such route

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, Final, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Final, cast
 
 from knarr.client.errors import ApiError
 from knarr.client.resources import NODES
@@ -44,7 +44,6 @@ if TYPE_CHECKING:
     from knarr.cluster.ingress.documents import IngressStatus
     from knarr.cluster.status import document
 
-T = TypeVar("T")
 VOLUMES: Final = "the volumes"
 
 
@@ -78,7 +77,7 @@ class Survey:
         body, why = admin_client.probe(self.config, "/readyz")
         return "" if body == b"ok" else why or "/readyz is not ok"
 
-    def attempt(self, what: str, work: Callable[[], T], otherwise: Any) -> T:
+    def attempt[T](self, what: str, work: Callable[[], T], otherwise: Any) -> T:
         """The result of `work`. If that fails, `what` is recorded as unchecked."""
         try:
             return work()
@@ -89,19 +88,19 @@ class Survey:
     def record_unchecked(self, what: str, error: Exception) -> None:
         self.unchecked.append(printable(f"{what}: {getattr(error, 'message', error)}"))
 
-    def _from_api(self, what: str, work: Callable[[], T], otherwise: Any) -> T:
+    def _from_api[T](self, what: str, work: Callable[[], T], otherwise: Any) -> T:
         return self.attempt(what, work, otherwise) if self.is_ready else cast("T", otherwise)
 
-    def _from_master(self, what: str, work: Callable[[], T], otherwise: Any) -> T:
+    def _from_master[T](self, what: str, work: Callable[[], T], otherwise: Any) -> T:
         return self._from_api(what, work, otherwise) if self.config.master else cast("T", otherwise)
 
-    def _from_own_server(self, what: str, work: Callable[[], T], otherwise: Any) -> T:
+    def _from_own_server[T](self, what: str, work: Callable[[], T], otherwise: Any) -> T:
         """Read from this host's server, through a route that responds without a majority."""
         if self.is_ready:
             return self.attempt(what, work, otherwise)
         try:
             return work()
-        except (ApiError, Refusal):  # `unchecked` already covers all of the API.
+        except ApiError, Refusal:  # `unchecked` already covers all of the API.
             return cast("T", otherwise)
 
     @cached_property

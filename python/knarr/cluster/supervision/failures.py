@@ -26,7 +26,7 @@ def saved_refusals(config: Config) -> dict[str, Refusal]:
     try:
         entries = json.loads(config.paths.refusals.read_bytes())
         return {name: Refusal(str(message), str(hint)) for name, (message, hint) in entries.items()}
-    except (OSError, ValueError, TypeError, AttributeError):
+    except OSError, ValueError, TypeError, AttributeError:
         return {}
 
 

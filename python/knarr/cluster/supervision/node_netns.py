@@ -56,7 +56,7 @@ def recorded_inode(config: Config) -> int | None:
     """The inode of the node's last known namespace; None if no agent has run since `down`."""
     try:
         return int(config.paths.node_netns.read_text())
-    except (FileNotFoundError, ValueError):
+    except FileNotFoundError, ValueError:
         return None
 
 

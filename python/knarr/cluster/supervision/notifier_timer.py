@@ -67,6 +67,6 @@ class NotifierTimer:
     def _read_pause(self, ended: subprocess.Popen[bytes]) -> float:
         try:
             return float(ended.communicate(timeout=INTERRUPT_SECONDS_MAX)[0])
-        except (ValueError, subprocess.TimeoutExpired):
+        except ValueError, subprocess.TimeoutExpired:
             log.warning("the check for faults failed, and will be repeated", extra={"status": ended.returncode})
             return RETRY_SECONDS

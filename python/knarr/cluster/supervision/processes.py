@@ -33,7 +33,7 @@ def read_state(config: Config) -> SupervisorState:
     """Read the supervisor's state file; empty if the last supervisor stopped cleanly."""
     try:
         state = json.loads(config.paths.state.read_bytes())
-    except (FileNotFoundError, NotADirectoryError, IsADirectoryError, ValueError):
+    except FileNotFoundError, NotADirectoryError, IsADirectoryError, ValueError:
         return {}
     roles = state.get("roles") if isinstance(state, dict) else None
     is_valid = isinstance(roles, dict) and all(isinstance(entry, dict) for entry in roles.values())

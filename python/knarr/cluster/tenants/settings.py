@@ -52,7 +52,7 @@ class Tenant:
             stored = dict(json.loads((metadata.get("annotations") or {}).get(OPTIONS, "{}")))
             known = {name: stored[name] for name in _stored_names() if name in stored}
             tenant = replace(tenant, **parse_changes(_checked_types(known, tenant)))
-        except (ValueError, TypeError, Refusal):
+        except ValueError, TypeError, Refusal:
             hint = f"run `knarr annotate namespace {tenant.namespace} {OPTIONS}-`, and give all options again"
             raise Refusal(f"the annotation {OPTIONS} of the namespace {tenant.namespace} is damaged", hint) from None
         is_restricted = (metadata.get("labels") or {}).get(f"{POD_SECURITY}enforce") == "restricted"

@@ -56,7 +56,7 @@ async def look_up(context: Context, name: str) -> None:
         try:
             async with asyncio.timeout(SECONDS_MAX):
                 backups = await sources.backups_of(context.config, source.claim)
-        except (Refusal, ResticError, OSError):  # This includes the timeout.
+        except Refusal, ResticError, OSError:  # This includes the timeout.
             return
         if backup := sources.newest_backup_of(source, backups.readable, identity.cluster_id(context.config)):
             result = replace(result, time=format_time(backup.time), id=backup.short_id, consistency=backup.note)

@@ -7,7 +7,7 @@ import json
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import asdict
-from typing import Final, Literal, TypeVar
+from typing import Final, Literal
 
 from knarr.client.errors import ApiError, Conflict, Invalid, NotFound
 from knarr.client.events import Event, Recorder
@@ -22,7 +22,6 @@ from knarr.cluster.volumes.tasks import Task
 from knarr.kits.system.paths import short_id
 
 EVENT_SECONDS_MAX: Final = 5.0
-_P = TypeVar("_P", bound=Plan)
 
 
 class TaskLost(Exception):
@@ -47,7 +46,7 @@ class Context:
     def is_cancellable(self) -> bool:
         return self.plan.is_cancellable and not self.is_switching
 
-    def plan_as(self, record: type[_P]) -> _P:
+    def plan_as[P: Plan](self, record: type[P]) -> P:
         """The plan, with the type that the task's operation gives it."""
         assert isinstance(self.plan, record)
         return self.plan
@@ -87,7 +86,7 @@ class Context:
             ]
             try:
                 return await self.client.patch(CONFIG_MAPS, self.task.name, patch, tasks.NAMESPACE, type="json")
-            except (NotFound, Invalid, Conflict):
+            except NotFound, Invalid, Conflict:
                 raise TaskLost from None
 
     async def read(self) -> Object:

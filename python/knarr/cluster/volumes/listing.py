@@ -239,5 +239,5 @@ def _table(heading: str, columns: Sequence[str], rows: Sequence[Sequence[str]]) 
     if not rows:
         return ""
     widths = [max(len(row[index]) for row in (columns, *rows)) for index in range(len(columns))]
-    lines = ("  ".join(map(str.ljust, row, widths)).rstrip() for row in (columns, *rows))
+    lines = ("  ".join(map(str.ljust, row, widths, strict=False)).rstrip() for row in (columns, *rows))
     return heading + "\n".join(lines)

@@ -131,5 +131,5 @@ def _field(text: str, name: Literal["address", "location", "holder"]) -> str:
     try:
         entry: MasterEntry = json.loads(text)
         return str(entry[name])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return ""

@@ -64,7 +64,7 @@ class RestServer:
                 fields = f"Content-Type: {reply.content_type}\r\nContent-Length: {size}"
                 writer.write(f"HTTP/1.1 {reply.code} -\r\n{fields}\r\n\r\n".encode() + reply.body)
                 await writer.drain()
-            except (OSError, asyncio.IncompleteReadError):
+            except OSError, asyncio.IncompleteReadError:
                 return
 
     def commit(self, snapshot: str) -> str:
@@ -156,7 +156,7 @@ async def _read_head(reader: asyncio.StreamReader) -> tuple[str, str, dict[str, 
     try:
         first, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().strip().split("\r\n")
         method, path, _ = first.split(" ")
-    except (OSError, ValueError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
+    except OSError, ValueError, asyncio.IncompleteReadError, asyncio.LimitOverrunError:
         return None
     headers = {name.lower(): value.strip() for name, _, value in (line.partition(":") for line in lines)}
     return (method, path, headers) if headers.get("content-length", "0").isdecimal() else None

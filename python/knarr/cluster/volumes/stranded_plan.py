@@ -12,7 +12,7 @@ import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from dataclasses import dataclass, field
-from typing import Final, TypeVar
+from typing import Final
 
 from knarr.agent.pods.resources import pod_total
 from knarr.client.http import HttpClient
@@ -32,8 +32,6 @@ from knarr.conventions.volume_directories import left_behind
 from knarr.kits.objects import annotations_of, at, controller_uid, has_ended, is_ready, name_of
 from knarr.kits.restic import ResticError
 from knarr.kits.text.quantity import quantity
-
-T = TypeVar("T")
 
 PARALLEL_CLAIMS: Final = 4  # Each claim runs a restic process on this master.
 EXPLAINED_NODES_MAX: Final = 3
@@ -85,7 +83,7 @@ class StrandedPlanner:
             self._plan.restores += [ClaimRestore(claim, self._volumes[claim], chosen[claim], node) for claim in own]
         return self._plan
 
-    async def _for_each(self, claims: Sequence[str], work: Callable[[str], Awaitable[T]]) -> dict[str, T]:
+    async def _for_each[T](self, claims: Sequence[str], work: Callable[[str], Awaitable[T]]) -> dict[str, T]:
         """Run `work` for each claim. Raises one Refusal for all claims that fail."""
         turns = asyncio.Semaphore(PARALLEL_CLAIMS)
         results: dict[str, T] = {}

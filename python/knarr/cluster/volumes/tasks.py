@@ -69,7 +69,7 @@ class Task:
         metadata, data = config_map["metadata"], config_map.get("data") or {}
         try:
             request, state = Request(**json.loads(data["request"])), State(**json.loads(data.get("state", "{}")))
-        except (KeyError, ValueError, TypeError):
+        except KeyError, ValueError, TypeError:
             return None
         created = seconds_or_zero(metadata.get("creationTimestamp"))
         return cls(metadata["name"].removeprefix(PREFIX), created, request, state, "cancel" in data)

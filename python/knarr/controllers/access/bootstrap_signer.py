@@ -87,7 +87,7 @@ def _parse_signing_token(row: Secret, now: datetime) -> Token | None:
             base64.b64decode(value or "").decode() for value in (row.id, row.secret, row.signs, row.expiration)
         )
         seconds_left = (parse_time(expiration) - now).total_seconds() if expiration else None
-    except (ValueError, TypeError):  # TypeError: a time without a zone
+    except ValueError, TypeError:  # TypeError: a time without a zone
         return None
     has_valid_name = (
         (row.namespace, row.name) == ("kube-system", f"bootstrap-token-{id}") and len(id) == 6 and id.isalnum()

@@ -3,15 +3,11 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Hashable
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from knarr._core import Lens
 from knarr._core import Tracker as Tracker
 from knarr.controllers.runtime.declare import ObjectRow, Views
-
-R = TypeVar("R", bound=ObjectRow)
-S = TypeVar("S")
-T = TypeVar("T")
 
 _CLAIM: Final = "Claim"  # Matches both persistentVolumeClaim and volumeClaimTemplate.
 
@@ -22,19 +18,21 @@ def core_lens(views: Views, row: type[Any]) -> Lens:
     return lens
 
 
-def pods_with_claims(views: Views, row: type[R], namespace: str) -> list[R]:
+def pods_with_claims[R: ObjectRow](views: Views, row: type[R], namespace: str) -> list[R]:
     """The pods of a namespace, without most of those that use no claim."""
     return core_lens(views, row).containing(namespace, "spec.volumes", _CLAIM)
 
 
-class RowSummaries(Generic[S]):
+class RowSummaries[S]:
     """A value for each row, by uid. Only rows that have changed are read again."""
 
     def __init__(self) -> None:
         self.by_uid: dict[str, S] = {}
         self._tracker = Tracker()
 
-    def update(self, views: Views, row: type[R], summarize: Callable[[R], S], controller: str | None = None) -> list[S]:
+    def update[R: ObjectRow](
+        self, views: Views, row: type[R], summarize: Callable[[R], S], controller: str | None = None
+    ) -> list[S]:
         """Return all values. controller: limits the rows to those of this uid."""
         try:
             changed, gone = self._tracker.changes(core_lens(views, row), controller)
@@ -47,7 +45,7 @@ class RowSummaries(Generic[S]):
         return list(self.by_uid.values())
 
 
-def from_all_rows(
+def from_all_rows[R: ObjectRow, S, T](
     views: Views, row: type[R], summarize: Callable[[R], S], combine: Callable[[list[S]], T], key: Hashable = None
 ) -> T:
     """Return `combine` of the summaries of all rows. A row is summarized again only after a declared field has changed,

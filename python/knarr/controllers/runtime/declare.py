@@ -21,6 +21,7 @@ A controller that only needs counts declares the fields by which the view should
 
 from __future__ import annotations
 
+import annotationlib
 from collections import namedtuple
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from dataclasses import dataclass, field
@@ -32,7 +33,6 @@ from typing import (
     NamedTuple,
     Protocol,
     Self,
-    TypeVar,
     cast,
     dataclass_transform,
     get_type_hints,
@@ -57,8 +57,6 @@ if TYPE_CHECKING:
     from knarr.client.errors import ApiError
     from knarr.client.protocol import Object
     from knarr.controllers.runtime.plan import Plan
-
-R = TypeVar("R")
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,7 +115,7 @@ def is_knarrs_own(controller: Controller) -> bool:
     return (getattr(function, "__module__", None) or "").startswith("knarr.controllers.")
 
 
-class Lens(Protocol[R]):
+class Lens[R](Protocol):
     """The rows of one kind: `views[Pod]`. Cluster-scoped objects have the namespace "". Orders are stable."""
 
     def __len__(self) -> int: ...
@@ -160,7 +158,7 @@ class Lens(Protocol[R]):
         """The rows that have all of these labels, such as `{"app": "web"}`. An empty map matches none."""
 
 
-class Counts(Protocol[R]):
+class Counts[R](Protocol):
     """Counts an owner's objects, grouped by the values of the declared fields (knarr._core.Counts)."""
 
     def of(self, uid: str, selector: dict[str, Any] | None, namespace: str | None = None) -> list[R]: ...
@@ -171,8 +169,10 @@ class _InheritableTuple(type):
     """Makes a class a named tuple of its base's fields and its own. NamedTuple's subclasses cannot add fields."""
 
     def __new__(cls, name: str, bases: tuple[Any, ...], body: dict[str, Any], **options: Any) -> _InheritableTuple:
-        annotate = body.get("__annotate_func__")  # Python 3.14 evaluates annotations lazily; 1 asks for their values.
-        own = annotate(1) if annotate else body.get("__annotations__", ())
+        annotate = annotationlib.get_annotate_from_class_namespace(body)
+        own = body.get("__annotations__", ())  # only under `from __future__ import annotations`
+        if annotate:
+            own = annotationlib.call_annotate_function(annotate, annotationlib.Format.FORWARDREF)
         fields = [*(field for base in bases for field in base._fields), *own]
         return super().__new__(cls, name, (namedtuple(name, fields), *bases), body | {"__slots__": ()}, **options)
 
@@ -275,10 +275,10 @@ class Views:
         views.memory, views._answers = self.memory, answers
         return views
 
-    def __getitem__(self, row: type[R]) -> Lens[R]:
+    def __getitem__[R](self, row: type[R]) -> Lens[R]:
         return cast("Lens[R]", self._lenses[row])
 
-    def counts(self, row: type[R]) -> Counts[R]:
+    def counts[R](self, row: type[R]) -> Counts[R]:
         """The counts for a class of `Watch(counts=...)`, whose first field is `number`."""
         return cast("Counts[R]", self._lenses[row])
 

@@ -145,7 +145,7 @@ class Election:
         try:
             async with asyncio.timeout(_RENEW_DEADLINE / 2):
                 is_held = await self._acquire_or_renew(now)
-        except (AlreadyExists, Conflict):
+        except AlreadyExists, Conflict:
             return False
         except TimeoutError:
             self.last_error = "the server did not respond"

@@ -247,7 +247,7 @@ class Runner:
                     await self._wait_for_share(key)
                     async with self._serial_lock or nullcontext():
                         await self._process_key(key)
-            except (GeneratorExit, KeyboardInterrupt):
+            except GeneratorExit, KeyboardInterrupt:
                 raise
             except PermanentError as error:
                 self._metrics.errors += 1

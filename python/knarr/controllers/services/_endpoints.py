@@ -76,7 +76,7 @@ def _canonical(ipv6: str) -> str:
     """An IPv4-mapped address becomes IPv4. This is ten times as fast as the module ipaddress."""
     try:
         text = socket.inet_ntop(socket.AF_INET6, socket.inet_pton(socket.AF_INET6, ipv6))
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return ipv6
     return text.removeprefix("::ffff:") if "." in text else text
 

@@ -64,7 +64,7 @@ def load_single_request(pem: bytes) -> x509.CertificateSigningRequest:
         raise ValueError("must contain exactly one PEM block")
     try:
         return x509.load_pem_x509_csr(pem)
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         raise ValueError("x509: malformed certificate request") from None
 
 
@@ -159,7 +159,7 @@ def find_ca_for_key(bundle: str, key: ec.EllipticCurvePrivateKey) -> x509.Certif
 def is_issued_by(certificate: x509.Certificate, authority: x509.Certificate) -> bool:
     try:
         certificate.verify_directly_issued_by(authority)
-    except (ValueError, TypeError, InvalidSignature):
+    except ValueError, TypeError, InvalidSignature:
         return False
     return True
 

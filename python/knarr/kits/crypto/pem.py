@@ -72,7 +72,7 @@ def key_id_of_token(token: str) -> str:
     """The `kid` in the header of a JSON Web Token; "" for anything else."""
     try:
         header = json.loads(base64.urlsafe_b64decode(token.partition(".")[0] + "=="))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return ""
     return str(header.get("kid", "")) if isinstance(header, dict) else ""
 

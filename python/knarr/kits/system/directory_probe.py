@@ -20,12 +20,11 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import Final, Literal, NamedTuple, TypeVar
+from typing import Final, Literal, NamedTuple
 
 from knarr.kits.system.disk_errors import DiskErrors
 from knarr.kits.system.load import stretch
 
-T = TypeVar("T")
 State = Literal["full", "no-inodes", "read-only", "failing", "hanging", "nearly-full", "unchecked"]
 
 FULL_BYTES: Final = 1 << 20
@@ -216,7 +215,7 @@ class DirectoryProbe:
         self._failed_writes.remove(path)
         return None
 
-    def _call(self, function: Callable[[str], T], path: str) -> T:
+    def _call[T](self, function: Callable[[str], T], path: str) -> T:
         """Call the function in a thread. Raises its OSError, or _HangError, also while an earlier call hangs."""
         if path in self._hanging:
             raise _HangError

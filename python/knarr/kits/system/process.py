@@ -47,7 +47,7 @@ class Process:
         """The process from a state file, if it is still running."""
         try:
             named = cls(int(value["pid"]), int(value["started"]))
-        except (KeyError, TypeError, ValueError):
+        except KeyError, TypeError, ValueError:
             return None
         return named if value.get("boot", boot_id()) == boot_id() and named.alive() else None
 
@@ -194,7 +194,7 @@ def find_by_arguments(*arguments: bytes) -> list[Process]:
         try:
             with open(f"/proc/{pid}/cmdline", "rb", buffering=0) as file:
                 return wanted in file.read()
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             return False
 
     for pid in filter(has_arguments, filter(str.isdigit, os.listdir("/proc"))):

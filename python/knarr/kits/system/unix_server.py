@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import socket
-import sys
 from collections.abc import Awaitable, Callable
 
 Handler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None] | None]
@@ -13,9 +12,6 @@ Handler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]
 async def start_unix_server(handler: Handler, listener: socket.socket) -> asyncio.Server:
     """Serve on a bound socket.
 
-    From Python 3.13 on, asyncio would remove the socket by the name that it was bound to, which is gone by then.
+    By default, asyncio would remove the socket by the name that it was bound to, which is gone by then.
     """
-    if sys.version_info >= (3, 13):
-        return await asyncio.start_unix_server(handler, sock=listener, cleanup_socket=False)
-    else:
-        return await asyncio.start_unix_server(handler, sock=listener)
+    return await asyncio.start_unix_server(handler, sock=listener, cleanup_socket=False)

@@ -8,9 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from functools import cmp_to_key
-from typing import Final, Generic, TypeVar
-
-T = TypeVar("T")
+from typing import Final
 
 _INSERTION_MAX: Final = 12
 _LONG_MIN: Final = 50  # longer ranges get a better pivot, and a few items out of place are moved
@@ -19,13 +17,13 @@ _DESCENDING: Final = 12  # all comparisons for the pivot of a long range were in
 _MASK: Final = (1 << 64) - 1
 
 
-def pdqsorted(items: Iterable[T], less: Callable[[T, T], bool]) -> list[T]:
+def pdqsorted[T](items: Iterable[T], less: Callable[[T, T], bool]) -> list[T]:
     result = list(items)
     _Sorter(result, less).sort(0, len(result), len(result).bit_length())
     return result
 
 
-class _Sorter(Generic[T]):
+class _Sorter[T]:
     """Sorts a list in place. All ranges are half-open."""
 
     def __init__(self, items: list[T], less: Callable[[T, T], bool]) -> None:

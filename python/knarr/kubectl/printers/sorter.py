@@ -7,15 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from contextlib import suppress
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from knarr.client.jsonpath import JsonPath, PathError, normalize_path
 from knarr.codec import Quantity, QuantityError
 from knarr.kubectl.errors import CommandError, as_command_error
 from knarr.kubectl.printers.pdqsort import pdqsorted
 from knarr.kubectl.session import Object
-
-T = TypeVar("T")
 
 
 def sort_rows(table: Object, path: str) -> None:
@@ -29,7 +27,7 @@ def sort_objects(items: list[Object], path: str) -> None:
     items[:] = _sorted_by_field(items, items, path)
 
 
-def _sorted_by_field(entries: Sequence[T], objects: Sequence[Object], path: str) -> list[T]:
+def _sorted_by_field[T](entries: Sequence[T], objects: Sequence[Object], path: str) -> list[T]:
     """Sort `entries` by a field of the corresponding objects. Objects without the field come first."""
     if not entries:
         return []

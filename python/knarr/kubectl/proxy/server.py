@@ -80,7 +80,7 @@ class ProxyServer:
         with suppress(OSError, asyncio.IncompleteReadError, asyncio.CancelledError):
             try:
                 await self._handle(await read_head(reader), reader, writer)
-            except (ValueError, asyncio.LimitOverrunError):
+            except ValueError, asyncio.LimitOverrunError:
                 _respond(writer, HTTPStatus.BAD_REQUEST)
             await writer.drain()
         writer.close()

@@ -74,7 +74,7 @@ def edit(session: Session, items: Sequence[Item], submit: Submit, head: str = _H
                     path.unlink()
                     return session.warn("Edit cancelled, no changes made.")
                 _submit_all(session, items, documents, submit, results, creates)
-        except (CommandError, ApiError):
+        except CommandError, ApiError:
             session.warn(f'A copy of your changes has been stored to "{path}"')
             raise
         if results.retryable:

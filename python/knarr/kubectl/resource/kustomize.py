@@ -19,7 +19,7 @@ def installed_version() -> str:
     """The version of the program kustomize, or "" if there is none that works."""
     try:
         done = subprocess.run(["kustomize", "version"], capture_output=True, check=True)
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         return ""
     return done.stdout.decode(errors="replace").strip()
 

@@ -63,7 +63,7 @@ def parse_link(node: Mapping[str, Any]) -> NodeLink | None:
         mtu = min(max(int(fields["mtu"]), MTU_MIN), MTU_MAX)
         link = NodeLink(IPv4Network(fields["subnet"]), mtu, bool(fields["tunnel"]), bool(fields["probes"]))
         return link._replace(routes_ipv6=True, ipv6=_parse_next_hop(fields["ipv6"])) if "ipv6" in fields else link
-    except (ValueError, KeyError, TypeError, OverflowError, RecursionError):
+    except ValueError, KeyError, TypeError, OverflowError, RecursionError:
         return None
 
 
@@ -72,5 +72,5 @@ def _parse_next_hop(text: object) -> IPv6Interface | None:
     if not text or "%" in str(text):
         return None
     hop = IPv6Interface(str(text))
-    is_special = hop.ip.is_multicast or hop.ip.is_link_local or hop.ip.is_reserved
+    is_special = hop.ip.is_multicast or hop.ip.is_link_local or hop.ip.is_reserved or hop.ip.ipv4_mapped
     return None if is_special or hop.ip == hop.network.network_address else hop

@@ -8,14 +8,10 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from knarr.network.elements import Elements
 from knarr.network.family import Family
 from knarr.network.policy.policies import PeerSelector, Pod, PodKey, Port
-
-Group = TypeVar("Group")
-Item = TypeVar("Item")
 
 MEMBERS_MAX, MEMBERS_PER_POD = 20_000, 4
 """The member limit of one namespace's sets: a base, plus an allowance for each known pod."""
@@ -149,7 +145,7 @@ def _namespace_of(source: PeerSelector | Port) -> str:
     return source.namespace if isinstance(source, PeerSelector) else ""
 
 
-def discard_from_group(index: dict[Group, set[Item]], group: Group, item: Item) -> None:
+def discard_from_group[Group, Item](index: dict[Group, set[Item]], group: Group, item: Item) -> None:
     """Remove an item from its group, and the group once it is empty."""
     index[group].discard(item)
     if not index[group]:

@@ -15,13 +15,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from knarr.network.linux.listeners import Socket
 from knarr.network.merging import MergedMaps
 from knarr.network.services import Key, Service
 
-T = TypeVar("T")
 Port = tuple[str, int]
 """Protocol and number."""
 ASSIGNED, CHOSEN = "assigned", "chosen"
@@ -174,7 +173,7 @@ class PortOwners:
                     yield wanted, socket, user
 
 
-def _discount(counts: Counter[T], items: Iterable[T]) -> None:
+def _discount[T](counts: Counter[T], items: Iterable[T]) -> None:
     for each in items:
         counts[each] -= 1
         if not counts[each]:

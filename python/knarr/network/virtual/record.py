@@ -76,5 +76,5 @@ def parse_record(lease: Mapping[str, Any]) -> Record | None:
             hardware=bytes.fromhex(fields["hardware"])[:HARDWARE_BYTES].hex(),
             missed=frozenset(fields["missed"]),
         )
-    except (KeyError, TypeError, ValueError, AttributeError, OverflowError, RecursionError):
+    except KeyError, TypeError, ValueError, AttributeError, OverflowError, RecursionError:
         return None

@@ -88,7 +88,7 @@ def _convert_key(flag: str, pem: bytes) -> bytes:
             public = x509.load_pem_x509_certificate(pem).public_key()
         else:
             public = serialization.load_pem_public_key(pem)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise Refusal(f"--{flag} does not name a usable key") from None
     if not isinstance(public, ec.EllipticCurvePublicKey) or not isinstance(public.curve, ec.SECP256R1):
         raise unsupported(f"{flag} with this key", "it must be ECDSA P-256")

@@ -11,7 +11,7 @@ from pathlib import Path
 from tarfile import CHRTYPE, DIRTYPE, LNKTYPE, REGTYPE, SYMTYPE
 
 import pytest
-from knarr.agent.images.layers import ZSTD_MAGIC, apply_layer
+from knarr.agent.images.layers import apply_layer
 
 Entry = str | tuple[str, bytes, str]
 """The name of a file, or a name, type and link target."""
@@ -67,9 +67,13 @@ def test_a_layer_stays_in_its_directory(tmp_path: Path, entry: Entry) -> None:
     assert (outside.stat(), file.stat()) == before and os.listdir(outside) == ["file"]
 
 
-def test_an_unsupported_compression_is_named(tmp_path: Path) -> None:
-    with pytest.raises(OSError, match="compressed with zstd"):
-        apply_layer(io.BytesIO(ZSTD_MAGIC), tmp_path, threading.Event())
+def test_a_layer_may_be_compressed_with_zstd(tmp_path):
+    with tarfile.open(fileobj=(layer := io.BytesIO()), mode="w:zst") as tar:
+        entry = tarfile.TarInfo("file")
+        entry.size, entry.uid, entry.gid = 4, os.getuid(), os.getgid()
+        tar.addfile(entry, io.BytesIO(b"text"))
+    apply_layer(layer, tmp_path, threading.Event())
+    assert (tmp_path / "file").read_text() == "text"
 
 
 def test_a_layer_is_abandoned_when_no_pod_waits(tmp_path: Path) -> None:

@@ -119,7 +119,7 @@ class Machine:
         """These are all the results of the checks that they name. All other checks pass."""
         named = {pattern.split()[1] for pattern in patterns}
         shown = [each for each in self.results(**changes) if not each.startswith("ok") or each.split()[1] in named]
-        assert len(shown) == len(patterns) and all(map(re.match, patterns, shown)), shown
+        assert len(shown) == len(patterns) and all(map(re.match, patterns, shown, strict=True)), shown
 
 
 class Socket:

@@ -12,6 +12,7 @@ from types import SimpleNamespace
 
 import pytest
 from knarr.cluster import lifecycle
+from knarr.cluster.child import create_memory_file
 from knarr.cluster.supervision import handover, host_watch, node_netns, notify, processes, supervisor, systemd
 from knarr.network import claim
 
@@ -183,7 +184,7 @@ class Machine:
     def open_namespace(self, inode):
         if inode not in self.marks:
             return None
-        descriptor = os.memfd_create("namespace")
+        descriptor = create_memory_file("namespace")
         os.write(descriptor, b"%d" % inode)
         return descriptor
 

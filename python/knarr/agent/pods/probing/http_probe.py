@@ -30,7 +30,6 @@ READS_PER_PROBE = 200
 """For the rate limit, this many lines, chunks or frames of a response count as one more probe."""
 PLAIN_HTTP_ERROR = "http: server gave HTTP response to HTTPS client"
 _DEFAULT_PORTS = {"http": 80, "https": 443}
-_LEGACY_SERVER_CONNECT = 0x4  # Python names this option of OpenSSL only since 3.12.
 _PATH_CHARACTERS = "$&+,/:;=@"
 _ESCAPED_PATH = re.compile(r"[\w.~!$&'()*+,;=:@\[\]%/-]*", re.ASCII)
 _CONTROL_CHARACTER = re.compile(r"[\x00-\x08\x0a-\x1f\x7f]")
@@ -83,7 +82,7 @@ async def http_status(url: str, virtual_host: str, headers: Headers, seconds: fl
         return "TLS fails"
     except OSError as error:
         return describe_os_error(error)
-    except (ResponseError, ValueError):
+    except ResponseError, ValueError:
         return "the server closes the connection, or does not speak HTTP"
 
 
@@ -213,6 +212,6 @@ def _tls_context() -> ssl.SSLContext:
     context = unverified_context()
     # Go accepts older ciphers and servers than Python does by default.
     context.set_ciphers("HIGH:!aNULL:@SECLEVEL=1")
-    context.options |= _LEGACY_SERVER_CONNECT
+    context.options |= ssl.OP_LEGACY_SERVER_CONNECT
     context.set_alpn_protocols(["h2", "http/1.1"])
     return context

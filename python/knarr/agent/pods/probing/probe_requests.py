@@ -9,7 +9,7 @@ import ssl
 from collections.abc import Callable
 from contextlib import suppress
 from ipaddress import ip_address
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from knarr.kits.api_level import API_LEVEL
 
@@ -26,8 +26,6 @@ USER_AGENT = f"kube-probe/{API_LEVEL}"
 _HEALTH_STATUSES = dict(enumerate(("UNKNOWN", "SERVING", "NOT_SERVING", "SERVICE_UNKNOWN")))
 _lookups = threads(8, "probe-dns")
 """A separate pool for DNS lookups, which outlive their probes' timeouts and would fill asyncio's default pool."""
-
-_Protocol = TypeVar("_Protocol", bound=asyncio.Protocol)
 
 
 class ProbeResult(NamedTuple):
@@ -82,12 +80,12 @@ def describe_os_error(error: OSError) -> str:
     return os.strerror(error.errno).lower() if error.errno else str(error) or "EOF"
 
 
-async def connect(
-    protocol: Callable[[], _Protocol], host: str, port: int, tls: ssl.SSLContext | None = None
-) -> tuple[asyncio.Transport, _Protocol]:
+async def connect[P: asyncio.Protocol](
+    protocol: Callable[[], P], host: str, port: int, tls: ssl.SSLContext | None = None
+) -> tuple[asyncio.Transport, P]:
     """Connect to the first address of a host that accepts it. Raises OSError, ValueError."""
 
-    async def connect_to(address: str) -> tuple[asyncio.Transport, _Protocol]:
+    async def connect_to(address: str) -> tuple[asyncio.Transport, P]:
         loop = asyncio.get_running_loop()
         return await loop.create_connection(protocol, address, port, ssl=tls, server_hostname=host if tls else None)
 

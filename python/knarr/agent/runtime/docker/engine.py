@@ -246,7 +246,7 @@ def raise_reported_error(line: Mapping[str, Any]) -> None:
 def error_from_response(code: int, body: bytes) -> RuntimeCallError:
     try:
         message = str(json.loads(body)["message"])
-    except (ValueError, LookupError, TypeError):
+    except ValueError, LookupError, TypeError:
         message = body.decode(errors="replace").strip() or f"status {code}"
     return RuntimeCallError(message, not_found=code == 404)
 

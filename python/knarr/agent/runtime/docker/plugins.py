@@ -138,7 +138,7 @@ async def _execute_plugin(program: str, stdin: bytes, environment: Mapping[str, 
     try:
         document = json.loads(output)
         message = f"{document['msg']} {document.get('details') or ''}".strip()
-    except (ValueError, LookupError):
+    except ValueError, LookupError:
         message = (output + errors).decode(errors="replace").strip()
     raise RuntimeCallError(f"CNI plugin {Path(program).name} failed: {message}")
 

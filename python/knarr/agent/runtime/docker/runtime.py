@@ -121,7 +121,7 @@ class DockerRuntime:
             _write_resolv_conf(Path(found["ResolvConfPath"]), spec)
             if not spec.namespaces.host_network:
                 await self._plugins.add(sandbox_id, spec, f"/proc/{found['State']['Pid']}/ns/net")
-        except (RuntimeCallError, asyncio.CancelledError):
+        except RuntimeCallError, asyncio.CancelledError:
             with contextlib.suppress(RuntimeCallError):  # the first error is the one to report
                 await self.remove_sandbox(sandbox_id)
             raise

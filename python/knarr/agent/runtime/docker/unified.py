@@ -25,7 +25,7 @@ def _cgroup_of(container_id: str, pid: int, root: Path) -> Path | None:
     """Find the container's cgroup by its id: the process may be in a child group, or its pid may have been reused."""
     try:
         lines = (root / f"proc/{pid}/cgroup").read_text().splitlines()
-    except (FileNotFoundError, ProcessLookupError):
+    except FileNotFoundError, ProcessLookupError:
         return None
     path = next((line.removeprefix("0::/") for line in lines if line.startswith("0::/")), "")
     group = root / "sys/fs/cgroup" / path

@@ -143,7 +143,7 @@ def _certificate_error(encoded: str | None) -> str:
         return f'only CERTIFICATE PEM blocks are allowed, found "{others[0]}"'
     try:
         x509.load_pem_x509_certificates(pem)
-    except (ValueError, x509.InvalidVersion):
+    except ValueError, x509.InvalidVersion:
         return "x509: malformed certificate"
     return ""
 

@@ -85,7 +85,7 @@ def _parse_duration(text: str) -> timedelta:
     """Parse a Go duration such as `1m0s`. Invalid text gives 0."""
     try:
         return timedelta(seconds=duration_seconds(text))
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return timedelta()
 
 

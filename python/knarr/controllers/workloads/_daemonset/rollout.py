@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from datetime import datetime
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from knarr.controllers._pods import resolve_percentage
 from knarr.controllers.workloads._daemonset.nodes import GENERATION, POD_GENERATION, REVISION, DaemonSet, Pod
 
 #: A node's new pod and its old pod. None if the node has several of either, because the surplus is deleted first.
-PodPair: TypeAlias = tuple[Pod | None, Pod | None] | None
+type PodPair = tuple[Pod | None, Pod | None] | None
 
 
 @dataclass(slots=True)

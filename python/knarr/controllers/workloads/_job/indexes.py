@@ -9,9 +9,8 @@ from __future__ import annotations
 from bisect import bisect_left
 from collections.abc import Iterable
 from itertools import chain
-from typing import TypeAlias
 
-Intervals: TypeAlias = list[tuple[int, int]]
+type Intervals = list[tuple[int, int]]
 
 
 def parse(text: str, completions: int) -> Intervals:

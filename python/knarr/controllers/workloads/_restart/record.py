@@ -54,7 +54,7 @@ def decode(stored: StoredRecord | None) -> Record | None:
     try:
         fields = json.loads(base64.b64decode((stored.encoded or "") if stored else ""))
         record = Record(*(fields[name] for name in Record._fields))
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         return None
     return record if list(map(type, record)) == [str, str, str, str, int, list] else None
 

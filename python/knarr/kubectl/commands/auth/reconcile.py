@@ -63,7 +63,7 @@ def _reconcile_object(
             return change
         try:
             response = _write_change(session, place, change, existing)
-        except (AlreadyExists, Conflict, NotFound):
+        except AlreadyExists, Conflict, NotFound:
             continue
         return RbacChange(response, change.operation, change.missing, change.extra)
     raise CommandError("exceeded maximum attempts")
