@@ -29,6 +29,7 @@ from typing import Any
 from knarr.conventions.pod_causes import PodCause, VolumeReport, volume_message
 from knarr.kits import tree
 from knarr.kits.system.paths import make_directory, short_id, sync_directory, write_atomic
+from knarr.kits.system.presence import exists, glob, is_dir
 from knarr.kits.text.quantity import quantity, whole_value
 from knarr.kits.text.timestamps import format_time
 
@@ -173,7 +174,7 @@ class LocalVolumes:
 
     def names(self) -> list[str]:
         """List the recorded volumes, including those whose directory is missing."""
-        return sorted(file.stem for file in self.records.glob("*.json"))
+        return sorted(file.stem for file in glob(self.records, "*.json"))
 
     def record(self, name: str) -> Record | None:
         """Read a volume's record, or None. A damaged file gives an empty record, since the volume did exist."""
@@ -186,8 +187,8 @@ class LocalVolumes:
 
     def unrecorded(self) -> list[Path]:
         """The directories for which neither this nor another data directory has a record."""
-        found = {*self.default.glob("pvc-*"), *self.directory.glob("pvc-*")}
-        unknown = (path for path in found if path.is_dir() and self.record(path.name) is None)
+        found = {*glob(self.default, "pvc-*"), *glob(self.directory, "pvc-*")}
+        unknown = (path for path in found if is_dir(path) and self.record(path.name) is None)
         return sorted(path for path in unknown if path.parent == self.default or not record_copies.has_original(path))
 
     def expected(self, name: str) -> Path:
@@ -199,7 +200,7 @@ class LocalVolumes:
         """The directories with this volume's name. There are several if somebody has copied it."""
         found: list[Path] = []
         for path in self._candidate_paths(name):
-            if path.is_dir() and not any(map(path.samefile, found)):
+            if is_dir(path) and not any(map(path.samefile, found)):
                 found.append(path)
         return found
 
@@ -220,7 +221,7 @@ class LocalVolumes:
             for path in self.unrecorded():
                 if saved := record_copies.read(path):
                     self._save_record(path, Record.parse(saved))
-            for name in {*self.names(), *(path.name for path in self.default.glob("pvc-*"))}:
+            for name in {*self.names(), *(path.name for path in glob(self.default, "pvc-*"))}:
                 if len(copies := self.copies(name)) == 1:
                     self._save_record(copies[0], self.record(name) or Record())
                     with suppress(OSError):  # The disk may be full. It is tried again when the bin is needed.
@@ -242,7 +243,7 @@ class LocalVolumes:
                 if earlier.claim_uid not in ("", details.claim_uid):
                     details = replace(details, is_reused="true")
             path = self._find_unique_directory(name)
-            if path is None and not is_recorded and provisioned.is_dir():
+            if path is None and not is_recorded and is_dir(provisioned):
                 path = provisioned  # Use the original path: the host has rejoined with different directories.
             if path is None and self.newest_entry(name) is not None:
                 was_created = True
@@ -414,7 +415,7 @@ class LocalVolumes:
         if self.directory == self.default:
             return False
         had_id = _read_text_or_empty(self.records / "volumes-dir") == str(self.directory)
-        return not ((self.directory / DISK_ID).exists() if had_id else self.directory.is_dir())
+        return not (exists(self.directory / DISK_ID) if had_id else is_dir(self.directory))
 
     def _register_volumes_dir(self) -> None:
         _ensure_disk_id(self.directory)

@@ -24,6 +24,7 @@ from knarr.apiserver.policies import TypeChecker
 from knarr.apiserver.quota import SharedQuota
 from knarr.apiserver.registry import Registry
 from knarr.errors import StatusError
+from knarr.kits.system.presence import exists
 from knarr.kits.ticks import until_tick
 
 log = logging.getLogger("knarr.apiserver")
@@ -150,7 +151,7 @@ class LeaderTasks:
 
     def _publish_client_ca(self, local: Local, options: Options) -> None:
         authority, front_proxy = (Path(options.pki_dir, name) for name in ("ca.crt", "front-proxy-ca.crt"))
-        publish_client_ca(local, authority.read_text(), front_proxy.read_text() if front_proxy.exists() else "")
+        publish_client_ca(local, authority.read_text(), front_proxy.read_text() if exists(front_proxy) else "")
 
     def _serving_masters(self, options: Options) -> list[str]:
         """The addresses that can currently serve the API, as far as the leader knows."""

@@ -36,6 +36,7 @@ from knarr.kits import process_metrics
 from knarr.kits.api_level import KUBERNETES
 from knarr.kits.crypto.pem import pem_blocks
 from knarr.kits.objects import Object
+from knarr.kits.system.presence import exists
 from knarr.logs.settings import LogSettings
 
 if TYPE_CHECKING:
@@ -432,7 +433,7 @@ def _ranges(service_cidr: str, pod_ranges: tuple[str, int] | None, node_ports: t
 def _token_keys(pki: Path) -> list[bytes]:
     """The public keys whose tokens are accepted; two during a rotation."""
     path = pki / "sa.pub"
-    return [block.encode() for block in pem_blocks(path.read_text())] if path.exists() else []
+    return [block.encode() for block in pem_blocks(path.read_text())] if exists(path) else []
 
 
 def _convert_user(user: _core.User) -> User:

@@ -22,6 +22,7 @@ from knarr.client.kubeconfig_file import SECTIONS, read
 from knarr.client.kubeconfig_file import ConfigError as ConfigError
 from knarr.client.local_cluster import ADMIN_KUBECONFIG, access_hint, admin_kubeconfig
 from knarr.kits.objects import Object
+from knarr.kits.system.presence import exists
 
 IN_CLUSTER = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 _EXEC_EXTENSION = "client.authentication.k8s.io/exec"
@@ -78,7 +79,7 @@ def load_kubeconfig(
         files = [Path(path)]
     else:
         named = [Path(name) for name in os.environ.get("KUBECONFIG", "").split(os.pathsep) if name]
-        files = [file for file in named if file.exists()] or named or [Path.home() / ".kube" / "config"]
+        files = [file for file in named if exists(file)] or named or [Path.home() / ".kube" / "config"]
     where = os.pathsep.join(map(str, files))
     try:
         merged = _merge(files)
@@ -120,7 +121,7 @@ def connect(
 def in_cluster(folder: Path = IN_CLUSTER) -> Connection:
     """The credentials of the current pod. Raises ConfigError outside of a pod."""
     host, port = os.environ.get("KUBERNETES_SERVICE_HOST", ""), os.environ.get("KUBERNETES_SERVICE_PORT", "443")
-    if not host or not (folder / "token").exists():
+    if not host or not exists(folder / "token"):
         raise ConfigError("not in a pod: KUBERNETES_SERVICE_HOST or the mounted token is missing")
     host = f"[{host}]" if ":" in host else host
     namespace, ca = folder / "namespace", (folder / "ca.crt").read_bytes()
@@ -129,7 +130,7 @@ def in_cluster(folder: Path = IN_CLUSTER) -> Connection:
         ca=ca,
         ca_file=(str(folder / "ca.crt"), ca),
         token_file=str(folder / "token"),
-        namespace=namespace.read_text().strip() if namespace.exists() else "default",
+        namespace=namespace.read_text().strip() if exists(namespace) else "default",
     )
 
 

@@ -8,6 +8,8 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from knarr.kits.system.presence import is_file
+
 #: The OCI format, which is buildah's default, has no place for SHELL, HEALTHCHECK and ONBUILD.
 DOCKER_FORMAT: Final = "--format=docker"
 SYSTEM_REGISTRIES: Final = Path("/etc/containers/registries.conf")
@@ -71,7 +73,7 @@ def _search_docker_hub(scratch: Path) -> dict[str, str]:
     """Lets `FROM golang` mean docker.io, unless the administrator has named registries to search."""
     candidates = (os.environ.get(_REGISTRIES_VARIABLE, ""), os.path.expanduser("~/.config/containers/registries.conf"))
     source = Path(next(filter(os.path.isfile, candidates), SYSTEM_REGISTRIES))
-    settings = source.read_text() if source.is_file() else ""
+    settings = source.read_text() if is_file(source) else ""
     if _SEARCH_SETTING.search(settings):
         return {}
     copy = scratch / "registries.conf"

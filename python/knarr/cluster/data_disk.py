@@ -14,6 +14,7 @@ from typing import Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.kits.system.paths import write_atomic
+from knarr.kits.system.presence import exists
 
 FSTAB = Path("/etc/fstab")
 MOUNTS = Path("/proc/self/mounts")
@@ -45,7 +46,7 @@ def remember(directory: str) -> None:
         with suppress(OSError):
             if point not in mounted:
                 record.unlink()
-            elif not record.exists():
+            elif not exists(record):
                 text = f"knarr starts no new cluster in {directory} while no disk is mounted at {point}.\n"
                 write_atomic(record, text.encode(), 0o644)
 

@@ -33,6 +33,7 @@ from knarr.cluster.waiting import Say
 from knarr.containerd import full_name
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import is_ready
+from knarr.kits.system.presence import exists
 from knarr.kits.text.image_references import is_reference
 from knarr.kits.text.wording import format_names
 
@@ -274,7 +275,7 @@ def translate_errors() -> Iterator[None]:
 @asynccontextmanager
 async def admin_client(config: Config) -> AsyncIterator[HttpClient]:
     """A client with administrator rights. Raises Refusal if this host has none, or if the server refuses it."""
-    if not config.paths.admin_kubeconfig.exists():
+    if not exists(config.paths.admin_kubeconfig):
         raise Refusal("this host is a node, and only masters may do this", "run it on a master")
     try:
         async with HttpClient(load_kubeconfig(config.paths.admin_kubeconfig)) as client:

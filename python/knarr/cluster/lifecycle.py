@@ -38,6 +38,7 @@ from knarr.cluster.supervision.supervisor import Supervisor, log, log_command
 from knarr.cluster.supervision.systemd_unit import save_proxies
 from knarr.cluster.waiting import Say
 from knarr.kits.build_stamp import BUILD
+from knarr.kits.system.presence import exists, is_dir
 from knarr.kits.system.process import KILL_SECONDS_MAX, Process
 from knarr.kits.system.relaunch import is_single_threaded, relaunch, replace_descriptors
 
@@ -81,7 +82,7 @@ def up(config: Config, say: Say, take_over: bool = False) -> None:
     except (Refusal, OSError) as cause:
         refusal = cause if isinstance(cause, Refusal) else os_error_refusal(cause, config.data_dir)
         notify.report_refusal(refusal)
-        if take_over and config.paths.config.exists():
+        if take_over and exists(config.paths.config):
             with suppress(OSError):  # The error is also in systemd's journal.
                 write_private(config.paths.unit_failure, json.dumps([refusal.message, refusal.hint]).encode())
         raise refusal from None
@@ -195,7 +196,7 @@ def run_preflight(config: Config, say: Say) -> None:
         from knarr.cluster.supervision import node_netns
 
         node_netns.check_available(config)
-    if config.paths.run.exists():
+    if exists(config.paths.run):
         lock = try_lock(config)
         if lock is None:
             raise already_running_error(config, "run `knarr down` first")
@@ -327,7 +328,7 @@ def start_unit(config: Config, say: Say, unit: systemd.Unit) -> None:
         unit.stop()
         if newly_enabled:
             unit.set_enabled(False)
-        if config.paths.unit_failure.exists():
+        if exists(config.paths.unit_failure):
             raise Refusal(*json.loads(config.paths.unit_failure.read_bytes())) from None
         raise Refusal(refusal.message, f"see `journalctl -u {unit.name}`") from None
 
@@ -404,7 +405,7 @@ def stop_servers(config: Config, say: Say) -> None:
         for each in [*([known] if known else []), *find_by_command_line(name, config.data_dir)]:
             each.end(STOP_SECONDS_MAX[name])
             ended = True
-    if config.paths.run.exists():
+    if exists(config.paths.run):
         lock = try_lock(config)
         if lock is None:
             raise Refusal(
@@ -459,12 +460,12 @@ def remove_orphaned_cluster(directory: str, say: Say) -> bool:
     paths = Paths(Path(directory))
     for folder in (paths.run, paths.logs):
         shutil.rmtree(folder, ignore_errors=True)
-    if not paths.store.exists() and not paths.pki.exists():
+    if not exists(paths.store) and not exists(paths.pki):
         # The roles may have written these again during the deletion.
         for record in (paths.group, paths.progress, paths.masters, paths.synced_settings):
             record.unlink(missing_ok=True)
     for folder in (paths.history, paths.data_dir):  # A running server creates the history's folder again.
-        if folder.is_dir() and not any(folder.iterdir()):
+        if is_dir(folder) and not any(folder.iterdir()):
             folder.rmdir()
     say(f"removed what was left of the cluster in {directory}")
     return True

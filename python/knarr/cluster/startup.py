@@ -44,6 +44,7 @@ from knarr.cluster.settings.config_file import ConfigFile
 from knarr.cluster.settings.setting import OFF, describe_value, flag_of, visible_flags, whole_value
 from knarr.cluster.settings.validation import check_grace_fits, validate
 from knarr.cluster.waiting import Say
+from knarr.kits.system.presence import exists
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,7 +178,7 @@ def configure(request: RequestedSettings, say: Say) -> Config:
             return config
         before = load(request.data_dir)
         token_issuer.check_change(config, before)
-        has_started = config.store or config.join or config.paths.store.exists()
+        has_started = config.store or config.join or exists(config.paths.store)
         for warning in dual_stack.check_change(config, before) if has_started else ():
             say(f"warning: {warning}")
         if config.master and config.ipv6_cluster_cidr and not before.ipv6_cluster_cidr:

@@ -26,6 +26,7 @@ from knarr.cluster.settings import store_settings
 from knarr.cluster.settings.validation import validate
 from knarr.cluster.supervision.processes import role_process, supervisor_of
 from knarr.cluster.waiting import Say
+from knarr.kits.system.presence import exists, is_dir
 
 
 def copy(source: str, target: str, given: Mapping[str, Any], say: Say) -> None:
@@ -70,7 +71,7 @@ def copy_to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say
         raise Refusal(str(cause), "nothing has changed here; see docs/operating/etcd.md") from None
     earlier = latest_group(config)
     move_store_aside(config)
-    if not kept and config.paths.history.is_dir():  # The history refers to the old revisions.
+    if not kept and is_dir(config.paths.history):  # The history refers to the old revisions.
         move_entries(config.paths.history, old_store_path(config) / config.paths.history.name)
     # Allow the legacy CA again: etcd has its own feature level, so an older version may run and copy the data back.
     (config.paths.pki / raft_ca.REQUIRED).unlink(missing_ok=True)
@@ -133,10 +134,10 @@ def old_store_path(config: Config) -> Path:
 
 def move_store_aside(config: Config) -> None:
     """Make room for another store. Raises Refusal, OSError."""
-    if config.paths.external.exists():
+    if exists(config.paths.external):
         config.paths.external.unlink()
         config.paths.store.rmdir()
         return
-    if old_store_path(config).exists():
+    if exists(old_store_path(config)):
         raise Refusal(f"{old_store_path(config)} exists from an earlier copy", "delete or move it")
     config.paths.store.rename(old_store_path(config))

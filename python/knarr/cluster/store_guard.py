@@ -13,6 +13,7 @@ from knarr.cluster.api.group_record import GroupRecord
 from knarr.cluster.backup import backup_state
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
+from knarr.kits.system.presence import exists
 
 REPLACE_HINT = f"to replace this master's store, {JOIN_AS_MASTER}"
 RESCUE_MARKER = "rescued"  # This empty file marks a store whose snapshot was written from memory, and is complete.
@@ -72,7 +73,7 @@ def repair_hint(config: Config) -> str:
 
 
 def is_rescued(config: Config) -> bool:
-    return (config.paths.store / RESCUE_MARKER).exists() and has_data(config)
+    return exists(config.paths.store / RESCUE_MARKER) and has_data(config)
 
 
 def has_data(config: Config) -> bool:
@@ -97,14 +98,14 @@ def local_file_problem(config: Config) -> Refusal | None:
     if config.store:
         return None
     if record is None:  # a directory of an earlier release, or one that has lost its record too
-        has_served = paths.agent.exists() or (paths.masters.exists() and not paths.invitation.exists())
+        has_served = exists(paths.agent) or (exists(paths.masters) and not exists(paths.invitation))
         is_lost = has_served and not has_log(config)
     elif record.member:
         is_lost = not has_data(config)
     else:  # a master that has only just joined has no store yet, and so no label
-        is_lost = (paths.store / group_record.LABEL_FILE).exists() and not has_log(config)
+        is_lost = exists(paths.store / group_record.LABEL_FILE) and not has_log(config)
     if is_lost:
-        what = "its files log-*.seg are" if paths.store.exists() else "it is"
+        what = "its files log-*.seg are" if exists(paths.store) else "it is"
         return Refusal(f"this master has lost its data in {paths.store}: {what} missing", repair_hint(config))
     return None
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 from knarr.client.kubeconfig import ConfigError, load_kubeconfig
 from knarr.cluster.config import Config, is_primary
+from knarr.kits.system.presence import exists
 
 
 def next_steps(config: Config) -> Iterator[str]:
@@ -19,7 +20,7 @@ def next_steps(config: Config) -> Iterator[str]:
     own = _kubeconfig_warning(config, os.environ.get("KUBECONFIG", ""), "~")
     callers = _kubeconfig_warning(config, "", f"~{user}") if user else ""
     yield from filter(None, dict.fromkeys((own, callers)))
-    is_unused = config.volume_backup_dir and not config.paths.volume_backup_target.exists()
+    is_unused = config.volume_backup_dir and not exists(config.paths.volume_backup_target)
     if is_unused and not config.volume_backup_password_file:
         yield "\nSave the password of the volumes' backups away from this cluster: see `knarr volume password --help`."
     file = shlex.quote(config.admin_kubeconfig)

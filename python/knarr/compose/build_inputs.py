@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from knarr.compose.builds import Build
+from knarr.kits.system.presence import is_file
 
 _BYTES_MAX: Final = 2 << 30  # A larger context is not read.
 _UNREPEATABLE_FLAGS: Final = ("--no-cache", "--pull")
@@ -59,7 +60,7 @@ def _ignore_lines(build: Build) -> list[str]:
     """The lines of .dockerignore. Empty if a builder might prefer another file, or if a pattern is unusual."""
     file = Path(build.folder, ".dockerignore")
     rivals = (f"{build.folder}/.containerignore", f"{build.file}.dockerignore", f"{build.file}.containerignore")
-    if not file.is_file() or any(map(os.path.exists, rivals)):
+    if not is_file(file) or any(map(os.path.exists, rivals)):
         return []
     lines = [each.strip() for each in file.read_text(errors="replace").split("\n") if not each.startswith("#")]
     if any(each.startswith("!") and re.search(r"[\[\\]", each) for each in lines):

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from knarr.compose.keys import Keys
 from knarr.compose.names import object_name
 from knarr.compose.service import Service
+from knarr.kits.system.presence import is_dir, is_file
 
 _OWN_BUILD = "build the image yourself, run `knarr image load`, and name it in `image`"
 
@@ -38,7 +39,7 @@ def read_build(service: Service) -> Build | None:
         keys.refuse("context", f"{folder} is not a directory of this machine", "clone it, and name the directory")
     elif not service.context.target.is_known:
         keys.warn("", f"nothing is built; the cluster needs the image {image_name(service)}")
-    elif not Path(folder).is_dir() or not (inline or Path(file).is_file()):
+    elif not is_dir(Path(folder)) or not (inline or is_file(Path(file))):
         keys.refuse("", f"{folder if inline else file} does not exist", "correct `context` or `dockerfile`")
     arguments = tuple(f"{name}={value}" for name, value in keys.get("args", {}).items() if value is not None)
     return Build(folder, "" if inline else file, inline, arguments, keys.get("target", ""), _flags(service, keys))

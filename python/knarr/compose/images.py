@@ -17,6 +17,7 @@ from knarr.compose.builds import Build
 from knarr.compose.changed_keys import UNBUILT_TAG
 from knarr.compose.component import Component
 from knarr.compose.waiting import Show
+from knarr.kits.system.presence import exists
 
 _ELSEWHERE = "run the command with sudo on a master. Or push the image to a registry, and name only `image`"
 
@@ -37,7 +38,7 @@ def building_host(components: Sequence[Component], connection: Connection, data_
         config = load_config(data_dir)
         require_image_store(config)
         own = config.paths.admin_kubeconfig
-        if not own.exists() or not _share_a_ca(load_kubeconfig(own), connection):
+        if not exists(own) or not _share_a_ca(load_kubeconfig(own), connection):
             raise Refusal("this host is no master of the cluster that the kubeconfig names")
     except Refusal as refusal:
         raise Refusal(f"cannot build {titles}: {refusal.message}", _ELSEWHERE) from None

@@ -15,6 +15,7 @@ from knarr.compose.names import new_object, object_name, without_empty
 from knarr.compose.service import Service
 from knarr.compose.unsupported import DEVICE_WAY, OWN_CLAIM_WAY
 from knarr.kits.objects import Object
+from knarr.kits.system.presence import is_dir, is_file
 
 #: Compose gives no size. A local volume may grow beyond it.
 CLAIM_SIZE: Final = "2Gi"
@@ -220,7 +221,7 @@ class Mounts:
         if not is_read_only and self._service.context.target.node:
             return False
         try:
-            copy = read_copy(path, target) if path.is_file() else None
+            copy = read_copy(path, target) if is_file(path) else None
         except OSError:
             return False
         if copy is None or not self.files.has_room_for(copy) or not (is_read_only or text_of(copy.data)):
@@ -238,7 +239,7 @@ class Mounts:
             way = "run the command on a node, use a named volume, or copy the files into the image"
             volume.refuse("", f"{path} is on this machine, which is not among the nodes that you can list", way)
         if os.path.exists(path):
-            return {"type": "Directory"} if path.is_dir() else {"type": "File"} if path.is_file() else {}
+            return {"type": "Directory"} if is_dir(path) else {"type": "File"} if is_file(path) else {}
         if not may_create and target.is_known:
             volume.refuse("", f"{path} does not exist", "create it")
         elif target.is_known:

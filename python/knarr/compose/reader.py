@@ -15,6 +15,7 @@ from typing import Any, Final, NamedTuple
 
 from knarr.cluster.refusal import Refusal
 from knarr.codec import yaml_load_all
+from knarr.kits.system.presence import is_file
 
 PROGRAMS: Final = (("docker", "compose"), ("docker-compose",))
 DEFAULT_FILES: Final = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
@@ -56,18 +57,18 @@ class Selection:
         if self.directory or first_file:
             return Path(self.directory or os.path.dirname(first_file)).absolute()
         here = Path.cwd()
-        return next((each for each in (here, *here.parents) if any(map(Path.is_file, _candidates(each)))), here)
+        return next((each for each in (here, *here.parents) if any(map(is_file, _candidates(each)))), here)
 
     def paths(self) -> list[Path]:
         """The Compose files, as far as flags, the environment and the default names tell."""
         named = self.files or list(filter(None, os.environ.get("COMPOSE_FILE", "").split(os.pathsep)))
         if named:
             return [Path(each).resolve() for each in named if each != "-"]
-        main = next(filter(Path.is_file, _candidates(self.project_directory())), None)
+        main = next(filter(is_file, _candidates(self.project_directory())), None)
         if main is None:
             return []
         overrides = (main.with_suffix(f".override{suffix}") for suffix in (".yml", ".yaml"))
-        return [each.resolve() for each in (main, *overrides) if each.is_file()]
+        return [each.resolve() for each in (main, *overrides) if is_file(each)]
 
 
 def _candidates(directory: Path) -> list[Path]:

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from knarr.files.field_paths import format_path
 from knarr.files.odd_spaces import find_odd_space
+from knarr.kits.system.presence import descendants, is_file
 
 SUFFIXES: Final = (".json", ".yaml", ".yml")
 BAD_CHARACTER: Final = "found character that cannot start any token"
@@ -140,8 +141,8 @@ def _type_mismatches(value: Any, schema: Any, path: FieldPath) -> Iterator[tuple
 
 def manifest_files(directory: Path, *, recursive: bool = False) -> list[Path]:
     """The manifests in a directory, sorted by name."""
-    inside = sorted(directory.rglob("*") if recursive else directory.iterdir())
-    return [file for file in inside if file.is_file() and file.suffix in SUFFIXES]
+    inside = sorted(descendants(directory) if recursive else directory.iterdir())
+    return [file for file in inside if is_file(file) and file.suffix in SUFFIXES]
 
 
 def is_compose_file(document: Any) -> bool:

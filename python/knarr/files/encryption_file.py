@@ -16,6 +16,7 @@ from knarr import _core, codec
 from knarr.files import kube_file
 from knarr.files.kube_file import KubeFileError, OneOf, Required, Unsupported
 from knarr.kits.system.paths import write_atomic
+from knarr.kits.system.presence import exists
 
 NAME: Final = "encryption-config.yaml"
 EXPECTED: Final = "encryption-key.id"
@@ -96,7 +97,7 @@ class KeyFile:
     def load(self) -> list[Key]:
         """Read the keys, and check that the expected one is first. Empty if this master has never had a key."""
         expected = self._expected_ids()
-        if not self.path.exists():
+        if not exists(self.path):
             if expected:
                 raise KubeFileError(f"Secrets are encrypted with key {expected[0]}, but {self.path} is missing")
             return []
@@ -112,7 +113,7 @@ class KeyFile:
 
         If its mount is gone, nothing is written: the keys must not end up on the disk that they were kept away from.
         """
-        if not self._last_keys or self.path.exists() or _device_of(self.path) != self._last_device:
+        if not self._last_keys or exists(self.path) or _device_of(self.path) != self._last_device:
             return False
         self._write(self._last_keys)
         return True
@@ -139,7 +140,7 @@ class KeyFile:
             self._last_device = device
 
     def _expected_ids(self) -> list[str]:
-        return self._expected.read_text(errors="replace").split() if self._expected.exists() else []
+        return self._expected.read_text(errors="replace").split() if exists(self._expected) else []
 
     def _write_expected_ids(self, *ids: str) -> None:
         write_atomic(self._expected, "".join(f"{each}\n" for each in dict.fromkeys(ids)).encode(), 0o600)

@@ -10,6 +10,7 @@ from knarr import _core
 from knarr._core import client_metrics, process_metrics
 from knarr.kits.build_stamp import BUILD
 from knarr.kits.prometheus import Family, Sample, gauge
+from knarr.kits.system.presence import glob
 
 __all__ = ["build_info", "certificate_expiry", "certificates", "client_metrics", "process_metrics", "version"]
 
@@ -41,7 +42,7 @@ def build_info(fields: Mapping[str, str]) -> Family:
 def certificate_expiry(directory: Path) -> dict[str, int]:
     """The expiry of each `.crt` file, in seconds since 1970; 0 if it is damaged or unreadable."""
     found = {}
-    for path in sorted(directory.glob("*.crt")):
+    for path in sorted(glob(directory, "*.crt")):
         try:
             found[path.stem] = _core.certificate_expiry(path.read_bytes()) or 0
         except OSError:

@@ -13,6 +13,7 @@ from typing import Final
 
 from knarr.kits import tree
 from knarr.kits.system.paths import find_program
+from knarr.kits.system.presence import glob
 from knarr.kits.system.programs import ProgramResult, run_program
 
 CACHE_IDLE_SECONDS: Final = 300.0
@@ -65,10 +66,10 @@ class Restic:
 
 def remove_other_caches(directory: Path, names: Collection[str], now: float) -> None:
     """Remove the caches in a directory, except the named ones and those in use. Blocks."""
-    for cache in directory.glob("*"):
+    for cache in glob(directory, "*"):
         with suppress(OSError):  # The next call tries again.
             # restic touches a repository's directory when it starts.
-            used = max(path.stat().st_mtime for path in (cache, *cache.glob("*")))
+            used = max(path.stat().st_mtime for path in (cache, *glob(cache, "*")))
             if cache.name not in names and now - used >= CACHE_IDLE_SECONDS:
                 tree.remove(cache)
 

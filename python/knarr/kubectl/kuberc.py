@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 from knarr.codec import yaml_dump
 from knarr.files.documents import check_types, documents
 from knarr.kits.objects import Object
+from knarr.kits.system.presence import exists
 from knarr.kubectl.credential_policy import CredentialPolicy
 from knarr.kubectl.errors import CommandError, UnprefixedError
 from knarr.kubectl.flags import Flag, Line
@@ -127,7 +128,7 @@ def save(file: Path, preferences: Preferences) -> None:
     write_atomic(
         file.resolve(),
         yaml_dump(preferences.document()).encode(),
-        file.stat().st_mode & 0o777 if file.exists() else 0o644,
+        file.stat().st_mode & 0o777 if exists(file) else 0o644,
     )
 
 

@@ -22,6 +22,7 @@ from knarr.client.origin import own_origin
 from knarr.client.wire import Blocking, Wire, finish, iterate_blocking, split_lines
 from knarr.kits.api_level import API_LEVEL, KUBERNETES
 from knarr.kits.objects import Object as Object
+from knarr.kits.system.presence import exists
 from knarr.kubectl import kuberc
 from knarr.kubectl.errors import CommandError, UnprefixedError
 from knarr.kubectl.flags import Flag, Flags
@@ -126,7 +127,7 @@ class Session:
 
     def _fallback_kubeconfig(self) -> Path | None:
         found = self._fallback() if self._fallback else None
-        return found if found and found.exists() else None
+        return found if found and exists(found) else None
 
     @cached_property
     def connection(self) -> Connection:
@@ -173,9 +174,9 @@ class Session:
     def _check_flags_of_kubeconfig(self) -> None:
         """Raises CommandError in kubectl's words, if --kubeconfig or --context names something that is missing."""
         file, context = self.flags.kubeconfig, self.flags.context
-        if file and not Path(file).exists():
+        if file and not exists(Path(file)):
             raise CommandError(f"stat {file}: no such file or directory")
-        entries = (entry for path in self.kubeconfigs if path.exists() for entry in read(path).get("contexts") or ())
+        entries = (entry for path in self.kubeconfigs if exists(path) for entry in read(path).get("contexts") or ())
         if context and all(entry.get("name") != context for entry in entries):
             raise UnprefixedError(f"Error in configuration: context was not found for specified context: {context}")
 

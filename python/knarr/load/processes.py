@@ -18,6 +18,8 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
+from knarr.kits.system.presence import exists, glob
+
 _PROC: Final = Path("/proc")
 _TICKS: Final = os.sysconf("SC_CLK_TCK")
 _PAGE: Final = os.sysconf("SC_PAGE_SIZE")
@@ -81,7 +83,7 @@ def _parse_endpoint(text: str) -> Endpoint:
 def _socket_rows(pid: int, only_listening: bool) -> Iterator[list[str]]:
     """The kernel lists the listening sockets first. It takes long to print tens of thousands of others."""
     for name in ("tcp", "tcp6"):
-        if (path := _PROC / str(pid) / "net" / name).exists():
+        if exists(path := _PROC / str(pid) / "net" / name):
             with path.open() as table:
                 rows = (line.split() for line in itertools.islice(table, 1, None))
                 yield from itertools.takewhile(lambda row: row[3] == _TCP_LISTEN or not only_listening, rows)
@@ -107,7 +109,7 @@ def _open_files(pid: int) -> Iterator[str]:
 def _pids_by_netns() -> dict[str, list[int]]:
     """The processes that we may inspect, by network namespace."""
     members: dict[str, list[int]] = {}
-    for pid in (int(each.name) for each in _PROC.glob("[0-9]*")):
+    for pid in (int(each.name) for each in glob(_PROC, "[0-9]*")):
         with suppress(OSError):
             members.setdefault(_network_namespace(pid), []).append(pid)
     return members

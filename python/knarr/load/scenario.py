@@ -24,6 +24,7 @@ from knarr.client.protocol import Object
 from knarr.cluster.refusal import Refusal
 from knarr.conventions.workload_kinds import ROLLOUT_KINDS, SCALABLE_KINDS
 from knarr.files.own_files import FileError, LocatedFields
+from knarr.kits.system.presence import exists
 from knarr.load.devices import DEVICES_SHAPE, Devices, is_devices
 from knarr.load.nodes import AGENT_WATCHES
 from knarr.load.readiness import is_condition
@@ -183,7 +184,7 @@ def _included_files() -> dict[str, Path]:
 def load_scenario(word: str, given: Mapping[str, float | str]) -> Scenario:
     """Load an included scenario or a file. `given` holds the command line's overrides. Raises Refusal, OSError."""
     path = _included_files().get(word) or Path(word)
-    if not path.exists():
+    if not exists(path):
         raise Refusal(
             f"{word} is neither a file nor an included scenario",
             f"the included scenarios are {', '.join(included_scenarios())}",

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import NamedTuple, NotRequired, TypedDict
 
 from knarr.kits.objects import Object
+from knarr.kits.system.presence import glob
 from knarr.network.family import IPV4, IPV6, Family
 
 LIBCNI_RESULTS = Path("/var/lib/cni/results")
@@ -137,7 +138,7 @@ class LocalPods:
         return [each for each in attached if each is not None and bridge in ("", each.bridge)]
 
     def _read_result(self, sandbox_id: str) -> CniResult | None:
-        libcni = LIBCNI_RESULTS.glob(f"*-{sandbox_id}-{POD_LINK}")
+        libcni = glob(LIBCNI_RESULTS, f"*-{sandbox_id}-{POD_LINK}")
         for path in (*libcni, self._cni_dir / "results" / f"{sandbox_id}.json"):
             try:
                 return parse_result(sandbox_id, json.loads(path.read_bytes()))

@@ -7,6 +7,7 @@ import os
 from pathlib import Path
 
 from knarr.kits.objects import Object
+from knarr.kits.system.presence import is_dir
 
 OWN_FILE = "10-knarr.conflist"
 TEARDOWN_FILE = "zz-knarr-teardown.conflist"
@@ -21,7 +22,7 @@ def list_files(directory: Path) -> list[Path]:
     except FileNotFoundError:
         return []
     paths = (directory / name for name in names if name.endswith(SUFFIXES) and name != TEARDOWN_FILE)
-    return [path for path in paths if not path.is_dir()]
+    return [path for path in paths if not is_dir(path)]
 
 
 def read_network(path: Path) -> Object:

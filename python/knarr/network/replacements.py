@@ -8,6 +8,7 @@ from collections.abc import Collection
 from pathlib import Path
 from typing import Literal, NamedTuple
 
+from knarr.kits.system.presence import exists
 from knarr.network.linux import netlink
 from knarr.network.linux.links import run
 from knarr.network.pod_routes.rtnetlink import link_index
@@ -107,7 +108,7 @@ def kube_proxy_rules() -> str:
 def _has_iptables_chain(table: str, chain: str) -> bool:
     if _exists(IP, table, chain):
         return True
-    if not LEGACY_TABLES.exists() or table not in LEGACY_TABLES.read_text().split():
+    if not exists(LEGACY_TABLES) or table not in LEGACY_TABLES.read_text().split():
         return False
     program = shutil.which("iptables-legacy") or shutil.which("iptables")
     return program is not None and run(program, "-w", "-t", table, "-S", chain).returncode == 0

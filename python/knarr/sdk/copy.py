@@ -12,6 +12,7 @@ from knarr.client.containers.remote import Session, open_session
 from knarr.client.errors import InputError
 from knarr.client.http import HttpClient
 from knarr.client.wire import Blocking, finish
+from knarr.kits.system.presence import is_dir
 from knarr.sdk.kinds import Target
 
 Location = str | os.PathLike[str]
@@ -44,7 +45,7 @@ async def copy(
         else:
             local = Path(source)
             local.lstat()
-            is_parent = not path.name or (not local.is_dir() and is_directory(container, str(path)))
+            is_parent = not path.name or (not is_dir(local) and is_directory(container, str(path)))
             ended = upload(container, local, str(path / local.name if is_parent else path))
         if ended.exit_code:
             raise OSError(f"{name}:{path}: {output.decode(errors='replace').strip()}")

@@ -16,6 +16,7 @@ from knarr.client.errors import InputError as InputError
 from knarr.client.kubeconfig import did_you_mean
 from knarr.conventions.type_tables import load_type_table
 from knarr.files.documents import SUFFIXES, documents, flatten_lists, manifest_files
+from knarr.kits.system.presence import is_dir
 
 
 class Object(dict[str, Any]):
@@ -101,7 +102,7 @@ def read_objects(what: Any) -> list[Object]:
     if isinstance(what, Path):
         try:
             path = what.expanduser()
-            files = manifest_files(path) if path.is_dir() else [path]
+            files = manifest_files(path) if is_dir(path) else [path]
             return [each for file in files for each in _parse_documents(file.read_bytes(), str(file))]
         except OSError as error:
             raise InputError(f"{error.filename or what}: {error.strerror}") from None

@@ -19,6 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from knarr.containerd import Client, Error
+from knarr.kits.system.presence import glob
 
 from ..runtime.cri import CALL_SECONDS
 from .containerd import NAMESPACE, Containerd
@@ -52,7 +53,7 @@ async def end_blocked_commands(containerd: Containerd) -> None:
 def _abandoned_outputs(containerd: Containerd) -> list[_Output]:
     """The commands' FIFOs that are full, and that containerd has closed."""
     outputs = {}
-    for fifo in containerd.dir.glob(_FIFOS):
+    for fifo in glob(containerd.dir, _FIFOS):
         container = fifo.parents[2].name
         command, _, stream = fifo.name.rpartition("-")
         if command != container:

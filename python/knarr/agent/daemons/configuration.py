@@ -15,6 +15,7 @@ from typing import TypedDict
 
 from knarr.kits.system.load import stretch
 from knarr.kits.system.paths import find_program, short_id, write_atomic
+from knarr.kits.system.presence import glob
 
 from ..errors import AgentError
 from ..host.files import stamp
@@ -219,7 +220,7 @@ def _programs_with_containers(handlers: Iterable[Table]) -> list[str]:
     return [
         drop_ins.programs(each)[-1]
         for each in handlers
-        if (root := each.get("options", {}).get("Root")) and any(Path(root).glob("k8s.io/*"))
+        if (root := each.get("options", {}).get("Root")) and any(glob(Path(root), "k8s.io/*"))
     ]
 
 

@@ -33,6 +33,7 @@ from knarr.containerd import Client, Error
 from knarr.containerd.archive import host_architectures
 from knarr.kits.patience import patient_timeout
 from knarr.kits.system.paths import socket_dir, write_atomic
+from knarr.kits.system.presence import exists, is_dir
 from knarr.kits.system.process import Process, boot_id, find_by_arguments
 from knarr.kits.system.user_namespace import is_in_user_namespace
 from knarr.kits.tasks import report_healthy, supervise
@@ -224,16 +225,16 @@ class Containerd:
         """Returns whether pods may be running. They keep their driver."""
         in_use = self._process is not None or bool(self.shims() or mount_points(self.dir / "state"))
         if in_use:
-            self._systemd_cgroup = self.config_file.exists() and "SystemdCgroup = true" in self.config_file.read_text()
+            self._systemd_cgroup = exists(self.config_file) and "SystemdCgroup = true" in self.config_file.read_text()
         else:
-            self._systemd_cgroup = SYSTEMD_RUNNING.is_dir()
+            self._systemd_cgroup = is_dir(SYSTEMD_RUNNING)
         return in_use
 
     def _prepare_first_start(self) -> None:
         """Choose the cgroup driver, and clear up after a reboot. Running pods keep their state."""
         in_use = self._choose_cgroup_driver()
         record = self.dir / "boot-id"
-        if not record.exists() or record.read_text(errors="replace") != boot_id():
+        if not exists(record) or record.read_text(errors="replace") != boot_id():
             if not in_use:
                 self._clear_state()
             self.dir.mkdir(parents=True, exist_ok=True)
@@ -242,7 +243,7 @@ class Containerd:
     def _clear_state(self) -> None:
         """Remove the state directories of containerd and runc, whose process ids are stale after a reboot."""
         for directory in (self.dir / "state", self.dir / "runc"):
-            if directory.exists():
+            if exists(directory):
                 shutil.rmtree(directory)
 
     def remove_shim_socket(self, sandbox: str) -> None:

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 from pathlib import Path
 
+from knarr.kits.system.presence import is_socket
+
 from ..config import AgentConfig
 from ..errors import AgentError
 from ..host import cni, cni_plugins
@@ -74,7 +76,7 @@ async def ensure_sandbox_image(config: AgentConfig, runtime: Runtime) -> None:
 
 def remove_orphaned_containers(instance: str) -> None:
     """Remove the Docker containers of a node whose data was deleted. Blocks. Raises RuntimeCallError."""
-    if Path(SOCKET.removeprefix("unix://")).is_socket():
+    if is_socket(Path(SOCKET.removeprefix("unix://"))):
         asyncio.run(_remove_orphaned_containers(instance))
 
 

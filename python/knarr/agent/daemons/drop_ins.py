@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from knarr.kits.system.paths import find_program
+from knarr.kits.system.presence import glob, is_file
 
 Table = dict[str, Any]
 Key = tuple[str, ...]
@@ -71,12 +72,12 @@ _RESERVED: tuple[Key, ...] = (
 
 
 def files(data_dir: Path) -> list[Path]:
-    return sorted((data_dir / DIRECTORY).glob("[!.]*.toml"))
+    return sorted(glob(data_dir / DIRECTORY, "[!.]*.toml"))
 
 
 def read(path: Path) -> str:
     """Return a drop-in's text. Raises OSError, ValueError."""
-    if not path.is_file():
+    if not is_file(path):
         raise ValueError("it is not a regular file")
     data = path.read_bytes()
     return data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")

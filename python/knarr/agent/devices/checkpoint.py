@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any
 
 from knarr.kits.system.paths import make_directory, write_atomic
+from knarr.kits.system.presence import exists, glob
 from knarr.kits.system.process import boot_id
 
 from ..pods.podspec import POD_UID
@@ -41,8 +42,8 @@ def restore(pods_dir: Path, containers: Iterable[Container]) -> dict[str, PodAll
         if container.state in (ContainerState.RUNNING, ContainerState.UNKNOWN):
             running += _read_annotation(container)
         else:  # A pod that has finished has no directory, and no devices.
-            exited += (entry for entry in _read_annotation(container) if (pods_dir / entry[0]).exists())
-    saved = [entry for path in sorted(pods_dir.glob(f"*/{FILE}")) for entry in _read_file(path)]
+            exited += (entry for entry in _read_annotation(container) if exists(pods_dir / entry[0]))
+    saved = [entry for path in sorted(glob(pods_dir, f"*/{FILE}")) for entry in _read_file(path)]
     pods: dict[str, PodAllocations] = {}
     owners: dict[tuple[str, str], str] = {}
     for uid, resource, name, allocation in (*running, *saved, *exited):

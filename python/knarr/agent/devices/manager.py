@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 from knarr.client.protocol import Client
 from knarr.client.resources import RESOURCE_SLICES
 from knarr.kits.objects import is_terminating
+from knarr.kits.system.presence import glob
 
 from ..runtime import Container
 from ..volumes.disk_queue import DiskQueue
@@ -171,7 +172,7 @@ class LazyClaims:
 
     def __init__(self, directory: Path, create: Callable[[], ClaimManager]) -> None:
         self._create = create
-        self._manager = create() if any(directory.glob("*.json")) else None
+        self._manager = create() if any(glob(directory, "*.json")) else None
 
     def _load(self) -> ClaimManager:
         self._manager = self._manager or self._create()

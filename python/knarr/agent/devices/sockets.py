@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Literal
 
 from knarr.kits.system.paths import short_socket_path
+from knarr.kits.system.presence import is_socket
 from knarr.kits.system.unix_server import start_unix_server
 from knarr.kits.tasks import TaskSet, report_healthy
 from knarr.kits.ticks import until_tick
@@ -51,7 +52,7 @@ class KubeletSocket:
     async def _wait_for_deletion(self) -> None:
         while True:
             await asyncio.sleep(until_tick(CHECK_SECONDS))
-            if not self._path.is_socket():
+            if not is_socket(self._path):
                 return
 
     async def _listen(self) -> asyncio.Server:
@@ -59,7 +60,7 @@ class KubeletSocket:
         self._path.unlink(missing_ok=True)
         if self._is_for_plugins:
             # Some plugins register again when their own socket is deleted, others when kubelet.sock is created.
-            for path in filter(Path.is_socket, self._path.parent.iterdir()):
+            for path in filter(is_socket, self._path.parent.iterdir()):
                 path.unlink(missing_ok=True)
         with socket.socket(socket.AF_UNIX) as listener, short_socket_path(self._path) as address:
             listener.bind(address)

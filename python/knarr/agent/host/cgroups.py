@@ -26,6 +26,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
 
+from knarr.kits.system.presence import exists, glob, is_dir, is_symlink
+
 from .. import metrics
 from ..pods.resources import cpu_weight
 from ..runtime import CgroupDriver, Limits
@@ -111,7 +113,7 @@ class Cgroups:
 
     @staticmethod
     def detect(root: Path = ROOT) -> Cgroups:
-        return Cgroups(root, (root / "cgroup.controllers").exists())
+        return Cgroups(root, exists(root / "cgroup.controllers"))
 
     def _controller_directories(self, path: str) -> Iterator[tuple[str, Path]]:
         """Yield the controller and directory of each v1 hierarchy, or the single directory on v2."""
@@ -119,22 +121,22 @@ class Cgroups:
         if self.unified:
             yield "", self.root / relative
             return
-        for hierarchy in sorted(self.root.iterdir()) if self.root.is_dir() else ():
+        for hierarchy in sorted(self.root.iterdir()) if is_dir(self.root) else ():
             # Include the hybrid layout's "unified": it has no controllers, but the runtime creates groups there too.
-            if hierarchy.is_dir() and not hierarchy.is_symlink():
+            if is_dir(hierarchy) and not is_symlink(hierarchy):
                 yield hierarchy.name, hierarchy / relative
 
     def has(self, controller: str) -> bool:
         if self.unified:
             return controller in (self.root / "cgroup.controllers").read_text().split()
-        return (self.root / controller).is_dir()
+        return is_dir(self.root / controller)
 
     def legacy_slices(self, instance: str) -> dict[str, str]:
         """Find the slices of pods that are not below `kubepods`. Returns their paths by pod uid."""
         top = root_path(instance, "systemd")
         paths = {}
         for _, folder in self._controller_directories(top):
-            for group in (*folder.glob("*-pod*.slice"), *folder.glob("*/*-pod*.slice")):
+            for group in (*glob(folder, "*-pod*.slice"), *glob(folder, "*/*-pod*.slice")):
                 if "-kubepods-" not in group.name:
                     paths[_slice_uid(group)] = f"{top}/{group.relative_to(folder)}"
         return paths
@@ -145,9 +147,9 @@ class Cgroups:
         for qos in QOS_CLASSES:
             for _, folder in self._controller_directories(qos_class_path(instance, qos, driver)):
                 if driver == "systemd":
-                    uids.update(_slice_uid(group) for group in folder.glob("*-pod*.slice"))
+                    uids.update(_slice_uid(group) for group in glob(folder, "*-pod*.slice"))
                 else:
-                    uids.update(group.name.removeprefix("pod") for group in folder.glob("pod*"))
+                    uids.update(group.name.removeprefix("pod") for group in glob(folder, "pod*"))
         return uids
 
     def limit_pod_huge_pages(self, path: str, limits: Mapping[int, int]) -> None:
@@ -195,11 +197,11 @@ class Cgroups:
             return {}
         # Omit files that the kernel lacks, or the runtime fails. Look in child groups: the root never has them.
         settings = {"memory.oom.group": "1", "memory.swap.max": "0"}
-        return {name: value for name, value in settings.items() if any(self.root.glob(f"*/{name}"))}
+        return {name: value for name, value in settings.items() if any(glob(self.root, f"*/{name}"))}
 
     def create(self, path: str, limits: Limits, pids: int | None = None) -> None:
         """Create a group or update its limits. Raises OSError, also if a limit cannot be enforced."""
-        with metrics.CGROUPS.time("update" if self._directory("cpu", path).exists() else "create"):
+        with metrics.CGROUPS.time("update" if exists(self._directory("cpu", path)) else "create"):
             self._create(path, limits, pids)
 
     def _create(self, path: str, limits: Limits, pids: int | None) -> None:
@@ -247,7 +249,7 @@ class Cgroups:
         chain = [p for p in (folder, *folder.parents) if p.is_relative_to(self.root / "cpuset")]
         for group in reversed(chain[:-1]):
             for name in ("cpuset.cpus", "cpuset.mems"):
-                if (group / name).exists() and not (group / name).read_text().strip():
+                if exists(group / name) and not (group / name).read_text().strip():
                     _write_setting(group / name, (group.parent / name).read_text().strip())
 
     def remove(self, path: str, kill: bool = False) -> None:
@@ -277,7 +279,7 @@ class Cgroups:
     def _container_path(self, path: str) -> str:
         """Resolve POD/ID to the container's cgroup. Runtimes may name it PREFIX-ID or PREFIX-ID.scope."""
         parent, _, container_id = path.rpartition("/")
-        groups = self._directory("memory", parent).glob(f"*{container_id}*")
+        groups = glob(self._directory("memory", parent), f"*{container_id}*")
         # Take the shortest name: CRI-O's monitor has the same id with a longer prefix.
         return f"{parent}/{min((group.name for group in groups), key=len, default=container_id)}"
 
@@ -303,7 +305,7 @@ class Cgroups:
         if self.unified:
             throttled = cpu.get("throttled_usec", 0) * 1000
             used = _read_number(folder / "memory.current")
-            swap = _read_number(file) if (file := folder / "memory.swap.current").exists() else None
+            swap = _read_number(file) if exists(file := folder / "memory.swap.current") else None
         else:
             throttled = cpu.get("throttled_time", 0)
             used = _read_number(folder / "memory.usage_in_bytes")
@@ -337,7 +339,7 @@ class Cgroups:
         if not limit.isdigit() or (left := int(limit) - self.processes(path)) > margin:
             return 0
         # Most kernels count a refusal in the group of the process that forked.
-        events = (folder / "pids.events", *folder.glob("*/pids.events"))
+        events = (folder / "pids.events", *glob(folder, "*/pids.events"))
         return int(limit) if left <= 0 or any(_read_counters(each).get("max") for each in events) else 0
 
     def oom_kills(self, path: str) -> int:

@@ -14,6 +14,7 @@ from pathlib import Path
 
 from knarr.kits.objects import Object
 from knarr.kits.system.paths import write_atomic
+from knarr.kits.system.presence import exists, glob, is_dir
 from knarr.kits.system.process import boot_id
 from knarr.network import host_ports
 from knarr.network.attachments import LIBCNI_RESULTS
@@ -33,8 +34,8 @@ WRITE_SECONDS = 2.0
 def conf_dir(config: AgentConfig) -> Path:
     """The runtime's directory of configurations. Without our network, it is the one that installers write to."""
     own = config.cni_dir / "net.d"
-    if config.host_paths and not config.builtin_network and STANDARD_DIR.is_dir():
-        return own if own.exists() and own.samefile(STANDARD_DIR) else STANDARD_DIR
+    if config.host_paths and not config.builtin_network and is_dir(STANDARD_DIR):
+        return own if exists(own) and own.samefile(STANDARD_DIR) else STANDARD_DIR
     return own
 
 
@@ -69,7 +70,7 @@ def write(directory: Path, pod_cidrs: tuple[str, ...], bridge: str, ipam_dir: Pa
     backup = ipam_dir.parent / CHAINED_FILE
     current = _read_valid(path)
     saved = _read_valid(backup)
-    if current is None and path.exists() and abs(time.time() - path.stat().st_mtime) < WRITE_SECONDS:
+    if current is None and exists(path) and abs(time.time() - path.stat().st_mtime) < WRITE_SECONDS:
         return
     plain = conflist(pod_cidrs, bridge, ipam_dir, mtu)
     wanted = _with_chained_plugins(plain, current or saved or plain)
@@ -159,15 +160,15 @@ def recover_after_boot(ipam_dir: Path, network: str, results: Path = LIBCNI_RESU
     """
     record = ipam_dir / "boot-id"
     boot = boot_id().encode()
-    if record.exists():
+    if exists(record):
         if record.read_bytes() == boot:
             return
-        for path in (ipam_dir / network).glob("*"):
+        for path in glob(ipam_dir / network, "*"):
             # Keep the plugin's last address, so that new pods do not get addresses that the API still shows.
             if not path.name.startswith(("last_reserved_ip", "lock")):
                 path.unlink()
         # Remove empty records: libcni does not fsync them, and older versions then cannot delete the network.
-        for path in (*results.glob(f"{network}-*"), *results.glob("cni-loopback-*")):
+        for path in (*glob(results, f"{network}-*"), *glob(results, "cni-loopback-*")):
             with suppress(FileNotFoundError):
                 if not path.stat().st_size:
                     path.unlink()

@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from knarr.kits.system.paths import write_atomic
+from knarr.kits.system.presence import exists, is_dir, is_file
 
 from ..config import AgentConfig
 from ..errors import AgentError
@@ -24,7 +25,7 @@ STANDARD_DIR = Path("/opt/cni/bin")
 def directory(config: AgentConfig) -> str:
     """The node's own directory if `install` has filled it, else the installed plugins. Raises AgentError."""
     own = config.cni_dir / "bin"
-    return str(own) if (own / COPIES_FILE).exists() else cni_bin_dir(config.cni_bin_dirs)
+    return str(own) if exists(own / COPIES_FILE) else cni_bin_dir(config.cni_bin_dirs)
 
 
 def install(config: AgentConfig) -> None:
@@ -50,14 +51,14 @@ def refresh(config: AgentConfig) -> None:
     with suppress(AgentError):  # The package is being upgraded or is gone, and the copies still work.
         sources += Path(cni_bin_dir(config.cni_bin_dirs)).iterdir()
     # The directory had files, so nothing is mounted there.
-    if STANDARD_DIR.is_dir() and not STANDARD_DIR.samefile(own):
+    if is_dir(STANDARD_DIR) and not STANDARD_DIR.samefile(own):
         sources += STANDARD_DIR.iterdir()
     try:
         recorded: dict[str, str] = json.loads((own / COPIES_FILE).read_bytes())
     except FileNotFoundError, ValueError:
         recorded = {}
     copies = dict(recorded)
-    for name, source in {each.name: each for each in sources if each.is_file() and each.name[0] != "."}.items():
+    for name, source in {each.name: each for each in sources if is_file(each) and each.name[0] != "."}.items():
         wanted = _version(source)
         present = _version(own / name)
         if wanted and present in ("", copies.get(name), wanted):

@@ -11,6 +11,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from knarr.kits.system.presence import is_dir
+
 from .cgroups import Cgroups
 from .files import read_or_empty
 
@@ -36,7 +38,7 @@ class Freezer:
         """Freeze these cgroups while the block runs. A missing cgroup has no process, and is skipped. This waits
         as long as a process is in a system call that cannot be interrupted. Raises OSError.
         """
-        if not self.root.is_dir():
+        if not is_dir(self.root):
             raise OSError("this kernel has no freezer for cgroups")
         files = [self.root / path.lstrip("/") / self.control for path in paths]
         # If the agent is killed, this shell sees the end of its input.

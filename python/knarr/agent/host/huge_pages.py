@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from knarr.kits.system.presence import glob
+
 from .files import read_or_empty
 
 POOLS = Path("/sys/kernel/mm/hugepages")
@@ -12,7 +14,7 @@ POOLS = Path("/sys/kernel/mm/hugepages")
 def read_pools() -> dict[int, int]:
     """Return the bytes in each pool, by page size in bytes. Empty pools are included."""
     pools = {}
-    for directory in POOLS.glob("hugepages-*kB"):
+    for directory in glob(POOLS, "hugepages-*kB"):
         size = int(directory.name.removeprefix("hugepages-").removesuffix("kB")) << 10
         pools[size] = size * int(read_or_empty(directory / "nr_hugepages") or 0)
     return pools

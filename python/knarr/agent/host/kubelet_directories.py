@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Any
 
 from knarr.kits.system.paths import write_atomic
+from knarr.kits.system.presence import descendants, exists, glob, is_dir, is_file, is_socket, is_symlink
 from knarr.kits.tasks import report_failure, report_healthy
 
 from ..config import AgentConfig
@@ -62,12 +63,12 @@ def bind_mounts(config: AgentConfig) -> dict[Path, Path]:
 
 def has_no_files(target: Path) -> bool:
     """Whether the folder has no files. Empty directories and dangling links, which a reboot leaves, do not count."""
-    return not target.exists() or (target.is_dir() and all(p.is_dir() or not p.exists() for p in target.rglob("*")))
+    return not exists(target) or (is_dir(target) and all(is_dir(p) or not exists(p) for p in descendants(target)))
 
 
 def is_owner(config: AgentConfig) -> bool:
     """Whether this data directory provides the host paths."""
-    return OWNER_FILE.exists() and OWNER_FILE.read_text() == str(config.data_dir)
+    return exists(OWNER_FILE) and OWNER_FILE.read_text() == str(config.data_dir)
 
 
 def root(config: AgentConfig) -> Path:
@@ -130,7 +131,7 @@ def find_lost_path(config: AgentConfig) -> Path | None:
     for target, source in bind_mounts(config).items():
         if str(target) not in foreign and not _is_same(target, source):
             return target
-    return next((path for path in (KUBELET / "plugins", KUBELET / "plugins_registry") if not path.is_dir()), None)
+    return next((path for path in (KUBELET / "plugins", KUBELET / "plugins_registry") if not is_dir(path)), None)
 
 
 def _find_obstacle(config: AgentConfig) -> str:
@@ -139,17 +140,17 @@ def _find_obstacle(config: AgentConfig) -> str:
         return ""
     if owner := read_or_empty(OWNER_FILE):
         return f"the node in {owner} has them; run `knarr down` for that node, then restart this one"
-    files = (path for pattern in KUBELET_FILES for path in KUBELET.glob(pattern) if path.is_file())
-    links = (path for path in LINKS.glob("*_*_*.log") if path.exists() and path.resolve().is_relative_to(PODS))
+    files = (path for pattern in KUBELET_FILES for path in glob(KUBELET, pattern) if is_file(path))
+    links = (path for path in glob(LINKS, "*_*_*.log") if exists(path) and path.resolve().is_relative_to(PODS))
     if mark := next(chain(files, links), None):
         return f"{mark} belongs to a kubelet; if that no longer runs, move its files away and restart knarr"
-    if socket := next(config.pods_dir.parent.glob("plugins_registry/*.sock"), None):
+    if socket := next(glob(config.pods_dir.parent, "plugins_registry/*.sock"), None):
         return f"a driver uses {socket}; install it for {KUBELET} instead, remove that socket and restart knarr"
     return ""
 
 
 def _is_same(target: Path, source: Path) -> bool:
-    return target.exists() and source.exists() and target.samefile(source)
+    return exists(target) and exists(source) and target.samefile(source)
 
 
 def _is_foreign(target: Path, source: Path | None) -> bool:
@@ -157,9 +158,9 @@ def _is_foreign(target: Path, source: Path | None) -> bool:
     if source is not None and _is_same(target, source):
         return False
     if mounts.mount_points(target):
-        return not FOREIGN_PATHS_FILE.exists() or str(target) in FOREIGN_PATHS_FILE.read_text().splitlines()
+        return not exists(FOREIGN_PATHS_FILE) or str(target) in FOREIGN_PATHS_FILE.read_text().splitlines()
     if target == PODS:
-        return any(target.glob("*_*_*/*/*.log"))
+        return any(glob(target, "*_*_*/*/*.log"))
     return target.parent != KUBELET and not has_no_files(target)
 
 
@@ -195,8 +196,8 @@ def remove(config: AgentConfig) -> None:
     """Remove what `make` created for this data directory."""
     if not is_owner(config):
         return
-    foreign = FOREIGN_PATHS_FILE.read_text().splitlines() if FOREIGN_PATHS_FILE.exists() else []
-    if SHARED_MARKER.exists() and mounts.is_mounted(KUBELET.resolve()):
+    foreign = FOREIGN_PATHS_FILE.read_text().splitlines() if exists(FOREIGN_PATHS_FILE) else []
+    if exists(SHARED_MARKER) and mounts.is_mounted(KUBELET.resolve()):
         mounts.unmount(str(KUBELET.resolve()))
     SHARED_MARKER.unlink(missing_ok=True)
     # Try all mount points, because the configuration may have changed.
@@ -205,11 +206,11 @@ def remove(config: AgentConfig) -> None:
             mounts.unmount_below(target)
         with contextlib.suppress(OSError):  # The directory is missing, or another program has files in it.
             target.rmdir()
-    for link in LINKS.glob("*.log") if LINKS.is_dir() else ():
-        if link.is_symlink() and not link.exists():  # Our links dangle once the mount is gone.
+    for link in glob(LINKS, "*.log") if is_dir(LINKS) else ():
+        if is_symlink(link) and not exists(link):  # Our links dangle once the mount is gone.
             link.unlink()
     for socket in (KUBELET / name / "kubelet.sock" for name in SOCKETS):
-        if socket.is_socket():
+        if is_socket(socket):
             socket.unlink()
     parents = KUBELET, CNI_CONFIGURATIONS.parent, CNI_PLUGINS.parent
     for folder in (LINKS, *(KUBELET / name for name in SOCKETS), *parents):
@@ -235,7 +236,7 @@ def sync_log_links(links: Mapping[str, str]) -> None:
     existing = {path.name for path in LINKS.iterdir()}
     directories = {Path(target).parent for target in links.values()}
     for path in (LINKS / name for name in existing - links.keys()):
-        if path.is_symlink() and (not path.exists() or path.readlink().parent in directories):
+        if is_symlink(path) and (not exists(path) or path.readlink().parent in directories):
             path.unlink(missing_ok=True)
     for name in links.keys() - existing:
         (LINKS / name).symlink_to(links[name])

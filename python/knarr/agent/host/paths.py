@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from knarr.kits.system.presence import exists
+
 from ..errors import AgentError
 
 START_CHECK_RECORD = "agent/start-check.json"  # in the data directory; `node/start_check.py` writes it
@@ -14,8 +16,8 @@ COPIES_FILE = ".knarr-copies"
 
 def cni_bin_dir(candidates: tuple[str, ...]) -> str:
     """The first folder that has all required plugins. Raises AgentError if there is none."""
-    complete = [each for each in candidates if all((Path(each) / plugin).exists() for plugin in CNI_PLUGINS)]
-    complete = [each for each in complete if not (Path(each) / COPIES_FILE).exists()]
+    complete = [each for each in candidates if all(exists(Path(each) / plugin) for plugin in CNI_PLUGINS)]
+    complete = [each for each in complete if not exists(Path(each) / COPIES_FILE)]
     if complete:
         # Of several paths to one directory, take the last. The first may be another cluster's temporary bind mount.
         return [each for each in complete if Path(each).samefile(complete[0])][-1]

@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from knarr.kits.system.netns import inside_namespace
+from knarr.kits.system.presence import exists, glob
 
 from .tcp_connections import is_serving, stalled_ports
 
@@ -39,7 +40,7 @@ def read_traffic(directory: Path, seconds: float) -> Traffic:
 
 def read_listeners(directory: Path) -> list[Listener]:
     """The listening sockets in a /proc/PID/net. Raises OSError, and ValueError if there are too many."""
-    tables = [directory / name for name in ("tcp6", "udp6") if (directory / name).exists()]
+    tables = [directory / name for name in ("tcp6", "udp6") if exists(directory / name)]
     return sorted({each for table in (*tables, directory / "tcp", directory / "udp") for each in _read_table(table)})
 
 
@@ -50,7 +51,7 @@ def read_stalled_ports(directory: Path, listeners: Sequence[Listener]) -> list[S
     """
     servers = sum(protocol == "TCP" for protocol, _, _ in listeners)
     with suppress(OSError):  # The sandbox has ended, or the kernel lacks tcp_diag.
-        counters = "".join(each.read_text() for each in directory.glob("sockstat*")) if servers else ""
+        counters = "".join(each.read_text() for each in glob(directory, "sockstat*")) if servers else ""
         if sum(map(int, _TCP_IN_USE.findall(counters))) > servers:
             with (directory.parent / "ns/net").open("rb") as namespace, inside_namespace(namespace.fileno()):
                 return stalled_ports()

@@ -6,6 +6,8 @@ import os
 import shutil
 from pathlib import Path
 
+from knarr.kits.system.presence import is_socket
+
 from ..errors import AgentError
 
 DOCKER_SECONDS = 3.0
@@ -29,7 +31,7 @@ def require_program(name: str, install_command: str) -> str:
 def require_cri(endpoint: str) -> str:
     """Return the path of the runtime's socket."""
     path = endpoint.removeprefix("unix://")
-    if not Path(path).is_socket():
+    if not is_socket(Path(path)):
         hint = "start it, or omit --cri to use a containerd that knarr starts"
         raise AgentError(f"no container runtime listens on {endpoint}", hint)
     return path

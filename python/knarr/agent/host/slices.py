@@ -14,6 +14,7 @@ from pathlib import Path
 
 from knarr.kits.system.load import stretch
 from knarr.kits.system.paths import write_atomic
+from knarr.kits.system.presence import exists, glob, is_dir
 
 from ..pods.resources import QUOTA_PERIOD_US, cpu_weight
 from ..runtime import Limits
@@ -49,7 +50,7 @@ def start(unit: str, limits: Limits, pids: int | None) -> None:
     for name in (top, f"{top}-"):  # The drop-in for "NAME-" applies to all slices inside NAME.
         file = SYSTEMD_DIR / "system" / f"{name}{SUFFIX}.d" / "knarr.conf"
         with _writing:
-            if not file.exists():
+            if not exists(file):
                 file.parent.mkdir(exist_ok=True)
                 write_atomic(file, DROP_IN)
     _systemctl("start", unit)
@@ -58,12 +59,12 @@ def start(unit: str, limits: Limits, pids: int | None) -> None:
 
 def stop(unit: str) -> None:
     """Stop the slice and all units in it, and remove their settings. Raises OSError."""
-    if not (SYSTEMD_DIR / "system").is_dir():
+    if not is_dir(SYSTEMD_DIR / "system"):
         return  # this host does not run systemd
     _systemctl("stop", unit)
     for directory in ("system", "system.control"):
         for pattern in (f"{unit}.d", f"{unit.removesuffix(SUFFIX)}-*{SUFFIX}.d"):
-            for drop_ins in (SYSTEMD_DIR / directory).glob(pattern):
+            for drop_ins in glob(SYSTEMD_DIR / directory, pattern):
                 shutil.rmtree(drop_ins)
 
 

@@ -23,6 +23,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from knarr.kits.system.paths import make_directory, write_atomic
+from knarr.kits.system.presence import glob
 
 from ..pods.podspec import POD_UID
 from ..runtime import Image, Runtime, RuntimeCallError
@@ -72,10 +73,10 @@ class PullRecords:
         self._runtime = runtime
         self._loaded = loaded
         self._writing = asyncio.Lock()
-        self._records = {path.name.partition("-")[2]: _read_list(path) for path in directory.glob("pulled-*")}
+        self._records = {path.name.partition("-")[2]: _read_list(path) for path in glob(directory, "pulled-*")}
         self._pulls = {
             path: _UnfinishedPull(path.name.split("-")[1], set(_read_list(path)), time.monotonic())
-            for path in directory.glob("pulling-*")
+            for path in glob(directory, "pulling-*")
         }
 
     def is_public(self, image: Image) -> bool:

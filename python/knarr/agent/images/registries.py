@@ -31,6 +31,7 @@ from urllib.parse import urlsplit
 
 from knarr.files.own_files import FileError, LocatedFields, ValueBuilder, syntax_trees
 from knarr.kits.system.paths import short_id, write_atomic
+from knarr.kits.system.presence import exists, glob
 from knarr.kits.text.image_references import server_url
 
 from ..config import AgentConfig
@@ -62,7 +63,7 @@ _TYPE_HINTS = {str: "put the text in quotes", bool: "write true or false, withou
 
 def read(path: Path) -> dict[str, Registry]:
     """Read the registries by name, or return {} if the file is missing. Raises AgentError at the first mistake."""
-    if not path.exists():
+    if not exists(path):
         return {}
     hint = "docs/guides/images.md describes it"
     warnings: list[FileError] = []  # These mistakes are not errors, because earlier releases accept them.
@@ -279,7 +280,7 @@ class Registries:
             aliased = [mirror for each in known.values() if each.rewrites for mirror in each.mirrors]
             texts |= {_alias_of(mirror): _alias_toml(mirror, known) for mirror in aliased}
             wanted = {self._hosts_dir / name / "hosts.toml": text.encode() for name, text in texts.items()}
-            _remove_files(set(self._hosts_dir.glob("*/hosts.toml")) - wanted.keys())
+            _remove_files(set(glob(self._hosts_dir, "*/hosts.toml")) - wanted.keys())
         elif self._docker:
             known.pop(OTHERS, None)
             for name, each in known.items():
@@ -342,7 +343,7 @@ def remove_docker_certificates() -> None:
 
 
 def _docker_files() -> set[Path]:
-    return {path for name in DOCKER_FILES.values() for path in DOCKER_CERTIFICATES.glob(f"*/{name}")}
+    return {path for name in DOCKER_FILES.values() for path in glob(DOCKER_CERTIFICATES, f"*/{name}")}
 
 
 def _remove_files(paths: set[Path]) -> None:

@@ -25,6 +25,7 @@ from knarr.containerd.images import chain_ids, read_blob, tag
 from knarr.containerd.layout import repack
 from knarr.kits import tree
 from knarr.kits.system.paths import short_id, sync_directory
+from knarr.kits.system.presence import exists
 
 from ..config import AgentConfig
 from ..daemons.containerd import NAMESPACE, Containerd
@@ -255,7 +256,7 @@ class DockerStore:
         from . import layers  # loads `tarfile`
 
         root = directory / _ROOT
-        if not root.exists():
+        if not exists(root):
             await self.image_id(image_id)  # raises ImageMissing
             scratch = await asyncio.to_thread(_new_scratch_directory, directory)
             cancelled = threading.Event()

@@ -19,6 +19,7 @@ from weakref import WeakValueDictionary
 
 from knarr.kits import tree
 from knarr.kits.system.paths import make_directory
+from knarr.kits.system.presence import glob
 
 from ..config import AgentConfig
 from ..errors import AgentError
@@ -61,7 +62,7 @@ class UnpackedImages:
 
     async def prune(self) -> set[str]:
         """Release the images that no pod uses. Returns the ids of those in use."""
-        directories = list(self._directory.glob("*"))
+        directories = list(glob(self._directory, "*"))
         used = await asyncio.to_thread(self._images_in_use) if directories else set()
         for directory in directories:
             if directory.name not in map(_digest, used) and directory not in self._locks:
@@ -73,23 +74,23 @@ class UnpackedImages:
 
     def _may_be_mounted(self, directory: Path) -> bool:
         """A mounted volume whose file is lost may have any image."""
-        for pod in self._config.pods_dir.glob("*"):
+        for pod in glob(self._config.pods_dir, "*"):
             with suppress(FileNotFoundError):  # The pod is being removed.
-                for volume in pod.glob("volumes/kubernetes.io~image/*"):
+                for volume in glob(pod, "volumes/kubernetes.io~image/*"):
                     if not read_image_id(pod / DIRECTORY / volume.name) and is_mount_point(volume):
                         return True
         return directory.name in map(_digest, self._images_in_use())
 
     def _images_in_use(self) -> set[str]:
         ids = set()
-        for pod in self._config.pods_dir.glob("*"):
+        for pod in glob(self._config.pods_dir, "*"):
             with suppress(FileNotFoundError):  # The pod is being removed.
-                ids |= {path.read_text(errors="replace") for path in (pod / DIRECTORY).glob("[!.]*")}
+                ids |= {path.read_text(errors="replace") for path in glob(pod / DIRECTORY, "[!.]*")}
         return ids
 
     async def release_all(self) -> None:
         """Release all images, after the node's containers have been removed."""
-        for directory in list(self._directory.glob("*")):
+        for directory in list(glob(self._directory, "*")):
             async with self._locked_store(directory) as store:
                 await _release(store, directory)
 

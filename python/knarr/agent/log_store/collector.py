@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 
 from knarr.kits import tree
 from knarr.kits.shares import FairThreads
+from knarr.kits.system.presence import exists, glob
 from knarr.kits.tasks import report_failure, report_healthy, supervise
 from knarr.kits.ticks import until_tick
 
@@ -214,7 +215,7 @@ class LogCollector:
 
     def pod_directories(self, uid: str = "") -> dict[str, Path]:
         """The log directories, by the uids of their pods."""
-        found = {path.name.rpartition("_")[2]: path for path in self._logs_dir.glob("*_*_*")}
+        found = {path.name.rpartition("_")[2]: path for path in glob(self._logs_dir, "*_*_*")}
         return {key: path for key, path in found.items() if uid in ("", key)}
 
     async def finish_pod(self, uid: str) -> None:
@@ -257,7 +258,7 @@ class LogCollector:
 
 def collect_last_lines(config: AgentConfig) -> None:
     """Store the last lines while no agent runs, before all containers are removed. Blocks."""
-    if not config.log_store_dir.exists():
+    if not exists(config.log_store_dir):
         return
 
     def collect() -> None:
@@ -286,5 +287,5 @@ def _call_and_log_errors(call: Callable[[], None]) -> None:
 def _remove_files(path: Path) -> None:
     """Remove a pod's directory, or a container's log with its rotated files."""
     with suppress(OSError):
-        for each in [path, *(path.parent.glob(f"{path.name}.*") if path.suffix == ".log" else ())]:
+        for each in [path, *(glob(path.parent, f"{path.name}.*") if path.suffix == ".log" else ())]:
             tree.remove(each)

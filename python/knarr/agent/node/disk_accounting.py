@@ -13,6 +13,7 @@ from pathlib import Path
 
 from knarr.kits import tree
 from knarr.kits.shares import TENANT
+from knarr.kits.system.presence import exists
 from knarr.kits.tree import disk_usage
 
 from ..host.cgroups import Cgroups
@@ -108,7 +109,7 @@ class DiskAccounting:
         volumes += disk_usage(pod_dir(facts, pod) / "containers")
         with suppress(FileNotFoundError):
             volumes += hosts_path(facts, pod).lstat().st_blocks * 512
-        return Usage(pod, disk=disk, volumes=volumes, limits_sidecars=sidecar_limits_marker(facts, pod).exists())
+        return Usage(pod, disk=disk, volumes=volumes, limits_sidecars=exists(sidecar_limits_marker(facts, pod)))
 
     async def usage_by_signal(
         self, signals: Iterable[str], workers: Sequence[PodWorker], stats: Stats

@@ -17,6 +17,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from knarr.kits.system.load import stretch
+from knarr.kits.system.presence import exists, glob
 from knarr.network.linux.links import list_links
 from knarr.network.nft import NftError
 from knarr.network.pod_routes import masquerade
@@ -70,15 +71,15 @@ def remove_bridge(name: str) -> bool:
 
 def remove_cni_results(network: str, folder: Path = RESULTS) -> None:
     """Remove libcni's stale records of this network: those whose network namespaces are gone."""
-    for path in folder.glob(f"{network}-*"):
+    for path in glob(folder, f"{network}-*"):
         try:
             known = json.loads(path.read_bytes())
         except OSError, ValueError:
             continue
         sandboxes = [link["sandbox"] for link in known["result"].get("interfaces", ()) if link.get("sandbox")]
-        if known["networkName"] == network and not any(Path(sandbox).exists() for sandbox in sandboxes):
+        if known["networkName"] == network and not any(exists(Path(sandbox)) for sandbox in sandboxes):
             # Remove all records of the container, including the loopback plugin's.
-            for each in folder.glob(f"*-{known['containerId']}-*"):
+            for each in glob(folder, f"*-{known['containerId']}-*"):
                 each.unlink(missing_ok=True)
 
 

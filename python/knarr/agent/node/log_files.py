@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 
 from knarr.kits.shares import TENANT
+from knarr.kits.system.presence import exists, is_symlink
 
 from ..config import AgentConfig
 from ..host.kubelet_directories import log_link, sync_log_links
@@ -57,10 +58,10 @@ class LogFiles:
 
     async def _rotate(self, worker: PodWorker, container: Container) -> None:
         path = log_path(self.facts(), worker.pod, container)
-        if path.is_symlink():  # The runtime keeps the log elsewhere, and rotates it.
+        if is_symlink(path):  # The runtime keeps the log elsewhere, and rotates it.
             return
         try:
-            if path.exists():  # The file is missing if an agent died between renaming and reopening it.
+            if exists(path):  # The file is missing if an agent died between renaming and reopening it.
                 if not needs_rotation(path, self.config.log_max_bytes, time.time()):
                     return
                 await self.logs.flush(path)

@@ -15,6 +15,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+from knarr.kits.system.presence import exists
 from knarr.kits.text.quantity import milli_value, resource_amount, whole_value
 
 from ..config import AgentConfig
@@ -56,7 +57,7 @@ def measure(folder: Path, previous: Machine | None = None) -> Machine:
         disk=disk.f_blocks * disk.f_frsize,
         disk_available=disk.f_bavail * disk.f_frsize,
         pids=int(Path("/proc/loadavg").read_text().split()[3].split("/")[1]),
-        pids_max=min(int(path.read_text()) for path in PID_LIMITS if path.exists()),
+        pids_max=min(int(path.read_text()) for path in PID_LIMITS if exists(path)),
         memory_rss=int(meminfo["AnonPages"].split()[0]) << 10,
         memory_used=(int(meminfo["MemTotal"].split()[0]) - int(meminfo["MemFree"].split()[0])) << 10,
         cpu_ns=cpu_ns,

@@ -10,6 +10,7 @@ from functools import cached_property, partial
 from ipaddress import IPv6Interface, ip_address
 from typing import TYPE_CHECKING
 
+from knarr.kits.system.presence import exists
 from knarr.kits.tasks import Latch, report_healthy, report_member_health
 from knarr.kits.ticks import until_tick
 from knarr.network import bridge, cni_files
@@ -164,7 +165,7 @@ class PodCidrs:
         if link_index(config.bridge) and not leftovers.remove_bridge(config.bridge):
             return f"some pods still use the bridge {config.bridge}: recreate them"
         # The runtime may have stopped our pods with the other network's plugins, which know nothing of these.
-        if (addresses := config.cni_dir / "ipam" / config.bridge).exists():
+        if exists(addresses := config.cni_dir / "ipam" / config.bridge):
             for family in dict.fromkeys(map(family_of, (config.cluster_cidr, *self.configured))):
                 leftovers.remove_rules(family.iptables, config.bridge)
             leftovers.remove_cni_results(config.bridge)

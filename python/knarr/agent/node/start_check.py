@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, TypedDict
 
 from knarr.kits.system.paths import find_program, write_atomic
+from knarr.kits.system.presence import exists
 from knarr.kits.tasks import Backoff, TaskFailure, TaskHealth
 from knarr.network import cni_files
 
@@ -157,4 +158,4 @@ class StartCheck:
 
 
 def _is_read_only(directory: Path) -> bool:
-    return directory.exists() and not os.access(directory, os.W_OK)
+    return exists(directory) and not os.access(directory, os.W_OK)

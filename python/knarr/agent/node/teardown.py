@@ -9,6 +9,7 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 
 from knarr.kits import tree
+from knarr.kits.system.presence import exists, glob
 
 from ..config import AgentConfig, instance_id
 from ..daemons.containerd import Containerd
@@ -59,7 +60,7 @@ async def _remove_cri_pods(config: AgentConfig) -> None:
     own = None
     if not config.cri_endpoint:
         own = Containerd(config)
-        if not own.dir.exists():
+        if not exists(own.dir):
             return
         cni.allow_teardown(config, has_pods=True)
         await own.start(keep_pods=False)
@@ -81,7 +82,7 @@ async def _remove_cri_pods(config: AgentConfig) -> None:
 async def _remove_docker_pods(config: AgentConfig) -> None:
     from ..daemons.docker import create_docker_runtime, wait_for_engine
 
-    if not (config.data_dir / "agent").exists():
+    if not exists(config.data_dir / "agent"):
         return
     await wait_for_engine(config.docker_endpoint)
     runtime = create_docker_runtime(config)
@@ -128,7 +129,7 @@ def remove_folders(config: AgentConfig) -> None:
     kubelet_directories.remove(config)
     own = Containerd(config)
     for folder in (config.pods_dir, own.dir):
-        if folder.exists():
+        if exists(folder):
             mounts.unmount_below(folder)
     tree.remove(config.pods_dir)
     cni.remove_state(config)
@@ -138,4 +139,4 @@ def remove_folders(config: AgentConfig) -> None:
 
 def pods_on_disk(config: AgentConfig) -> set[str]:
     """Return the uids of the pods with a volume or log directory. This includes every pod that the runtime knows."""
-    return {path.name.rpartition("_")[2] for path in (*config.pods_dir.glob("*"), *config.logs_dir.glob("*_*_*"))}
+    return {path.name.rpartition("_")[2] for path in (*glob(config.pods_dir, "*"), *glob(config.logs_dir, "*_*_*"))}

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from knarr.conventions.bin_space import Amount, Disk, is_low
+from knarr.kits.system.presence import exists
 
 from ..local_volumes import Lineage, LocalVolumes, Record
 from ..volume_bin import BinEntry
@@ -66,7 +67,7 @@ class VolumeInventory:
                 item["is_disk_low"] = is_low(disks[item["disk"]], Amount())
         with suppress(OSError):
             if not local.is_disk_absent():  # The default directory is created with the first volume.
-                report["new_disk"] = disk_of(local.directory if local.directory.exists() else local.directory.parent)
+                report["new_disk"] = disk_of(local.directory if exists(local.directory) else local.directory.parent)
         return report
 
     def _describe_volume(self, name: str) -> Directory:

@@ -28,6 +28,7 @@ from knarr.conventions.volume_directories import (
 from knarr.conventions.volume_reports import listed_volumes, unconfirmed_volumes
 from knarr.kits import tree
 from knarr.kits.objects import Object, annotations_of, at, name_of
+from knarr.kits.system.presence import glob
 from knarr.kits.tasks import Latch, report_healthy
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.kits.ticks import until_tick
@@ -114,7 +115,7 @@ class VolumeWatch:
 
         A pod's start records them again.
         """
-        return {path.name for path in self._volumes.directory.glob("pvc-*")} - set(self._volumes.names())
+        return {path.name for path in glob(self._volumes.directory, "pvc-*")} - set(self._volumes.names())
 
     def _examine_all(self, names: Collection[str]) -> dict[str, _Directory]:
         self._healthy = {name: each for name, each in self._healthy.items() if name in names and _is_unchanged(each)}

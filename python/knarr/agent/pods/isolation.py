@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from knarr.conventions.pod_causes import PodCause
+from knarr.kits.system.presence import exists, glob
 
 from ..runtime import ContainerSpec, HandlerFeatures, Runtime, SELinuxLabel
 from .env import ConfigError
@@ -67,13 +68,13 @@ def _host_support() -> IsolationSupport:
     apparmor = False
     with suppress(FileNotFoundError):
         apparmor = APPARMOR_ENABLED.read_text().startswith("Y")
-    return IsolationSupport(apparmor, SELINUX_ENFORCE.exists(), masked_paths=thermal_paths())
+    return IsolationSupport(apparmor, exists(SELINUX_ENFORCE), masked_paths=thermal_paths())
 
 
 @cache
 def thermal_paths(cpus: Path = CPUS) -> tuple[str, ...]:
     """Return the thermal throttling counters to mask, because they leak other workloads' activity."""
-    return tuple(sorted(map(str, cpus.glob("cpu[0-9]*/thermal_throttle"))))
+    return tuple(sorted(map(str, glob(cpus, "cpu[0-9]*/thermal_throttle"))))
 
 
 def enforce(pod: v1.Pod, container: v1.Container, spec: ContainerSpec, support: IsolationSupport) -> ContainerSpec:

@@ -21,6 +21,7 @@ from knarr.client.resources import PODS
 from knarr.conventions.pod_causes import share_message
 from knarr.kits.objects import has_ended, is_terminating
 from knarr.kits.shares import TENANT
+from knarr.kits.system.presence import exists
 from knarr.kits.tasks import Latch, TaskSet, describe_error
 
 from ..config import AgentConfig
@@ -162,7 +163,7 @@ class PodManager:
             return True
         if uid in self._shared.claim_holders():
             return True
-        return any(sandbox.ready for sandbox in sandboxes) or (self._config.pods_dir / uid).exists()
+        return any(sandbox.ready for sandbox in sandboxes) or exists(self._config.pods_dir / uid)
 
     def _fits_memory_share(self, pod: v1.Pod, size: int) -> bool:
         """Whether the pod fits its namespace's share. Always False for a parked pod: only `_resume` starts it."""

@@ -14,6 +14,7 @@ from typing import Final, NamedTuple
 
 from knarr.conventions.container_troubles import State, Trouble
 from knarr.kits.system.directory_probe import FULL_BYTES, NEARLY_FULL_FRACTION
+from knarr.kits.system.presence import is_dir
 
 from ..volumes.source import VolumeSource
 from .write_access import judge_access, read_user
@@ -127,7 +128,7 @@ def _examine_mount(
                     return found
                 return None if found[0] == "unwritable" else ("unwritable-host-path", found[1])
     except OSError as error:
-        if error.errno in _DEAD_MOUNT and source.host_path and source.host_path.is_dir():
+        if error.errno in _DEAD_MOUNT and source.host_path and is_dir(source.host_path):
             return "detached", str(source.host_path)
         # Report it like a mount that hangs, because neither could be checked.
         if error.errno in (*_DEAD_MOUNT, errno.EIO):

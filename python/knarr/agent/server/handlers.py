@@ -33,6 +33,7 @@ from weakref import WeakValueDictionary
 from knarr.client import ApiError
 from knarr.kits import prometheus
 from knarr.kits.process_metrics import process_metrics
+from knarr.kits.system.presence import exists
 from knarr.logs.query import LogQuery
 
 from ..host import disk_io
@@ -339,7 +340,7 @@ class Handlers:
             return known is not None and known.state is ContainerState.RUNNING
 
         path = log_path(self._facts(), view.pod, container)
-        if not path.exists():
+        if not exists(path):
             raise LookupError(f"failed to open log file: {path.name}: no such file or directory")
         readers = self._readers.setdefault(view.pod["metadata"]["namespace"], Readers())
         return StreamResponse("text/plain", read(path, options, running, readers))

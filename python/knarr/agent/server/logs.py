@@ -22,6 +22,7 @@ from functools import partial
 from pathlib import Path
 from typing import BinaryIO, cast
 
+from knarr.kits.system.presence import glob
 from knarr.kits.text.timestamps import format_nanoseconds, parse_nanoseconds, parse_time
 
 from ..volumes.disk_queue import DiskQueue
@@ -261,7 +262,7 @@ async def _read_rotated(paths: list[Path], since: str, lines: _LineFilter, disk:
 def _rotated_before(path: Path, file: BinaryIO) -> list[Path]:
     """The rotated files that are older than `file`, the oldest first, under their names without `.gz`."""
     found = set()
-    for each in path.parent.glob(f"{path.name}.*"):
+    for each in glob(path.parent, f"{path.name}.*"):
         with suppress(FileNotFoundError):  # The file has just been compressed.
             if each.stat().st_ino == os.fstat(file.fileno()).st_ino:
                 continue
@@ -287,16 +288,16 @@ def _open_if_present(path: Path) -> BinaryIO | None:
 
 def needs_rotation(path: Path, max_bytes: int, now: float) -> bool:
     """Whether the log is full and the previous file is safe to compress, because the runtime has flushed it."""
-    renamed = (each for each in path.parent.glob(f"{path.name}.*") if each.suffix not in (".gz", ".tmp"))
+    renamed = (each for each in glob(path.parent, f"{path.name}.*") if each.suffix not in (".gz", ".tmp"))
     return path.stat().st_size >= max_bytes and all(abs(now - f.stat().st_ctime) >= SETTLE_SECONDS for f in renamed)
 
 
 def rotate(path: Path, max_files: int, now: float) -> None:
     """Rename the log; the runtime must then reopen it. Older logs are compressed, the oldest are removed."""
-    for rotated in sorted(path.parent.glob(f"{path.name}.*")):
+    for rotated in sorted(glob(path.parent, f"{path.name}.*")):
         if not rotated.name.endswith(".gz"):
             _compress(rotated)
-    kept = sorted(path.parent.glob(f"{path.name}.*"))
+    kept = sorted(glob(path.parent, f"{path.name}.*"))
     # Subtract two for the new log and the file that is renamed below.
     for old in kept[: max(len(kept) - (max_files - 2), 0)]:
         old.unlink()

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from pathlib import Path
 
+from knarr.kits.system.presence import glob
 from knarr.kits.system.user_namespace import own_ids
 
 from ..host.files import read_or_empty
@@ -48,7 +49,7 @@ def _read_subordinate_ids(path: Path) -> Iterator[tuple[str, range]]:
 
 def _mapped_ids() -> Iterator[range]:
     """The ids of running user namespaces, such as those of another node on this host."""
-    maps = {read_or_empty(process / "uid_map") for process in Path("/proc").glob("[0-9]*")}
+    maps = {read_or_empty(process / "uid_map") for process in glob(Path("/proc"), "[0-9]*")}
     for line in "".join(maps - {read_or_empty("/proc/self/uid_map")}).splitlines():
         inside, outside, count = map(int, line.split())
         if inside != outside:  # systemd gives some services a namespace that maps all ids to themselves.

@@ -12,6 +12,8 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
+from knarr.kits.system.presence import exists
+
 from ..config import AgentConfig
 from ..pods.podspec import HOST_IDS_LABEL
 from ..runtime import HandlerFeatures, Runtime, RuntimeCallError, Sandbox, SandboxSpec
@@ -39,7 +41,7 @@ class UserNamespaces:
             self._traversal.revoke_leftovers()
         for sandbox in sorted(sandboxes, key=lambda each: (each.ready, each.created_at), reverse=True):
             ids = _recorded_range(sandbox)
-            is_used = ids and (sandbox.ready or (self._pods_dir / sandbox.uid).exists())
+            is_used = ids and (sandbox.ready or exists(self._pods_dir / sandbox.uid))
             if is_used and not any(overlap(ids, other) for other in self._ranges.values()):
                 self._ranges.setdefault(sandbox.uid, ids)
 

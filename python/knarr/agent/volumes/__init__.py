@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from knarr.conventions.pod_causes import share_message
+from knarr.kits.system.presence import exists
 from knarr.kits.tree import disk_usage, remove
 
 from ..host import mounts
@@ -379,7 +380,7 @@ class PodVolumes:
 
 def teardown(pod_dir: Path, may_mount: bool = True) -> None:
     """Unmount and remove a pod's folder. Raises OSError if something stays mounted."""
-    if not pod_dir.exists():
+    if not exists(pod_dir):
         return
     if may_mount:
         mounts.unmount_below(pod_dir)

@@ -18,6 +18,7 @@ from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
 from knarr.kits import tree
+from knarr.kits.system.presence import is_symlink
 
 from .base import File
 from .errors import VolumeError
@@ -105,7 +106,7 @@ def _publish_version(folder: Path, files: Mapping[PurePosixPath, File], prepare:
         prepare(version)
         tree.remove(link)
         link.symlink_to(name)
-        if not (folder / DATA).is_symlink():
+        if not is_symlink(folder / DATA):
             tree.remove(folder / DATA)
         link.replace(folder / DATA)
     except BaseException:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from knarr._released import accepts_legacy_order
+from knarr.kits.system.presence import exists
 
 from ..images.unpacked import UnpackedImages
 from ..local_volumes import LocalVolumes
@@ -113,7 +114,7 @@ class Context:
 
     def has_started(self) -> bool:
         """Whether a container has been prepared, which means that all volumes were set up and may be in use."""
-        return (self.pod_dir / "containers").exists()
+        return exists(self.pod_dir / "containers")
 
     def directory(self, plugin: str, volume: str) -> Path:
         """Return a volume's directory in kubelet's layout, where other tools expect it."""

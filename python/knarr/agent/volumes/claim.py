@@ -12,6 +12,8 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from knarr.kits.system.presence import exists, is_dir
+
 from .. import claim_metadata
 from ..local_volumes import LocalVolumes, Record
 from ..pods.security import UID_MAX
@@ -196,7 +198,7 @@ class Claim(Volume):
         """Resolve the block device anew, because a link in /dev/disk/by-id may point to another name by now."""
         path = Path(self.source["local"]["path"])
         if not path.is_block_device():
-            raise self._path_error(path, "is not a block device" if path.exists() else "does not exist")
+            raise self._path_error(path, "is not a block device" if exists(path) else "does not exist")
         self.path = path.resolve()
 
     def _path_error(self, path: Path, problem: str) -> VolumeError:
@@ -223,8 +225,8 @@ class Claim(Volume):
             path = local.open(path, record, was_created or CREATED_ANNOTATION in annotations)
         elif path.is_block_device():
             raise self._path_error(path, "is a block device: mount it and name the directory, or use volumeMode Block")
-        elif not path.is_dir():
-            raise self._path_error(path, "is not a directory" if path.exists() else "does not exist")
+        elif not is_dir(path):
+            raise self._path_error(path, "is not a directory" if exists(path) else "does not exist")
         return path
 
     def _setup_local(self) -> None:

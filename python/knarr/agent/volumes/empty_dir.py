@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
+from knarr.kits.system.presence import is_dir
 from knarr.kits.text.quantity import quantity, resource_amount, whole_value
 
 from ..host import mounts
@@ -33,7 +34,7 @@ class EmptyDir(Volume):
     def setup(self) -> None:
         in_memory = (self._is_memory_backed or bool(self._page_sizes)) and self._context.mounts
         # After a reboot or a failed mount, only the directory exists.
-        exists = self.path.is_mount() if in_memory else self.path.is_dir()
+        exists = self.path.is_mount() if in_memory else is_dir(self.path)
         if exists and self._context.has_started():
             return
         if self._medium and not (self._is_memory_backed or self._is_huge):

@@ -8,6 +8,8 @@ from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any
 
+from knarr.kits.system.presence import is_dir
+
 from ..host import mounts
 from . import atomic, config_map, downward_api, nested, projected
 from .base import Budget, Context, File, Volume
@@ -49,7 +51,7 @@ class FilesVolume(Volume):
         # Secrets are never written to a disk.
         in_memory = self._kind in ("secret", "projected") and self._context.mounts
         # After a reboot or a failed mount, only the directory exists.
-        exists = self.path.is_mount() if in_memory else self.path.is_dir()
+        exists = self.path.is_mount() if in_memory else is_dir(self.path)
         if exists and self.has_files():
             return
         self.path.mkdir(parents=True, exist_ok=True)

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from knarr.kits import tree
+from knarr.kits.system.presence import is_dir, is_symlink
 
 from ..volume_jobs.changes import sync
 
@@ -65,10 +66,10 @@ def move_in(volume: Path, directory: Path) -> None:
     They are moved if both share a file system, and otherwise copied. Without the directory, finish an earlier attempt.
     Raises OSError.
     """
-    if directory.is_dir() and not os.path.lexists(volume / COPIED):
+    if is_dir(directory) and not os.path.lexists(volume / COPIED):
         with suppress(OSError):  # If the rename fails, the directory is copied instead.
             directory.rename(volume / COPIED)
-    if directory.is_dir():
+    if is_dir(directory):
         fill(volume, directory, "/")
     elif os.path.lexists(volume / COPIED):
         with tree.open_directory(volume) as root, tree.open_directory(volume, [COPIED]) as source:
@@ -99,13 +100,13 @@ def resolve(image: Path, path: str) -> list[str] | None:
         candidate = image.joinpath(*parts, name)
         if name in ("", ".", ".."):
             parts = parts[:-1] if name == ".." else parts
-        elif candidate.is_symlink():
+        elif is_symlink(candidate):
             if (links := links + 1) > _LINKS_MAX:
                 raise OSError(errno.ELOOP, os.strerror(errno.ELOOP), path)
             target = os.readlink(candidate)
             parts = [] if target.startswith("/") else parts
             pending += target.split("/")[::-1]
-        elif candidate.is_dir():
+        elif is_dir(candidate):
             parts.append(name)
         else:
             return None

@@ -23,6 +23,7 @@ from knarr.conventions.docker_habits import HAND_OVER
 from knarr.kits import tree
 from knarr.kits.objects import annotations_of
 from knarr.kits.system.paths import make_directory, sync_directory
+from knarr.kits.system.presence import glob, is_dir
 
 from ..errors import AgentError
 from .disk_queue import in_disk_thread
@@ -80,7 +81,7 @@ def set_aside(source: Path, entry: Path) -> None:
     partial_entry = entry.with_suffix(".new")
     make_directory(entry.parent.parent, 0o700)
     make_directory(entry.parent, 0o700)
-    if source.is_dir():
+    if is_dir(source):
         if len(set(entry.parent.iterdir()) - {entry, partial_entry}) >= NAMESPACE_ENTRIES_MAX:
             raise OSError(errno.EDQUOT, "too many of the namespace's directories wait for their claims")
         tree.remove(partial_entry)
@@ -93,7 +94,7 @@ def set_aside(source: Path, entry: Path) -> None:
             (partial_entry / FILES).mkdir()
             filling.fill(partial_entry / FILES, source, "/")
         sync_directory(partial_entry)
-    if (partial_entry / FILES).is_dir():
+    if is_dir(partial_entry / FILES):
         tree.remove(entry)  # The entry is from an earlier pod.
         partial_entry.rename(entry)
         sync_directory(entry.parent)
@@ -103,9 +104,9 @@ def take_over(volume: Path, entry: Path) -> None:
     """Move an entry's files into an empty volume. Blocks. Raises OSError."""
     from . import filling
 
-    if not entry.is_dir():
+    if not is_dir(entry):
         return
-    if (entry / FILES).is_dir() and not filling.needs_filling(volume):
+    if is_dir(entry / FILES) and not filling.needs_filling(volume):
         return  # The entry was copied, or the volume has other data. The entry stays until it expires.
     filling.move_in(volume, entry / FILES)
     tree.remove(entry)
@@ -113,7 +114,7 @@ def take_over(volume: Path, entry: Path) -> None:
 
 def remove_expired(directory: Path, now: float) -> None:
     """Remove the handovers that have expired. Blocks."""
-    for entry in directory.glob("*/*"):
+    for entry in glob(directory, "*/*"):
         with suppress(OSError):
             if now - entry.stat().st_mtime > KEPT_SECONDS:
                 log.warning("removing the files of an image's VOLUME, which no pod has taken", extra={"path": entry})

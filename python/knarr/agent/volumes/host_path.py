@@ -8,6 +8,7 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
 
+from knarr.kits.system.presence import exists, is_symlink
 from knarr.kits.text.gofmt import quoted
 
 from .base import Volume
@@ -36,7 +37,7 @@ class HostPath(Volume):
             return
         if self._kind not in _CHECKS:
             raise VolumeError(f"hostPath type check failed: unknown type {self._kind}")
-        if not self.path.exists() and not self.path.is_symlink():
+        if not exists(self.path) and not is_symlink(self.path):
             if self._kind == "DirectoryOrCreate":
                 self.path.mkdir(mode=0o755, parents=True)
             elif self._kind == "FileOrCreate":

@@ -12,6 +12,7 @@ from pathlib import Path, PurePosixPath
 from typing import TYPE_CHECKING, Any
 
 from knarr.kits import tree
+from knarr.kits.system.presence import exists, is_dir
 
 from ..pods.podspec import every_container
 from ..runtime import Mount
@@ -62,7 +63,7 @@ def mount_points(mounts: Sequence[Mount]) -> dict[str, list[tuple[Parts, Path | 
 def create_mount_point(outer: Mount, relative: Parts, source: Path | None) -> None:
     """Create a directory or file in `outer`. Raises VolumeError, OSError."""
     volume = Path(outer.host_path).resolve()
-    is_file = source is None or (source.exists() and not source.is_dir())
+    is_file = source is None or (exists(source) and not is_dir(source))
     target = subpath.resolve(volume, "/".join(relative)).relative_to(volume)
     with tree.open_directory(volume, target.parent.parts if is_file else target.parts, DIRECTORY_MODE) as parent:
         if is_file:

@@ -12,6 +12,8 @@ from __future__ import annotations
 from contextlib import suppress
 from pathlib import Path
 
+from knarr.kits.system.presence import is_symlink
+
 from ..host import mounts
 from ..host.kubelet_directories import KUBELET
 
@@ -70,7 +72,7 @@ def unbind(target: Path) -> None:
 
 
 def link_device(device: Path, link: Path) -> None:
-    if link.is_symlink() and link.readlink() == device:
+    if is_symlink(link) and link.readlink() == device:
         return
     link.parent.mkdir(DIRECTORY_MODE, parents=True, exist_ok=True)
     link.unlink(missing_ok=True)

@@ -9,6 +9,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from knarr.kits.system.presence import is_dir
+
 from ..host import mounts
 from ..pods.podspec import every_container
 
@@ -29,7 +31,7 @@ def propagated_volumes(pod: v1.Pod) -> set[str]:
 def ensure_shared_mount(volume: Path, mount_point: Path) -> Path:
     """Return the volume's path on a shared mount, bind-mounting it at `mount_point` if needed. Raises OSError."""
     if not mounts.is_mount_point(mount_point):
-        if not volume.is_dir() or mounts.is_shared(volume):
+        if not is_dir(volume) or mounts.is_shared(volume):
             return volume
         mount_point.mkdir(parents=True, exist_ok=True)
         mounts.mount(str(volume), str(mount_point), flags=mounts.MS_BIND)

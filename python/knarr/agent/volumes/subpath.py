@@ -13,6 +13,7 @@ from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
 from knarr.kits import tree
+from knarr.kits.system.presence import is_dir
 
 from ..host import mounts
 from .errors import VolumeError
@@ -100,7 +101,7 @@ def _bind_descriptor(descriptor: int, mount_point: Path) -> None:
         mounts.unmount_below(mount_point)
     while mounts.is_mount_point(mount_point):
         mounts.unmount(str(mount_point))
-    if mount_point.is_dir():
+    if is_dir(mount_point):
         mount_point.rmdir()
     else:
         mount_point.unlink(missing_ok=True)

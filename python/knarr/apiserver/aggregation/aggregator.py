@@ -20,6 +20,7 @@ from knarr.apiserver.registry import Registry
 from knarr.errors import NotFound
 from knarr.kits.objects import Object, condition
 from knarr.kits.prometheus import Counter, Family, Sample
+from knarr.kits.system.presence import exists
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,7 +59,7 @@ class Aggregator:
 
     def load_certificate(self, pki: Path) -> None:
         """Load the front proxy's client certificate, if there is one. Raises OSError, ValueError."""
-        if (pki / "front-proxy-client.crt").exists():
+        if exists(pki / "front-proxy-client.crt"):
             self._core.set_certificate(*((pki / f"front-proxy-client.{end}").read_bytes() for end in ("crt", "key")))
 
     def start(self) -> None:

@@ -23,6 +23,7 @@ from knarr.files.encryption_file import HINT, KEY_BYTES, Key, KeyFile, render
 from knarr.files.kube_file import KubeFileError
 from knarr.kits.objects import Object
 from knarr.kits.system.paths import make_directory
+from knarr.kits.system.presence import exists, glob, is_dir
 from knarr.kits.ticks import until_tick
 
 log = logging.getLogger("knarr.apiserver")
@@ -193,14 +194,14 @@ class EncryptionManager:
         return [
             self._core.shared_key((self._pki / name).read_bytes())
             for name in _SHARED_SECRETS
-            if (self._pki / name).exists()
+            if exists(self._pki / name)
         ]
 
     def _require_key(self, key_id: str) -> Key:
         secret = self._core.key(key_id)
         if secret is None:
             path = self._file.path
-            where = f"which is not in {path}" if path.exists() else f"but {path} is missing"
+            where = f"which is not in {path}" if exists(path) else f"but {path} is missing"
             raise KubeFileError(f"Secrets are encrypted with key {key_id}, {where}")
         return Key(secret)
 
@@ -298,7 +299,7 @@ class EncryptionManager:
                 return report
             self._store.purge(state.revision("rewritten"))
             for path in self._glob_data_dir(_TEMPORARY_COPIES):
-                if path.is_dir():
+                if is_dir(path):
                     shutil.rmtree(path)
                 else:
                     path.unlink(missing_ok=True)
@@ -310,7 +311,7 @@ class EncryptionManager:
         )
 
     def _glob_data_dir(self, patterns: tuple[str, ...]) -> list[Path]:
-        return sorted(path for pattern in patterns for path in self._data_dir.glob(pattern))
+        return sorted(path for pattern in patterns for path in glob(self._data_dir, pattern))
 
     def _step_as_leader(self, state: EncryptionState) -> None:
         """Take the leader's next step in a key change. Its write wakes all masters for their own steps."""

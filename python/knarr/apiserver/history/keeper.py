@@ -18,6 +18,7 @@ from knarr.errors import BadRequest
 from knarr.kits.objects import Object
 from knarr.kits.prometheus import gauge, render_text
 from knarr.kits.system.paths import make_directory
+from knarr.kits.system.presence import glob, is_dir
 
 if TYPE_CHECKING:
     from knarr.apiserver.history.filling import Filler
@@ -147,7 +148,7 @@ class HistoryKeeper:
     def _earlier_histories(self) -> list[str]:
         if self._options is None:
             return []
-        return sorted(map(str, Path(self._options.directory).with_name(_REPLACED).glob(f"{PART}-*")))
+        return sorted(map(str, glob(Path(self._options.directory).with_name(_REPLACED), f"{PART}-*")))
 
 
 def _move_history(directory: Path) -> None:
@@ -155,7 +156,7 @@ def _move_history(directory: Path) -> None:
 
     Nothing is copied from another disk, because that could fill the disk of the store. Raises OSError.
     """
-    if not directory.is_dir():
+    if not is_dir(directory):
         return
     if entries := [each for each in directory.iterdir() if each.name != "lost+found"]:
         target = directory.with_name(_REPLACED) / f"{PART}-{datetime.now(UTC):%Y%m%dT%H%M%S.%fZ}"

@@ -34,6 +34,7 @@ from knarr.conventions.ipv6 import Ipv6Ranges
 from knarr.conventions.node_address import node_address, node_addresses
 from knarr.errors import Conflict, NotFound, StatusError
 from knarr.kits.objects import Object
+from knarr.kits.system.presence import exists
 from knarr.kits.text.timestamps import parse_time
 from knarr.network.pod_routes.pod_ranges import NAMESPACE, added_ranges
 
@@ -163,7 +164,7 @@ def admit_master(context: RouteContext, name: str, body: Object) -> dict[str, st
         joined = hosts.register_host(context.local, name, is_master=True, replaces=get_node(context, name) is not None)
         files["joined"] = f"{name}:{joined}"
     # Read the rotation's state last. It is written first, so it can update key files that are one stage behind.
-    return files | {file: (folder / file).read_text() for file in (*KEYS, ROTATION_FILE) if (folder / file).exists()}
+    return files | {file: (folder / file).read_text() for file in (*KEYS, ROTATION_FILE) if exists(folder / file)}
 
 
 def requires_raft_ca(standing: Mapping[str, Any]) -> bool:

@@ -13,6 +13,7 @@ from click.core import ParameterSource
 from knarr.cli.global_flags import connection_flags, given_flags, open_connection
 from knarr.cluster.lifecycle import say_on_stderr
 from knarr.cluster.refusal import Refusal
+from knarr.kits.system.presence import is_dir
 
 if TYPE_CHECKING:
     from knarr.client.kubeconfig import Connection
@@ -79,7 +80,7 @@ def command(
 
     chosen = load_scenario(scenario[0], {name: value for name, value in given.items() if value is not None})
     connection = _connect()
-    if html is not None and (Path(html).is_dir() or not os.access(Path(html).absolute().parent, os.W_OK)):
+    if html is not None and (is_dir(Path(html)) or not os.access(Path(html).absolute().parent, os.W_OK)):
         raise Refusal(f"{html} cannot be written", "name a file in an existing, writable folder")
     logging.getLogger("knarr").addHandler(logging.NullHandler())  # Hide logs: the result counts failures.
     held = False

@@ -17,6 +17,7 @@ from knarr.cluster.hosts.restore import restore_snapshot
 from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.backup_s3_settings import is_url
+from knarr.kits.system.presence import exists
 from knarr.kits.system.terminal import is_interactive
 from knarr.kits.text.timestamps import format_time
 
@@ -156,7 +157,7 @@ def list_backups(data_dir: str | None, location: str | None, **given: Any) -> No
     values = host_settings(data_dir, given) if not location or is_url(location) else {}
     place = location or values.get("snapshot_dir") or str(Paths(Path(values["data_dir"])).backups)
     # The first backup creates the directory.
-    is_unused = location is None and not is_url(place) and not Path(place).exists()
+    is_unused = location is None and not is_url(place) and not exists(Path(place))
     found = [] if is_unused else backup_locations.list_backups(place, values)
     if not found:
         lifecycle.say_on_stderr(f"no backups in {place}")

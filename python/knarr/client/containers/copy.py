@@ -18,6 +18,7 @@ from knarr.client.containers.remote import STDOUT, CommandFailed, Session
 from knarr.client.containers.unpack import OnSkip, unpack
 from knarr.client.errors import ApiError
 from knarr.client.wire import finish
+from knarr.kits.system.presence import is_dir, is_symlink
 
 _BLOCK_BYTES: Final = 32 << 10
 
@@ -94,7 +95,7 @@ class _ArchiveSender(threading.Thread):
 def _walk_files(path: Path, name: str) -> Iterator[tuple[Path, str]]:
     """Everything below a path, with its name in the archive. Only an empty directory gets an entry, so that existing
     ones keep their permissions."""
-    inside = sorted(path.iterdir()) if path.is_dir() and not path.is_symlink() else []
+    inside = sorted(path.iterdir()) if is_dir(path) and not is_symlink(path) else []
     if not inside:
         yield path, name
     for each in inside:

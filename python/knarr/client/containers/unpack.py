@@ -11,6 +11,8 @@ import tarfile
 from collections.abc import Callable
 from pathlib import Path, PurePosixPath
 
+from knarr.kits.system.presence import is_symlink
+
 OnSkip = Callable[[tarfile.TarInfo, str], None]
 """Called with each skipped entry and its local path."""
 
@@ -68,9 +70,9 @@ def _write_with_metadata(archive: tarfile.TarFile, member: tarfile.TarInfo, top:
         path.unlink(missing_ok=True)
         return path.symlink_to(link)
     original = _safe_destination(root, top, member.linkname) if member.islnk() else None
-    if original is not None and original.is_symlink():
+    if original is not None and is_symlink(original):
         raise UnsafeArchiveError(f"{member.name} is a hard link to the symbolic link {member.linkname}")
-    if path.is_symlink():
+    if is_symlink(path):
         path.unlink()
     path.touch(0o600)
     path.chmod(member.mode & 0o755 | 0o600)
@@ -89,7 +91,7 @@ def _relative_parts(top: str, name: str) -> tuple[str, ...]:
 def _safe_destination(root: Path, top: str, name: str) -> Path:
     path = root
     for step in _relative_parts(top, name):
-        if step == ".." or path.is_symlink():
+        if step == ".." or is_symlink(path):
             raise UnsafeArchiveError(f"{name} would be written through `..` or a symbolic link")
         path /= step
     return path

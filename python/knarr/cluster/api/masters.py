@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 from knarr.client.resources import ENDPOINT_SLICES
 from knarr.cluster.api import group_record
 from knarr.cluster.config import Config, bracket_ipv6, write_private
+from knarr.kits.system.presence import exists
 from knarr.kits.ticks import until_tick
 
 if TYPE_CHECKING:
@@ -60,7 +61,7 @@ def save_addresses(config: Config, masters: Sequence[str], is_complete: bool = F
     a master that is down now may later be the only one left. Raises OSError."""
     before = known_addresses(config)
     found = list(dict.fromkeys([*masters, *([] if is_complete else before)]))[:ADDRESSES_MAX]
-    if found != before or not config.paths.masters.exists():
+    if found != before or not exists(config.paths.masters):
         write_private(config.paths.masters, json.dumps(found).encode())
     return found
 

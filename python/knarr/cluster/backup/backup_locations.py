@@ -17,6 +17,7 @@ from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings import backup_settings
 from knarr.cluster.settings.backup_s3_settings import Url, is_url, parse
+from knarr.kits.system.presence import is_file
 
 
 def save(config: Config, location: str, s3: Mapping[str, Any]) -> About:
@@ -62,7 +63,7 @@ def list_backups(location: str, s3: Mapping[str, Any]) -> list[Backup]:
         backups = Bucket(prefix.bucket, s3).objects(prefix)
     else:
         with os.scandir(location) as entries:
-            files = [each for each in entries if each.is_file() and not each.name.startswith(".")]
+            files = [each for each in entries if is_file(each) and not each.name.startswith(".")]
         backups = [Backup(each.path, each.stat().st_size, each.stat().st_mtime) for each in files]
     return sorted(backups, key=lambda each: (each.taken, each.path))
 

@@ -20,6 +20,7 @@ from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_settings
 from knarr.cluster.settings.parsing import parse_schedule
+from knarr.kits.system.presence import exists, glob
 
 if TYPE_CHECKING:
 
@@ -85,7 +86,7 @@ def write(config: Config, state: BackupState, fallback: bool = False) -> None:
 def move(source: Path, target: Path) -> None:
     """Move the states from one directory to another, where they replace any others. Raises OSError."""
     for file in (Paths(source).backup_state, Paths(source).fallback_state):
-        if file.exists():
+        if exists(file):
             shutil.move(file, target / file.name)
 
 
@@ -96,7 +97,7 @@ def newest_path(config: Config) -> str | None:
     for each in reversed(sorted(recorded, key=lambda each: each.taken)):
         if not Path(each.path).is_relative_to(config.data_dir) or os.path.exists(each.path):
             return each.path
-    return max(map(str, config.paths.backups.glob(f"knarr-{config.node_name[:180]}-[0-9]*Z*.tar*")), default=None)
+    return max(map(str, glob(config.paths.backups, f"knarr-{config.node_name[:180]}-[0-9]*Z*.tar*")), default=None)
 
 
 def is_intact(backup: Backup) -> bool:
@@ -112,7 +113,7 @@ def require_mounted_disk(config: Config, state: BackupState) -> None:
     directory = backup_settings.directory(config)
     marker = directory / DISK_MARKER
     recorded = [each for each in state.backups if Path(each.path).parent == directory]
-    if directory != config.paths.backups and recorded and not marker.exists() and not any(map(is_intact, recorded)):
+    if directory != config.paths.backups and recorded and not exists(marker) and not any(map(is_intact, recorded)):
         hint = f"mount it. If it is a new disk, create that directory and run `touch {shlex.quote(str(marker))}`"
         raise Refusal(f"the disk of {directory} (snapshot-dir) is not mounted, or was replaced", hint)
 

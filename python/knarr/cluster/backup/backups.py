@@ -32,6 +32,7 @@ from knarr.cluster.settings import backup_s3_settings, backup_settings
 from knarr.cluster.settings.backup_s3_settings import Url
 from knarr.cluster.settings.parsing import parse_schedule
 from knarr.kits.system.paths import make_directory, sync_directory
+from knarr.kits.system.presence import exists
 
 
 def create_backup(config: Config) -> Backup:
@@ -69,7 +70,7 @@ def _save_fallback(config: Config) -> Backup | None:
 
 def _expire_fallbacks(config: Config) -> None:
     """Delete each fallback that has `snapshot-retention` newer backups. Raises OSError."""
-    if not config.paths.fallback_state.exists():
+    if not exists(config.paths.fallback_state):
         return
     fallbacks = _resolve_pending_backup(backup_state.read(config, fallback=True)).backups
     by_age = sorted((*fallbacks, *backup_state.read(config).backups), key=lambda each: each.taken)
@@ -87,7 +88,7 @@ def _save_locally(config: Config, fallback: bool = False) -> Backup:
     backup_state.require_mounted_disk(config, state)
     make_directory(directory, 0o700)
     backup_settings.require_space(config, directory, state.backups[-1].size if state.backups else 1)
-    if directory != config.paths.backups and not (directory / DISK_MARKER).exists():
+    if directory != config.paths.backups and not exists(directory / DISK_MARKER):
         (directory / DISK_MARKER).touch(0o600)
         sync_directory(directory)
     now = time.time()
@@ -156,7 +157,7 @@ def _resolve_pending_backup(state: BackupState) -> BackupState:
 
 
 def _unused_backup_path(
-    config: Config, state: BackupState, now: float, location: str, exists: Callable[[str], bool]
+    config: Config, state: BackupState, now: float, location: str, is_taken: Callable[[str], bool]
 ) -> str:
     """Choose a new path. Recorded paths are never reused, because retention would delete the new file."""
     recorded = {each.path for each in state.backups}
@@ -164,7 +165,7 @@ def _unused_backup_path(
     stem = f"knarr-{config.node_name[:180]}-{stamp}-{identity.cluster_id(config)}"
     suffix = ".tar.age" if config.snapshot_recipients else ".tar"
     path, count = os.path.join(location, f"{stem}{suffix}"), 1
-    while exists(path) or path in recorded:
+    while is_taken(path) or path in recorded:
         count += 1
         path = os.path.join(location, f"{stem}_{count}{suffix}")
     return path

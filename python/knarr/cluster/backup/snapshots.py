@@ -36,6 +36,7 @@ from knarr.cluster.waiting import wait_until
 from knarr.kits.crypto import age, age_keys
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.paths import make_directory, sync_directory
+from knarr.kits.system.presence import exists, glob, is_dir
 from knarr.kits.text.timestamps import format_time
 
 SAVE_SECONDS_MAX = 600.0  # Give up when the file has not grown for this long.
@@ -63,8 +64,8 @@ def lock_scratch(config: Config) -> Iterator[None]:
     scratch = config.paths.snapshot_scratch
 
     def clean() -> None:
-        for path in [*scratch.iterdir(), *config.paths.run.glob("snapshot-*")]:
-            shutil.rmtree(path, ignore_errors=True) if path.is_dir() else path.unlink(missing_ok=True)
+        for path in [*scratch.iterdir(), *glob(config.paths.run, "snapshot-*")]:
+            shutil.rmtree(path, ignore_errors=True) if is_dir(path) else path.unlink(missing_ok=True)
 
     make_directory(scratch, 0o700)
     with lock_directory(scratch):
@@ -155,9 +156,9 @@ def await_store_file(config: Config, data: Path) -> None:
     server, deadline = role_process(config, "server"), Deadline(SAVE_SECONDS_MAX)
 
     def pending() -> str:
-        if data.exists():
+        if exists(data):
             return ""
-        if failed.exists():
+        if exists(failed):
             why = failed.read_text()
             failed.unlink()
             raise Refusal(f"the snapshot could not be written: {why}", "check the free space on the store's disk")

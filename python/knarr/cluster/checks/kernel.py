@@ -12,6 +12,7 @@ from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, error, ok, warning
 from knarr.cluster.config import Config
 from knarr.cluster.settings import node_settings
+from knarr.kits.system.presence import exists
 from knarr.kits.text.quantity import resource_amount
 from knarr.network.linux.kernel import BRIDGE_FILTER, MODULES, SYSCTLS, sysctl_path
 
@@ -48,8 +49,8 @@ def check_nesting(_config: Config, host: Host) -> Iterator[Result]:
 
 def check_modules(config: Config, host: Host) -> Iterator[Result]:
     loadable, built_in = (module_names(host, file) for file in ("modules.dep", "modules.builtin"))
-    present = built_in | {name for name in MODULES if host.path(f"/sys/module/{name}").exists()}
-    if host.path(sysctl_path(BRIDGE_FILTER)).exists():
+    present = built_in | {name for name in MODULES if exists(host.path(f"/sys/module/{name}"))}
+    if exists(host.path(sysctl_path(BRIDGE_FILTER))):
         present.add("br_netfilter")
     if host.is_unprivileged_container:  # The container's own modules, if it has any, are of no use.
         fix = "on this container's host, run `modprobe br_netfilter`, and add that name to /etc/modules"
@@ -99,11 +100,11 @@ def check_sysctls(_config: Config, host: Host) -> Iterator[Result]:
 
 def check_cgroups(config: Config, host: Host) -> Iterator[Result]:
     root = host.path(CGROUP_ROOT)
-    unified = (root / "cgroup.controllers").exists()
+    unified = exists(root / "cgroup.controllers")
     if unified:
         present = host.read(f"{CGROUP_ROOT}/cgroup.controllers").split()
     else:
-        present = [name for name in CONTROLLERS if (root / name / "cgroup.procs").exists()]
+        present = [name for name in CONTROLLERS if exists(root / name / "cgroup.procs")]
         if not present:
             fix = f"mount -t cgroup2 none {CGROUP_ROOT}; `ip netns exec` hides them, so use `nsenter --net` instead"
             yield error(f"no cgroups are mounted at {CGROUP_ROOT}", fix)
@@ -123,6 +124,6 @@ def check_cgroups(config: Config, host: Host) -> Iterator[Result]:
 
 def cgroup_controller_hint(host: Host, name: str) -> str:
     for file in ("/boot/firmware/cmdline.txt", "/boot/cmdline.txt"):  # Raspberry Pi
-        if host.path(file).exists():
+        if exists(host.path(file)):
             return f"sed -i '1s/$/ cgroup_enable={name}/' {file}, then reboot"
     return f"boot with cgroup_enable={name} and without cgroup_disable={name}; in a container, delegate the controller"

@@ -15,6 +15,7 @@ from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, error, ok, warning
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import RENUMBERED_HINT, Refusal
+from knarr.kits.system.presence import exists, is_dir
 from knarr.network.family import IPV4, Family
 from knarr.network.linux.links import LINK, read_ip_json
 from knarr.network.pod_routes.routes import PROTOCOL, TUNNEL
@@ -94,7 +95,7 @@ def check_overlap(flag: str, cidr: str, route: dict[str, Any]) -> Result | None:
 
 def check_resolver(config: Config, host: Host) -> Iterator[Result]:
     path = config.resolv_conf or "/etc/resolv.conf"
-    if config.resolv_conf and (not host.path(path).exists() or host.path(path).is_dir()):
+    if config.resolv_conf and (not exists(host.path(path)) or is_dir(host.path(path))):
         yield error(f"--resolv-conf {path} is not a file", "name an existing file, or leave it out")
     elif servers := re.findall(r"^\s*nameserver\s+(\S+)", host.read(path), re.M):
         yield ok(f"{path} names {', '.join(servers)}")

@@ -17,6 +17,7 @@ from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, error, fatal, ok, warning
 from knarr.cluster.config import Config
 from knarr.kits import restic
+from knarr.kits.system.presence import is_dir
 from knarr.network import nft
 from knarr.network.policy import port_guard
 
@@ -54,7 +55,7 @@ def check_docker(endpoint: str, host: Host) -> Result:
 def check_cgroup_driver(config: Config, host: Host) -> Iterator[Result]:
     import asyncio
 
-    has_systemd = host.path("/run/systemd/system").is_dir()
+    has_systemd = is_dir(host.path("/run/systemd/system"))
     if config.cri is None and config.docker_endpoint is None:
         yield ok(f"knarr starts containerd with {'systemd' if has_systemd else 'cgroupfs'}")
     elif (driver := asyncio.run(query_cgroup_driver(config))) == "systemd" and not has_systemd:

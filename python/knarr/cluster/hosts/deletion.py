@@ -35,6 +35,7 @@ from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.cluster.supervision.processes import supervisor_of
 from knarr.cluster.waiting import Say
 from knarr.kits import tree
+from knarr.kits.system.presence import exists, glob, is_dir, is_symlink
 
 API_SECONDS_MAX = 5.0  # Short, because the cluster that is being deleted may be broken.
 MEASURED_FILES_MAX = 20_000  # The limit for each volume, which keeps the listing fast.
@@ -60,9 +61,9 @@ class Volume:
 def volumes_in(data_dir: Path, volumes_dir: str | None = None) -> list[Volume]:
     """The volumes that a host has on its disks or in its records."""
     local = LocalVolumes(data_dir, Path(volumes_dir) if volumes_dir else None)
-    present = {path.name for path in local.default.glob("*") if path.is_dir()}
+    present = {path.name for path in glob(local.default, "*") if is_dir(path)}
     present -= {LOST_AND_FOUND, BIN_DIRECTORY, record_copies.DIRECTORY}
-    is_linked = local.default.is_symlink()
+    is_linked = is_symlink(local.default)
     return [
         Volume(path, local.record(name) or Record(), path.parent == local.default and not is_linked)
         for name in sorted({*local.names(), *present})
@@ -109,7 +110,7 @@ def report_impact(
     _report_volumes(volumes, doomed, spares_volumes, say)
     _report_bin(config.paths.data_dir, config.volumes_dir, spares_volumes, say)
     _report_backups(config.paths.data_dir, config, keeps_backups or leaving, say)
-    if (replaced := config.paths.data_dir / "replaced").is_dir():
+    if is_dir(replaced := config.paths.data_dir / "replaced"):
         _report_list(say, "Earlier stores and keys that will be deleted:", map(str, sorted(replaced.iterdir())))
     _report_hosts(config, may_query_api, leaving, say)
     return [each.path.name for each in doomed]
@@ -248,7 +249,7 @@ def _move_volumes_to_bin(data_dir: Path) -> list[Path]:
     """
     local = LocalVolumes(data_dir)
     for each in volumes_in(data_dir):
-        if each.is_inside and each.path.is_dir():
+        if each.is_inside and is_dir(each.path):
             record: dict[Any, str] = asdict(each.details) | {"volume": each.path.name}
             local.bin.add(each.path, new_entry_id(), "discarded", record)
     if not bin_entries_in(data_dir)[0]:
@@ -288,7 +289,7 @@ def delete_after_leaving(config: Config, doomed: Collection[str], say: Say, spar
         _report_deletion(data_dir, backups, say, spares_volumes)
         return
     deleted = [each.path for each in volumes if each not in kept]
-    if not (spares_volumes or local.default.is_symlink()):
+    if not (spares_volumes or is_symlink(local.default)):
         deleted.append(local.default / BIN_DIRECTORY)
     backups = inner_backups.find(data_dir, config)
     _refuse_mounts(data_dir, [local.default, *backups], deleted)
@@ -327,7 +328,7 @@ def _delete_kubeconfig(config: Config) -> None:
     if config.kubeconfig:
         copy, ours = Path(config.kubeconfig), config.paths.admin_kubeconfig
         # Delete the copy only if it is unchanged, because the user may have replaced it.
-        if copy.exists() and ours.exists() and copy.read_bytes() == ours.read_bytes():
+        if exists(copy) and exists(ours) and copy.read_bytes() == ours.read_bytes():
             copy.unlink()
 
 
@@ -342,7 +343,7 @@ def _delete_entries(data_dir: Path, backups: Collection[Path], volumes: Collecti
         _remove_except(data_dir / name, kept)
     data_disk.forget(data_dir)
     # Keep the directory itself if it is a mount or link, which the administrator set up.
-    if not kept and not mount_points(data_dir.resolve()) and not data_dir.is_symlink():
+    if not kept and not mount_points(data_dir.resolve()) and not is_symlink(data_dir):
         data_dir.rmdir()
 
 

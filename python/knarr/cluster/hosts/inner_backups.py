@@ -12,6 +12,7 @@ from pathlib import Path
 from knarr.cluster.config import Config, write_private
 from knarr.cluster.paths import Paths
 from knarr.cluster.pki.prepare import read_kept_backups
+from knarr.kits.system.presence import glob, is_file
 
 _SNAPSHOTS = "knarr-*.tar*"
 
@@ -19,12 +20,12 @@ _SNAPSHOTS = "knarr-*.tar*"
 def find(data_dir: Path, config: Config | None) -> list[Path]:
     """The directories and files with backups or their password. config: None if the directory holds no cluster."""
     paths = Paths(data_dir)
-    places = [paths.backups, *data_dir.glob(_SNAPSHOTS), *(data_dir / each for each in read_kept_backups(paths))]
+    places = [paths.backups, *glob(data_dir, _SNAPSHOTS), *(data_dir / each for each in read_kept_backups(paths))]
     if config is not None:
         settings = (config.snapshot_dir, config.volume_backup_dir, config.volume_backup_password_file)
         places += [Path(each) for each in settings if each and os.path.isabs(each)]
     inside = {each for place in places if (each := _path_in_data_dir(data_dir, place)) and each != data_dir}
-    return sorted(each for each in inside if each.is_file() or _contents(each))
+    return sorted(each for each in inside if is_file(each) or _contents(each))
 
 
 def listing(data_dir: Path, config: Config | None) -> list[Path]:
@@ -54,4 +55,4 @@ def _path_in_data_dir(data_dir: Path, place: Path) -> Path | None:
 
 
 def _contents(directory: Path) -> list[Path]:
-    return [each for each in directory.glob("*") if not each.name.startswith(".")]
+    return [each for each in glob(directory, "*") if not each.name.startswith(".")]

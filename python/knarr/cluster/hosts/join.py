@@ -31,6 +31,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import audit, dual_stack, log_config, security
 from knarr.cluster.settings.setting import flag_of
 from knarr.cluster.waiting import Say
+from knarr.kits.system.presence import exists
 
 
 def join(
@@ -71,12 +72,12 @@ def join(
     }
     config = security.load_security_files(resolve_config(directory, {**given, **chosen}), say)
     given = {name: getattr(config, name) for name, value in given.items() if name in DEFAULTS and is_given(value)}
-    if config.paths.store.exists():
+    if exists(config.paths.store):
         raise Refusal(
             f"{directory} holds a cluster's data, and {config.paths.config} is gone",
             "start it with `knarr up` and its flags, or name another directory with --data-dir",
         )
-    existed = config.paths.data_dir.exists()
+    existed = exists(config.paths.data_dir)
     make_data_dir(config.paths)  # An unusable directory must fail before the cluster accepts this host.
     was_empty = not any(config.paths.data_dir.iterdir())
     try:

@@ -37,6 +37,7 @@ from knarr.conventions.volume_backup_states import state_of
 from knarr.kits.deadline import Deadline
 from knarr.kits.log_format import escape_unprintable
 from knarr.kits.objects import Object, has_ended, labels_of, name_of
+from knarr.kits.system.presence import is_dir
 
 if TYPE_CHECKING:
     from knarr.cluster.api.documents import Member, Standing
@@ -214,7 +215,7 @@ def leave(config: Config, say: Say, confirm: Callable[[], None] = lambda: None, 
 
 def offer_move(config: Config, say: Say) -> None:
     volumes = deletion.volumes_in(config.paths.data_dir, config.volumes_dir)
-    if claims := sorted({each.details.claim for each in volumes if each.details.claim and each.path.is_dir()}):
+    if claims := sorted({each.details.claim for each in volumes if each.details.claim and is_dir(each.path)}):
         say("To keep these claims working, first move their volumes to another node. On a master:")
         say(f"  knarr volume move {' '.join(claims)} --to NODE")
 

@@ -17,6 +17,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.status import master_status
 from knarr.cluster.supervision.failures import forget_refusal
 from knarr.cluster.waiting import Say
+from knarr.kits.system.presence import exists
 
 
 def recover(config: Config, say: Say, confirm: Callable[[str], object] = lambda _: None) -> None:
@@ -38,7 +39,7 @@ def recover(config: Config, say: Say, confirm: Callable[[str], object] = lambda 
         say(f"{config.node_name} is the only master, and it works: there is nothing to recover")
         return
     kept = restore_undo.find_origin_of_store(config)
-    if not store_guard.has_data(config) and not (kept and config.paths.external.exists()):
+    if not store_guard.has_data(config) and not (kept and exists(config.paths.external)):
         raise Refusal(f"{config.paths.store} has no data to recover", store_guard.repair_hint(config))
     if unreachable:
         say(master_status.unreachable_warning(unreachable))
@@ -116,7 +117,7 @@ def recover_store(config: Config) -> str:
         try:
             return _core.Store.recover(config.paths.store, config.node_name, config.member_address)
         except OSError as cause:
-            if not getattr(cause, "unusable", False) or not member.exists():
+            if not getattr(cause, "unusable", False) or not exists(member):
                 raise
         member.rename(damaged)  # Retry without this file: it may be the only damage, and is no longer needed.
         try:

@@ -44,6 +44,7 @@ from knarr.cluster.supervision.supervisor import log_command
 from knarr.cluster.waiting import Say
 from knarr.errors import StatusError
 from knarr.kits.system.paths import make_directory
+from knarr.kits.system.presence import exists
 from knarr.kits.text.timestamps import parse_time
 
 # A restore skips this many revisions, so that it reuses none of the lost store's revisions.
@@ -87,7 +88,7 @@ def restore_snapshot(
         config = startup.with_current_address(config, say)
     check_key_directory(config)
     paths = config.paths
-    existed = paths.data_dir.exists()
+    existed = exists(paths.data_dir)
     make_data_dir(paths)
     was_empty = not any(paths.data_dir.iterdir())
     make_directory(paths.pki, 0o700)  # Create `pki` first, because it marks the data directory as knarr's.

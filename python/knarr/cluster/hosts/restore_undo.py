@@ -17,6 +17,7 @@ from knarr.cluster.paths import Paths
 from knarr.cluster.settings import store_settings, synced
 from knarr.cluster.settings.declarations import FOLLOWED, SECURITY, SHARED
 from knarr.cluster.waiting import Say
+from knarr.kits.system.presence import exists, glob, is_dir
 
 RESTORED_FIELDS: Final = (
     *SHARED,
@@ -34,10 +35,10 @@ def find_origin_of_store(config: Config) -> Path | None:
     """The directory in `replaced` from which the store was moved back, if it was. Raises Refusal."""
     paths = config.paths
     label, record = group_record.read_label(paths.store), group_record.read_file(paths.group)
-    is_etcd = paths.external.exists() and not config.store
+    is_etcd = exists(paths.external) and not config.store
     if not is_etcd and (label is None or record is None or label.id == record.group.id):
         return None
-    for kept in sorted(paths.replaced.glob("*/"), reverse=True):
+    for kept in sorted(filter(is_dir, glob(paths.replaced, "*")), reverse=True):
         earlier = group_record.read_file(Paths(kept).group)
         is_match = is_etcd or (earlier is not None and earlier.group == label)
         if is_match and (saved := saved_settings(str(kept))) and bool(saved.get("store")) == is_etcd:

@@ -12,6 +12,7 @@ from knarr.cluster.config import Config, write_private
 from knarr.cluster.refusal import os_error_refusal
 from knarr.cluster.waiting import Say
 from knarr.kits.system.paths import make_directory, short_id, write_atomic
+from knarr.kits.system.presence import is_dir
 from knarr.kits.text.wording import format_count, format_names
 
 
@@ -73,5 +74,5 @@ def _is_broken_link(path: Path) -> bool:
 def _make_directories(path: Path) -> None:
     """Create a directory and its parents. Whatever the umask is, no other user may be able to write to a parent."""
     for each in (*reversed(path.parents), path):
-        if not each.is_dir():
+        if not is_dir(each):
             make_directory(each, 0o755)

@@ -14,6 +14,7 @@ from knarr.cluster.paths import Paths
 from knarr.cluster.pki.prepare import LOST_AND_FOUND
 from knarr.cluster.settings import declarations
 from knarr.kits.system.paths import make_directory, sync_directory
+from knarr.kits.system.presence import exists, is_dir, is_file
 
 RESTORED_HISTORY: Final = "history.restored"  # In `replaced/TIME`: the history of a restore that was taken back.
 
@@ -23,12 +24,12 @@ def move_store_and_keys_aside(config: Config) -> Path | None:
     None if there were none. The record stays, so that a master does not start until it has a store again. Raises
     OSError."""
     paths = config.paths
-    folders = [each for each in (paths.history, paths.store, paths.pki) if each.is_dir() and any(_entries(each))]
+    folders = [each for each in (paths.history, paths.store, paths.pki) if is_dir(each) and any(_entries(each))]
     if not folders:
         return None
     aside = _new_directory(paths.replaced)
     for file in (paths.config, paths.config_copy, paths.synced_settings, paths.group, paths.masters, paths.invitation):
-        if file.is_file():
+        if is_file(file):
             shutil.copy2(file, aside)
     named = [getattr(config, each.field) for each in declarations.HOST if each.type == "path"]
     kept = [Path(each) for each in named if each and each != config.encryption_provider_config]
@@ -41,13 +42,13 @@ def move_store_and_keys_aside(config: Config) -> Path | None:
 def bring_back_history(paths: Paths, kept: Path) -> None:
     """After the store has come back from `kept`, let its history follow. This can be repeated. Raises OSError."""
     restored, earlier = kept / RESTORED_HISTORY, Paths(kept).history
-    if not restored.exists():
+    if not exists(restored):
         moving = restored.with_suffix(".part")
         make_directory(moving, 0o700)
-        if paths.history.is_dir():
+        if is_dir(paths.history):
             move_entries(paths.history, moving)
         moving.rename(restored)
-    if earlier.is_dir():
+    if is_dir(earlier):
         move_entries(earlier, paths.history)
 
 
@@ -77,6 +78,6 @@ def _new_directory(parent: Path) -> Path:
     make_directory(parent, 0o700)
     stamp = f"{datetime.datetime.now(datetime.UTC):%Y%m%dT%H%M%SZ}"
     names = itertools.chain([stamp], (f"{stamp}-{number}" for number in itertools.count(2)))
-    path = next(parent / name for name in names if not (parent / name).exists())
+    path = next(parent / name for name in names if not exists(parent / name))
     make_directory(path, 0o700)
     return path

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from knarr.files.documents import SUFFIXES
+from knarr.kits.system.presence import is_dir
 from knarr.kits.system.trusted_paths import find_exposure
 
 FILE_BYTES_MAX: Final = 32 << 20
@@ -82,7 +83,7 @@ def read_file(root: Path, name: str) -> bytes:
     path = root / name
     if exposure := find_exposure(root, name):
         raise ValueError(exposure)
-    if len(Path(name).parts) > DEPTH_MAX and path.is_dir():
+    if len(Path(name).parts) > DEPTH_MAX and is_dir(path):
         raise ValueError(f"it is more than {DEPTH_MAX} directories deep")
     with open(path, "rb", opener=lambda file, flags: os.open(file, flags | os.O_NONBLOCK)) as file:
         if path == root:

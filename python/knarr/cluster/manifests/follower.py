@@ -25,6 +25,7 @@ from knarr.cluster.manifests.apply import Resources, apply_files, served_resourc
 from knarr.cluster.manifests.reader import Manifest, read_each_manifest
 from knarr.cluster.paths import write_private
 from knarr.files.own_files import FileError
+from knarr.kits.system.presence import exists
 from knarr.kits.tasks import Backoff
 
 if TYPE_CHECKING:
@@ -92,7 +93,7 @@ class DirectoryFollower:
             self._retry_at = now + self._backoff.next()
             has_changed = True
         self._is_saved &= not has_changed
-        if not self._is_saved or not self._state_file.exists():
+        if not self._is_saved or not exists(self._state_file):
             self._save()
 
     def _note_changes(self, stamps: dict[str, str]) -> bool:

@@ -16,6 +16,7 @@ from knarr.cluster.pki.repair_hints import RENEW, repair_hint
 from knarr.cluster.refusal import JOIN_AGAIN, Refusal, os_error_refusal
 from knarr.kits.crypto.certificates import find_ca_for_key, is_issued_by
 from knarr.kits.crypto.pem import pem_blocks
+from knarr.kits.system.presence import exists
 
 NODE_FILES = ("agent", "kubelet", "proxy")
 MASTER_FILES = ("apiserver", "admin", "controllers", "kubelet-client", "raft", "front-proxy-client", *NODE_FILES)
@@ -96,7 +97,7 @@ def _check_ca_file(config: Config) -> None:
     if rotation_state.read_local(pki) is None:
         return
     path = pki / "ca.crt"
-    if not path.exists():
+    if not exists(path):
         raise Refusal(f"{path} is missing", RENEW)
     text = path.read_text(errors="replace")
     if not _is_whole_bundle(text):
@@ -123,14 +124,14 @@ def _check_renewable(config: Config) -> None:
     _check_ca_file(config)
     try:
         for name in MASTER_FILES:
-            if name != "raft" or (pki / "raft-ca.crt").exists():  # a server of an earlier release may still run
+            if name != "raft" or exists(pki / "raft-ca.crt"):  # a server of an earlier release may still run
                 _read_key_pair(pki, name)
     except Refusal as refusal:
         raise Refusal(refusal.message, RENEW) from None
     for name in ("apiserver", "admin"):
         check_dates(pki / f"{name}.crt", read_certificate(pki / f"{name}.crt"), RENEW)
     path = config.paths.admin_kubeconfig
-    if not path.exists() or not path.stat().st_size:
+    if not exists(path) or not path.stat().st_size:
         raise Refusal(f"{path} is missing or empty", RENEW)
 
 

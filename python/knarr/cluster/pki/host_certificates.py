@@ -48,6 +48,7 @@ from knarr.kits.crypto.certificates import (
     sign,
 )
 from knarr.kits.system.paths import make_directory
+from knarr.kits.system.presence import exists
 
 JOINED_FILE = "joined"  # This file holds the NAME:TIME that identifies a master in its certificates.
 REPLACED_ADMIN_FILE = "admin.replaced"
@@ -102,7 +103,7 @@ def _ipv6_addresses(config: Config) -> list[str]:
 def host_identity(config: Config) -> str:
     """The NAME:TIME in a master's certificates; "" if there is none for its current name."""
     path = config.paths.pki / JOINED_FILE
-    host = path.read_text(errors="replace") if path.exists() else ""
+    host = path.read_text(errors="replace") if exists(path) else ""
     name, _, joined = host.rpartition(":")
     return host if name == config.node_name and joined.isdecimal() else ""
 
@@ -133,7 +134,7 @@ def ensure(config: Config, anew: bool = False) -> None:
             keyring.attach_chain(folder / "kubelet.crt", rotation)
         kubeconfig.write_all(config)
         return
-    is_new = not (folder / "ca.crt").exists()
+    is_new = not exists(folder / "ca.crt")
     authority, authority_key = ensure_authority(folder)
     ensure_token_key(folder)
     if is_new and not config.store:
@@ -156,7 +157,7 @@ def ensure(config: Config, anew: bool = False) -> None:
 
 def ensure_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePrivateKey]:
     certificate, key = folder / "ca.crt", folder / "ca.key"
-    if certificate.exists() or key.exists():
+    if exists(certificate) or exists(key):
         found, found_key = credentials.signing_authority(folder)
         credentials.check_dates(certificate, found, RENEW)
         return found, found_key
@@ -196,21 +197,21 @@ def ensure_front_proxy(
 
 def require_new_cluster(folder: Path, missing: Path) -> None:
     """Raises Refusal if this host already had a cluster, because a new key would invalidate all credentials."""
-    if any((folder.parent / name).exists() for name in CLUSTER_MARKERS):
+    if any(exists(folder.parent / name) for name in CLUSTER_MARKERS):
         raise Refusal(f"{missing} is missing", repair_hint(missing))
 
 
 def ensure_token_key(folder: Path) -> None:
     """Create the key pair for ServiceAccount tokens, if it is missing."""
     private, public = folder / "sa.key", folder / "sa.pub"
-    if private.exists():
+    if exists(private):
         key = read_key(private)
     else:
         require_new_cluster(folder, private)
         key = make_key()
         write_private(private, pem_of_key(key))
     text = pem_of_public_key(key).encode()
-    if not public.exists() or text not in public.read_bytes():
+    if not exists(public) or text not in public.read_bytes():
         write_private(public, text)
 
 
@@ -222,7 +223,7 @@ def ensure_certificate(
     anew: bool = False,
 ) -> None:
     certificate, key = folder / f"{spec.file}.crt", folder / f"{spec.file}.key"
-    if certificate.exists() and key.exists() and not anew:
+    if exists(certificate) and exists(key) and not anew:
         with suppress(Refusal):  # A damaged certificate is replaced like a missing one.
             if is_certificate_current(read_certificate(certificate), read_key(key), spec, authority):
                 return

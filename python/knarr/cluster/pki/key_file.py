@@ -11,6 +11,7 @@ from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
 from knarr.files import encryption_file
 from knarr.files.encryption_file import KeyFile
 from knarr.files.kube_file import KubeFileError
+from knarr.kits.system.presence import is_dir
 
 
 def key_file(config: Config) -> KeyFile:
@@ -51,5 +52,5 @@ def key_file_problem(config: Config) -> Refusal | None:
 def check_key_directory(config: Config) -> None:
     """Raises Refusal if the key file's directory is missing. It is not created, as it may be an absent mount."""
     directory = key_file(config).path.parent
-    if directory != config.paths.pki and not directory.is_dir():
+    if directory != config.paths.pki and not is_dir(directory):
         raise Refusal(f"--encryption-provider-config: {directory} is not a directory", "create or mount it")

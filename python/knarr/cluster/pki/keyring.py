@@ -51,6 +51,7 @@ from knarr.kits.crypto.certificates import (
     pem_of_public_key,
 )
 from knarr.kits.crypto.pem import pem_blocks
+from knarr.kits.system.presence import exists
 
 if TYPE_CHECKING:
     from knarr.cluster.documents import SignedRotation
@@ -225,7 +226,7 @@ def apply_local_state(pki: Path, is_master: bool) -> Rotation | None:
     state = read_local(pki)
     if state is None:
         return None
-    if is_master and not all((pki / file).exists() for file in ("ca.key", "sa.key")):
+    if is_master and not all(exists(pki / file) for file in ("ca.key", "sa.key")):
         return None  # The caller reports the missing key.
     if is_master and _unlisted_key_files(pki, state):
         return None  # The keys were replaced outside of a rotation.
@@ -287,5 +288,5 @@ def without_retired_cas(bundle: str, state: Rotation) -> str:
 
 
 def write_if_changed(path: Path, text: str) -> None:
-    if not path.exists() or path.read_bytes() != text.encode():
+    if not exists(path) or path.read_bytes() != text.encode():
         write_private(path, text.encode())

@@ -9,6 +9,7 @@ from pathlib import Path
 from knarr.cluster.api.masters import known_addresses
 from knarr.cluster.config import Config, bracket_ipv6, write_private
 from knarr.cluster.refusal import Refusal
+from knarr.kits.system.presence import exists, is_file
 
 
 def write_all(config: Config) -> None:
@@ -29,7 +30,7 @@ def write_exported(config: Config, path: Path) -> None:
     and the host starts all the same."""
     from knarr.cluster.settings import exported_kubeconfig
 
-    present = path.read_bytes() if path.is_file() else b""
+    present = path.read_bytes() if is_file(path) else b""
     content = exported_kubeconfig.updated(present, render_standalone(config, f"server: {config.external_url}"))
     if content is None:
         print(f"warning: {path} is not updated, because knarr did not write it; move it away", file=sys.stderr)
@@ -98,7 +99,7 @@ current-context: knarr
 
 def write_text(path: Path, content: bytes) -> None:
     try:
-        if not path.exists() or path.read_bytes() != content:
+        if not exists(path) or path.read_bytes() != content:
             write_private(path, content)
     except OSError as cause:
         raise Refusal(f"{path} cannot be written: {cause.strerror}", "name another file with --kubeconfig") from None

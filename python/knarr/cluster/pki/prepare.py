@@ -26,6 +26,7 @@ from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.waiting import wait_until
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.paths import make_directory, read_if_present
+from knarr.kits.system.presence import exists, is_dir, is_file
 
 if TYPE_CHECKING:
     from knarr.cluster.documents import CertificateStamp
@@ -48,7 +49,7 @@ def prepare(config: Config) -> None:
     """Create the data directory and everything that the roles need in it. Raises Refusal, and then removes what it has
     created for a new cluster."""
     paths = config.paths
-    existed = paths.data_dir.exists()
+    existed = exists(paths.data_dir)
     make_data_dir(paths)
     was_empty = not any(paths.data_dir.iterdir())
     try:
@@ -95,7 +96,7 @@ def lock_directory(directory: Path) -> Iterator[None]:
 def remove_partial_cluster(paths: Paths, existed: bool) -> None:
     """Empty the data directory, and remove it unless it `existed` before."""
     for path in paths.data_dir.iterdir() if existed else (paths.data_dir,):
-        if path.is_dir():
+        if is_dir(path):
             shutil.rmtree(path, ignore_errors=True)
         else:
             path.unlink(missing_ok=True)
@@ -131,8 +132,8 @@ def may_hold_cluster(paths: Paths, entries: list[str]) -> bool:
     names = set(entries) - {LOST_AND_FOUND, *_kept_names(paths)}
     if not names or saved_settings(str(paths.data_dir)) or has_only_kept_data(paths.data_dir):
         return True
-    lost_its_settings = all(paths.kubeconfig(role).exists() for role in ("agent", "proxy"))
-    return paths.pki.exists() and (lost_its_settings or all(map(PARTIAL_START_FILES.fullmatch, names)))
+    lost_its_settings = all(exists(paths.kubeconfig(role)) for role in ("agent", "proxy"))
+    return exists(paths.pki) and (lost_its_settings or all(map(PARTIAL_START_FILES.fullmatch, names)))
 
 
 def has_only_kept_data(directory: Path) -> bool:
@@ -148,8 +149,8 @@ def has_only_kept_data(directory: Path) -> bool:
 
 
 def _kept_names(paths: Paths) -> set[str]:
-    names = set(KEPT_VOLUMES) if (paths.data_dir / KEPT_VOLUMES[1]).is_dir() else set()
-    if paths.kept_backups.is_file():
+    names = set(KEPT_VOLUMES) if is_dir(paths.data_dir / KEPT_VOLUMES[1]) else set()
+    if is_file(paths.kept_backups):
         names |= {paths.kept_backups.name, *(each.parts[0] for each in read_kept_backups(paths))}
     return names
 

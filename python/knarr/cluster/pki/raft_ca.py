@@ -10,6 +10,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from knarr.cluster.config import Config, write_private
+from knarr.kits.system.presence import exists
 
 AUTHORITY = "raft-ca"
 CERTIFICATE = "raft"
@@ -33,7 +34,7 @@ def _files(pki: Path, authority: str, certificate: str) -> tuple[str, ...]:
 
 def is_migrating(config: Config) -> bool:
     """Whether another master may still need the legacy certificate. Masters on etcd have no Raft port."""
-    return not config.store and not (config.paths.pki / REQUIRED).exists()
+    return not config.store and not exists(config.paths.pki / REQUIRED)
 
 
 def require_raft_ca(config: Config) -> None:

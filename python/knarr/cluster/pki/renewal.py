@@ -20,6 +20,7 @@ from knarr.cluster.pki.host_certificates import is_renewal_due as is_renewal_due
 from knarr.cluster.pki.prepare import lock_directory
 from knarr.cluster.refusal import JOIN_AGAIN, Refusal
 from knarr.kits.crypto.certificates import create_signing_request, is_issued_by
+from knarr.kits.system.presence import glob
 
 if TYPE_CHECKING:
     from knarr.cluster.documents import RenewalReply, RenewalRequest
@@ -38,7 +39,7 @@ class Certificate:
 
 def list_certificates(config: Config) -> list[Certificate]:
     """All certificates, ordered by expiry. Raises Refusal for a damaged certificate."""
-    paths = sorted(config.paths.pki.glob("*.crt"))
+    paths = sorted(glob(config.paths.pki, "*.crt"))
     certificates = [Certificate(path.stem, read_certificate(path).not_valid_after_utc) for path in paths]
     return sorted(certificates, key=lambda each: each.expires)
 
@@ -49,14 +50,14 @@ def renew(config: Config, due: bool) -> list[str]:
         # Repair ca.crt only on request: the owner may have just copied another CA file here, to join again.
         if not due:
             keyring.apply_local_state(config.paths.pki, config.master)
-        before = {path: path.read_bytes() for path in config.paths.pki.glob("*.crt")}
+        before = {path: path.read_bytes() for path in glob(config.paths.pki, "*.crt")}
         if config.master:
             extension.extend_authority(config.paths.pki)
             host_certificates.ensure(config, anew=not due)
         elif not due or is_renewal_due(config):
             request_renewal(config)
             host_certificates.ensure(config)
-    return sorted(path.stem for path in config.paths.pki.glob("*.crt") if path.read_bytes() != before.get(path))
+    return sorted(path.stem for path in glob(config.paths.pki, "*.crt") if path.read_bytes() != before.get(path))
 
 
 def has_current_issuer(config: Config) -> bool:

@@ -8,6 +8,7 @@ from knarr.cluster.api import masters
 from knarr.cluster.config import load, saved_settings
 from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import JOIN_AGAIN, JOIN_AS_MASTER
+from knarr.kits.system.presence import exists
 
 RENEW = "run `knarr certs renew`"
 RESTORE = (
@@ -21,7 +22,7 @@ def repair_hint(path: Path) -> str:
     """The hint for a missing or damaged file in `pki`."""
     paths = Paths(path.parent.parent)
     if not saved_settings(str(paths.data_dir)):
-        was_node = paths.kubeconfig("agent").exists() and not paths.kubeconfig("controllers").exists()
+        was_node = exists(paths.kubeconfig("agent")) and not exists(paths.kubeconfig("controllers"))
         return JOIN_AGAIN if was_node else RESTORE
     config = load(str(paths.data_dir))
     if not config.master:

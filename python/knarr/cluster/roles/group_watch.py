@@ -17,6 +17,7 @@ from knarr.cluster.api.group_record import Group, GroupRecord
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.errors import StatusError
+from knarr.kits.system.presence import exists
 from knarr.kits.ticks import until_tick
 
 RECORD_SECONDS = 1.0
@@ -110,7 +111,7 @@ class GroupWatch:
     def _is_data_dir_deleted(self) -> bool:
         """Whether the whole data directory was deleted, in which case no write may recreate it."""
         paths = self._config.paths
-        return not paths.config.exists() and not paths.config_copy.exists()
+        return not exists(paths.config) and not exists(paths.config_copy)
 
     def _stop_serving(self, refusal: Refusal) -> None:
         log.error("stopping", extra={"reason": refusal.message})

@@ -23,6 +23,7 @@ from knarr.cluster.refusal import JOIN_AS_MASTER, Refusal
 from knarr.errors import NotFound
 from knarr.kits.objects import Object
 from knarr.kits.system.paths import read_if_present
+from knarr.kits.system.presence import exists
 from knarr.kits.ticks import ticks_with_changes
 
 if TYPE_CHECKING:
@@ -149,7 +150,7 @@ class ServerKeyFollower:
             mark_loaded(self._config, "server", state.serial)
             log.info("followed the rotation of the keys", extra={"stage": state.stage})
         self._needs_publishing = False
-        if (self._config.paths.pki / EXTENDED_MARK).exists():
+        if exists(self._config.paths.pki / EXTENDED_MARK):
             self._publish_extended_ca()
 
     def _publish_extended_ca(self) -> None:

@@ -50,6 +50,7 @@ from knarr.cluster.supervision.processes import role_process
 from knarr.conventions import node_leases
 from knarr.errors import OpenError
 from knarr.kits.system.memory import release_memory
+from knarr.kits.system.presence import exists
 from knarr.kits.text.quantity import quantity
 from knarr.kits.ticks import until_tick
 
@@ -241,7 +242,7 @@ def finish_raft_ca_migration(server: ApiServer, config: Config) -> bool:
 def member_options(config: Config) -> dict[str, Any]:
     """This master's membership in the group of masters."""
     paths = config.paths
-    invitation = paths.invitation.read_bytes() if paths.invitation.exists() else None
+    invitation = paths.invitation.read_bytes() if exists(paths.invitation) else None
     record = group_record.read(config)
     others = record.others(config.node_name) if record else {}
     return {

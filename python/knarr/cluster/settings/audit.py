@@ -10,6 +10,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import security
 from knarr.cluster.settings.declarations import DEFAULTS, HOST, Config
 from knarr.cluster.settings.setting import flag_of
+from knarr.kits.system.presence import is_dir, is_file
 
 if TYPE_CHECKING:
     from knarr.apiserver.audit import AuditOptions
@@ -36,7 +37,7 @@ def check_log_path(config: Config, before: Config | None) -> None:
     if _is_in_use(config, path):
         raise Refusal(f"--audit-log-path: {path} has another purpose", "name a file such as /var/log/knarr/audit.log")
     existing = next(each for each in (path, *path.parents) if os.path.exists(each))
-    if not (existing.is_file() if existing == path else existing.is_dir()):
+    if not (is_file(existing) if existing == path else is_dir(existing)):
         expected = "a regular file" if existing == path else "a directory"
         raise Refusal(f"--audit-log-path: {existing} is not {expected}", "name a file such as /var/log/knarr/audit.log")
     if not os.access(existing, os.W_OK):

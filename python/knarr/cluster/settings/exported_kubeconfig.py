@@ -13,6 +13,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.codec import YamlError, yaml_dump
 from knarr.files.documents import documents
 from knarr.kits.system.paths import short_id
+from knarr.kits.system.presence import is_file
 
 #: The name of knarr's entry in each list of a kubeconfig.
 _OWN_NAMES: Final = {"clusters": "knarr", "users": "kubernetes-admin"}
@@ -20,7 +21,7 @@ _OWN_NAMES: Final = {"clusters": "knarr", "users": "kubernetes-admin"}
 
 def check(path: Path) -> None:
     """Raises Refusal if knarr would not write to this file."""
-    content = path.read_bytes() if path.is_file() else b""
+    content = path.read_bytes() if is_file(path) else b""
     if content.strip() and _parse_own(content) is None:
         raise Refusal(
             f"--kubeconfig names a file to write, but {path} exists and knarr did not write it",

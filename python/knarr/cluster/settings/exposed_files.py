@@ -13,6 +13,7 @@ from knarr.cluster.settings import notify_settings
 from knarr.cluster.settings.declarations import Config
 from knarr.cluster.settings.security import READERS
 from knarr.cluster.settings.setting import flag_of
+from knarr.kits.system.presence import is_dir
 from knarr.kits.system.trusted_paths import find_exposure
 
 _FIELDS: Final = (*READERS, "config_file", "cni_bin_dir", "encryption_provider_config", "store_ca")
@@ -42,7 +43,7 @@ def _readable_secrets(config: Config) -> list[str]:
 
 def _describe_exposure(path: Path) -> str:
     with suppress(OSError):  # The reader of a file reports that it is missing.
-        for name in ["", *sorted(os.listdir(path) if path.is_dir() else ())]:
+        for name in ["", *sorted(os.listdir(path) if is_dir(path) else ())]:
             if why := find_exposure(path, name):
                 return why
     return ""

@@ -17,6 +17,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import Config
 from knarr.cluster.settings.setting import flag_of
 from knarr.cluster.settings.unchecked import as_config
+from knarr.kits.system.presence import exists
 
 SCHEME = "etcd://"
 MEMBER = re.compile(r"(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9]([-A-Za-z0-9.]*[A-Za-z0-9])?):([0-9]{1,5})")
@@ -81,7 +82,7 @@ def etcd_connection_settings(config: Config) -> dict[str, Any]:
         "tls": None if config.store_ca is None else (config.store_ca, client),
         "prefix": config.store_prefix,
         "cluster": config.store_cluster,
-        "known": config.paths.external.exists(),
+        "known": exists(config.paths.external),
         "name": config.node_name,
         "address": config.member_address,
     }
@@ -93,7 +94,7 @@ def check_etcd(config: Config) -> None:
         return
 
     # A new cluster has no id yet, so it owns no data in etcd.
-    connection = etcd_connection_settings(config) | ({} if config.paths.pki.exists() else {"cluster": ""})
+    connection = etcd_connection_settings(config) | ({} if exists(config.paths.pki) else {"cluster": ""})
 
     def check_connection() -> None:
         from knarr import _core

@@ -18,6 +18,7 @@ from knarr.cluster.settings.backup_s3_settings import Url
 from knarr.cluster.status.findings import from_problem
 from knarr.cluster.supervision.processes import role_process
 from knarr.conventions.faults import FaultType, Finding, ObjectRef
+from knarr.kits.system.presence import exists, is_dir
 from knarr.kits.text.human_time import duration
 
 if TYPE_CHECKING:
@@ -85,8 +86,8 @@ def _directory_problem(config: Config, state: BackupState) -> Refusal | None:
         try:
             backup_settings.check_key_exposure(config)
             backup_state.require_mounted_disk(config, state)
-            existing = next(each for each in (directory, *directory.parents) if each.exists())
-            if not existing.is_dir() or not os.access(existing, os.W_OK):
+            existing = next(each for each in (directory, *directory.parents) if exists(each))
+            if not is_dir(existing) or not os.access(existing, os.W_OK):
                 raise Refusal(f"{existing} is not a writable directory", "change that, or --snapshot-dir")
             backup_settings.require_space(config, existing, last.size if last else 1)
             outcomes.append(None)

@@ -20,6 +20,7 @@ from knarr.conventions.volume_verdicts import NODE_MISSING, NODE_NOT_READY
 from knarr.diagnosis.report import Diagnosis
 from knarr.kits.build_stamp import BUILD
 from knarr.kits.objects import condition
+from knarr.kits.system.presence import glob
 from knarr.kits.text.timestamps import format_time
 from knarr.kits.text.wording import format_names
 
@@ -155,7 +156,7 @@ def _volumes_disk(config: Config) -> Problem:
 def _expiry_dates(config: Config) -> dict[str, str]:
     """The expiry dates of the readable certificates, the earliest first."""
     dates = {}
-    for path in sorted(config.paths.pki.glob("*.crt")):
+    for path in sorted(glob(config.paths.pki, "*.crt")):
         with suppress(Refusal, OSError):
             dates[path.stem] = format_time(read_certificate(path).not_valid_after_utc)
     return dict(sorted(dates.items(), key=lambda item: item[1]))

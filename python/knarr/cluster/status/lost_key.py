@@ -8,13 +8,14 @@ from knarr.cluster.pki.key_file import key_file
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision.processes import role_process
 from knarr.files import encryption_file
+from knarr.kits.system.presence import exists
 
 
 def last_copy_in_memory(config: Config) -> Refusal | None:
     """The problem of the only master, if it runs although its key file is gone. It could not start again."""
     file = key_file(config)
     expected = config.paths.pki / encryption_file.EXPECTED
-    if not config.master or file.path.exists() or not expected.exists() or len(masters.known_addresses(config)) > 1:
+    if not config.master or exists(file.path) or not exists(expected) or len(masters.known_addresses(config)) > 1:
         return None
     if role_process(config, "server") is None:
         return None

@@ -17,6 +17,7 @@ from knarr.cluster.status.reads import list_all
 from knarr.conventions.faults import FaultType, Finding, ObjectRef
 from knarr.kits.log_format import escape_unprintable
 from knarr.kits.objects import name_of
+from knarr.kits.system.presence import exists
 
 if TYPE_CHECKING:
     from knarr.cluster.manifests.state import FileState, ManifestError
@@ -56,7 +57,7 @@ def status(config: Config, is_ready: bool) -> Manifests:
         elif is_ready:
             errors = [*errors, *_deleted_objects(config, known.get("applied") or {})]
         files.append({"path": str(root / name), "pending": False, "errors": errors})
-    return {"directory": str(root), "exists": root.exists(), "files": files}
+    return {"directory": str(root), "exists": exists(root), "files": files}
 
 
 def _deleted_objects(config: Config, applied: dict[str, tuple[int, str]]) -> list[ManifestError]:

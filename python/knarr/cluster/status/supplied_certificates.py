@@ -15,6 +15,7 @@ from cryptography import x509
 from knarr.cluster.config import Config
 from knarr.cluster.settings import log_config
 from knarr.cluster.settings.setting import flag_of
+from knarr.kits.system.presence import exists, is_file
 
 NO_RESTART: Final = "replace that file, on every host that has it; that needs no restart"
 RESTART: Final = "replace it there, on every master, and restart them one by one"
@@ -57,7 +58,7 @@ def parse_certificates(pem: bytes) -> list[x509.Certificate]:
 def read_certificates(path: Path) -> list[x509.Certificate]:
     """The certificates in a file; empty if the file is missing, unreadable or damaged."""
     with suppress(OSError):
-        if path.is_file():
+        if is_file(path):
             return parse_certificates(path.read_bytes())
     return []
 
@@ -77,7 +78,7 @@ def _files(config: Config) -> Iterator[_Source]:
 
 
 def _registry_files(config: Config) -> Iterator[_Source]:
-    if not (path := config.paths.data_dir / "registries.yaml").exists():
+    if not exists(path := config.paths.data_dir / "registries.yaml"):
         return
     from knarr.agent import AgentError  # `knarr status` starts faster without the agent
     from knarr.agent.images import registries

@@ -18,6 +18,7 @@ from knarr.cluster.config import Config, write_private
 from knarr.cluster.paths import Paths
 from knarr.cluster.refusal import Refusal
 from knarr.kits.system import netns
+from knarr.kits.system.presence import exists
 from knarr.network import claim
 
 
@@ -93,7 +94,7 @@ def node_id_of(config: Config) -> str:
 
 
 def holds_cluster(directory: str) -> bool:
-    return Paths(Path(directory)).config.exists()
+    return exists(Paths(Path(directory)).config)
 
 
 def remove_orphaned_network() -> None:

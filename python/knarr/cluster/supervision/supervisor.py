@@ -52,6 +52,7 @@ from knarr.kits.build_stamp import BUILD
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.log_files import rotate_if_large
 from knarr.kits.system.memory import release_memory
+from knarr.kits.system.presence import exists
 from knarr.kits.system.process import Process
 from knarr.kits.system.relaunch import ForkedChild, fork_command, is_single_threaded
 from knarr.kits.ticks import until_tick
@@ -139,7 +140,7 @@ class Supervisor:
             while not self.stopping:
                 self.poll_once()
             stop_notice.announce(self.config)
-            if unit is not None and self.config.master and self.config.paths.masters.exists():
+            if unit is not None and self.config.master and exists(self.config.paths.masters):
                 self.warn_of_lost_majority()
         finally:
             self.stop()

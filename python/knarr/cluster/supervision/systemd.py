@@ -15,6 +15,7 @@ from pathlib import Path
 
 from knarr.cluster.refusal import Refusal
 from knarr.kits.system.paths import sync_directory, write_atomic
+from knarr.kits.system.presence import exists, is_dir
 from knarr.kits.system.process import Process
 
 UNIT_NAME = "knarr.service"
@@ -59,7 +60,7 @@ class Unit:
         SIGTERM to all of its processes, which would overtake preStop hooks.
         """
         paths = [RUNTIME_UNITS / f"{scope}.d" / f"{self.name}.conf" for scope in CONTAINER_SCOPES]
-        if all(path.exists() for path in paths):
+        if all(exists(path) for path in paths):
             return
         for path in paths:
             path.parent.mkdir(exist_ok=True)
@@ -69,7 +70,7 @@ class Unit:
 
 def is_available() -> bool:
     """Whether systemd runs this host, and this process may control it."""
-    return os.geteuid() == 0 and RUNTIME_UNITS.is_dir()
+    return os.geteuid() == 0 and is_dir(RUNTIME_UNITS)
 
 
 def can_start_here() -> bool:
@@ -109,7 +110,7 @@ def cgroup_of(pid: int) -> str:
 def move_to_own_cgroup(processes: Iterable[Process]) -> None:
     """Move processes into the calling process's unit. Raises OSError."""
     own = cgroup_of(os.getpid())
-    files = [file for root in CGROUP_ROOTS if (file := root / own.lstrip("/") / "cgroup.procs").exists()]
+    files = [file for root in CGROUP_ROOTS if exists(file := root / own.lstrip("/") / "cgroup.procs")]
     for process in processes:
         if cgroup_of(process.pid) != own:
             for file in files:

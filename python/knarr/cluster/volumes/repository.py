@@ -159,6 +159,7 @@ class Repository:
             finally:
                 running.cancel()
                 await asyncio.gather(running, return_exceptions=True)
+                listener.abort_clients()  # Otherwise the block would not end while a request waits for a hung disk.
                 await asyncio.to_thread(server.remove_locks)
 
     def _explain(self, message: str) -> Refusal:

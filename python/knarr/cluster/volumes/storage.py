@@ -21,6 +21,7 @@ from knarr.cluster.settings import backup_s3_settings
 from knarr.cluster.settings.backup_s3_settings import Url
 from knarr.kits import tree
 from knarr.kits.system.paths import make_directory, write_atomic
+from knarr.kits.system.presence import exists, is_dir
 
 RESERVE_FRACTION: Final = 0.05
 RESERVE_BYTES_MAX: Final = 64 << 20
@@ -86,7 +87,7 @@ class DirectoryStorage:
 
     def directories(self, directory: str) -> list[str]:
         with self._translate_errors(), suppress(FileNotFoundError):
-            return sorted(each.name for each in (self._root / directory).iterdir() if each.is_dir())
+            return sorted(each.name for each in (self._root / directory).iterdir() if is_dir(each))
         return []
 
     def size(self, key: str) -> int:
@@ -115,7 +116,7 @@ class DirectoryStorage:
     def create(self, key: str, data: bytes) -> None:
         with self._translate_errors(), tree.open_directory(self._root.resolve()) as root:
             fcntl.flock(root, fcntl.LOCK_EX)
-            if not (self._root / key).exists():
+            if not exists(self._root / key):
                 self.write(key, data)
 
     def remove(self, key: str) -> None:

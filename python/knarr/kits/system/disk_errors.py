@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from knarr.kits.system.kernel_log import KernelLog
+from knarr.kits.system.presence import exists
 
 DEVICES: Final = Path("/sys/dev/block")
 #: Disks also refuse operations that they lack, such as DISCARD, which is harmless. The first pattern names a whole
@@ -58,6 +59,6 @@ class DiskErrors:
         if not self._latest:
             return None
         folder = (DEVICES / f"{os.major(device)}:{os.minor(device)}").resolve()
-        names = [folder.name, folder.parent.name] if (folder / "partition").exists() else [folder.name]
+        names = [folder.name, folder.parent.name] if exists(folder / "partition") else [folder.name]
         errors = (self._latest[name] for name in names if name in self._latest)
         return max((each for each in errors if each.logged > self._mounted.get(folder.name, 0)), default=None)

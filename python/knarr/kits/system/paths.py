@@ -9,6 +9,8 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from knarr.kits.system.presence import exists
+
 SOCKET_PATH_BYTES_MAX = 104
 """sun_path has 108 bytes including its NUL, but containerd refuses paths with more than 104 on every system."""
 
@@ -82,7 +84,7 @@ def write_atomic(path: Path, data: bytes, mode: int = 0o644, *, durable: bool = 
 
 def make_directory(path: Path, mode: int = 0o777) -> None:
     """Create a directory and its missing parents, so that they survive a power cut. `mode` is for `path` only."""
-    missing = [each for each in (path, *path.parents) if not each.exists()]
+    missing = [each for each in (path, *path.parents) if not exists(each)]
     path.mkdir(mode, parents=True, exist_ok=True)
     for each in missing:
         sync_directory(each.parent)

@@ -10,6 +10,7 @@ from typing import Final
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.wire import iterate_blocking
+from knarr.kits.system.presence import is_dir
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, UsageError, raise_all
 from knarr.kubectl.flags import Flag, Line
@@ -64,7 +65,7 @@ def _get(session: Session, line: Line) -> None:
         _print_tables(session, targets)
     else:
         file = flags.filename[0] if len(flags.filename) == 1 else ""
-        one_file = bool(file) and file != "-" and not Path(file).is_dir()
+        one_file = bool(file) and file != "-" and not is_dir(Path(file))
         _print_objects(
             session, targets, show, single=one_file or (len(targets) == 1 and bool(targets[0].name) and not file)
         )

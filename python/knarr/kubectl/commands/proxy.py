@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from pathlib import Path
 
+from knarr.kits.system.presence import is_dir
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
@@ -23,7 +24,7 @@ def _proxy(session: Session, line: Line) -> None:
     if flags.unix_socket and flags.is_given("port"):
         raise CommandError("cannot set --unix-socket and --port at the same time")
     files = Path(flags.www) if flags.www else None
-    if files is not None and not files.is_dir():
+    if files is not None and not is_dir(files):
         raise CommandError(f"--www: {files} is not a folder")
     if flags.disable_filter:
         session.warn("Warning: without the filter, every page in a browser on this machine can use your cluster")

@@ -18,6 +18,7 @@ from typing import Any, Final
 from knarr.client import kubeconfig_file
 from knarr.client.kubeconfig_file import EXEC_FIELDS, FIELDS, SECTIONS
 from knarr.codec import yaml_dump
+from knarr.kits.system.presence import exists
 from knarr.kubectl.errors import CommandError, UsageError
 from knarr.kubectl.flags import Line
 from knarr.kubectl.session import Object, Session
@@ -62,7 +63,7 @@ class Kubeconfigs:
     @property
     def default(self) -> Path:
         """The file for new entries."""
-        return next((file for file in self.files if file.exists()), self.files[-1])
+        return next((file for file in self.files if exists(file)), self.files[-1])
 
     def document(self) -> Object:
         """Return the merged kubeconfig as one document."""
@@ -170,7 +171,7 @@ def _relative_path(path: str, folder: Path) -> str:
 
 
 def check_embeddable(field: str, file: str) -> None:
-    if not Path(file).exists():
+    if not exists(Path(file)):
         raise CommandError(f"could not stat {field} file {file}: stat {file}: no such file or directory")
 
 

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from knarr.codec import json_dumps
+from knarr.kits.system.presence import is_dir, is_file, is_symlink
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags
 from knarr.kubectl.session import Object, Session
@@ -43,13 +44,13 @@ def read_files(given: Iterable[str]) -> Iterator[Entry]:
         key, name = _parse_file_source(source)
         path = Path(name)
         _check_exists(path, name)
-        if not path.is_dir():
+        if not is_dir(path):
             yield key, path.read_bytes()
             continue
         if "=" in source:
             raise CommandError("cannot give a key name for a directory path")
         for file in sorted(path.iterdir()):
-            if file.is_file() and not file.is_symlink():
+            if is_file(file) and not is_symlink(file):
                 yield file.name, file.read_bytes()
 
 
@@ -59,7 +60,7 @@ def read_env_files(given: Iterable[str], kind: str, session: Session | None = No
     for name in given:
         path = Path(name)
         _check_exists(path, name)
-        if path.is_dir():
+        if is_dir(path):
             raise CommandError(f"env {kind} file cannot be a directory")
         for number, line in enumerate(path.read_bytes().split(b"\n")):
             entry = _parse_env_line(line.removesuffix(b"\r"), name, number)

@@ -26,6 +26,7 @@ from typing import Final
 from urllib.parse import quote, unquote
 
 from knarr.client.tunnel import HttpHead, Tunnel, read_head
+from knarr.kits.system.presence import is_dir, is_file
 from knarr.kubectl.errors import CommandError
 
 Patterns = tuple[re.Pattern[str], ...]
@@ -213,16 +214,16 @@ def _respond(
 def _send_file(writer: asyncio.StreamWriter, method: str, folder: Path, name: str) -> None:
     """Send a file. For a folder, send its index.html or a list of its files."""
     found = folder / name
-    if found.is_dir() and name and not name.endswith("/"):
+    if is_dir(found) and name and not name.endswith("/"):
         return _respond(writer, HTTPStatus.MOVED_PERMANENTLY, [("Location", f"{quote(found.name)}/")])
-    if found.is_dir() and (found / "index.html").is_file():
+    if is_dir(found) and is_file(found / "index.html"):
         found /= "index.html"
-    if found.is_dir():
+    if is_dir(found):
         kind = "text/html"
-        names = sorted(f"{each.name}/" if each.is_dir() else each.name for each in found.iterdir())
+        names = sorted(f"{each.name}/" if is_dir(each) else each.name for each in found.iterdir())
         links = "".join(f'<a href="{quote(each)}">{escape(each)}</a>\n' for each in names)
         body = f"<!doctype html>\n<pre>\n{links}</pre>\n".encode()
-    elif found.is_file():
+    elif is_file(found):
         kind, body = guess_type(found.name)[0] or "application/octet-stream", found.read_bytes()
     else:
         return _respond(writer, HTTPStatus.NOT_FOUND)

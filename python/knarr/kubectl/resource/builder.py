@@ -20,6 +20,7 @@ from knarr.client.resources import NAMESPACES
 from knarr.codec import YamlError
 from knarr.files.documents import BAD_CHARACTER, SUFFIXES, flatten_lists, is_compose_file, manifest_files
 from knarr.files.documents import documents as read_documents
+from knarr.kits.system.presence import exists, is_dir, is_file
 from knarr.kubectl.errors import CommandError, collect_errors, join_messages, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.resource.mutation import record_cause
@@ -211,7 +212,7 @@ def _add_hints(session: Session, source: str, document: Any, error: Exception) -
 
 
 def _compose_error(source: str) -> CommandError:
-    file = shlex.quote(source) if Path(source).is_file() else "FILE"
+    file = shlex.quote(source) if is_file(Path(source)) else "FILE"
     command = "knarr compose up" if source == "compose.yaml" else f"knarr compose -f {file} up"
     hint = f"run it with `{command}`; `knarr compose convert` prints its manifests"
     return CommandError(f"{source} is a Docker Compose file, not a Kubernetes manifest\nhint: {hint}")
@@ -260,11 +261,11 @@ def _read_files(session: Session, name: str, recursive: bool) -> Iterator[tuple[
         yield name, _download(name)
         return
     path = Path(name)
-    found = [path] if path.exists() else sorted(Path().glob(name)) if any(char in name for char in "*?[") else []
+    found = [path] if exists(path) else sorted(Path().glob(name)) if any(char in name for char in "*?[") else []
     if not found:
         raise CommandError(f'the path "{name}" does not exist')
     for each in found:
-        if each.is_dir():
+        if is_dir(each):
             readable = manifest_files(each, recursive=recursive)
             if not readable:
                 raise CommandError(f"error reading [{name}]: recognized file extensions are [{' '.join(SUFFIXES)}]")

@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from knarr.kits.system.presence import is_dir
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode, without_metadata
@@ -113,7 +114,7 @@ def _names_single_object(line: Line) -> bool:
     flags, words = line.flags, line.words
     if flags.filename:
         names = flags.filename
-        return len(names) == 1 and names[0] != "-" and not Path(names[0]).is_dir()
+        return len(names) == 1 and names[0] != "-" and not is_dir(Path(names[0]))
     selected = flags.all or flags.selector or flags.field_selector
     return not selected and len(words) == (1 if "/" in words[0] else 2) and "," not in words[0]
 

@@ -17,6 +17,7 @@ from ipaddress import IPv6Address, IPv6Interface
 from pathlib import Path
 
 from knarr.kits.system.paths import read_small
+from knarr.kits.system.presence import is_dir
 from knarr.network.family import IPV6
 from knarr.network.linux import kernel
 from knarr.network.linux.addresses import LinkAddress, list_addresses
@@ -49,7 +50,7 @@ def set_link_settings(link: str, **values: str) -> None:
 
 
 def is_in_kernel() -> bool:
-    return _settings().is_dir()
+    return is_dir(_settings())
 
 
 def why_disabled() -> str:

@@ -7,6 +7,7 @@ import os
 from pathlib import Path
 
 from knarr.kits.system.paths import read_small
+from knarr.kits.system.presence import exists
 from knarr.network.linux.links import run
 
 log = logging.getLogger("knarr.network")
@@ -42,7 +43,7 @@ def configure() -> None:
 def set_sysctl(name: str, value: str) -> None:
     """Write a sysctl if it differs. Raises OSError."""
     path = sysctl_path(name)
-    if name in (BRIDGE_FILTER, IPV6_BRIDGE_FILTER) and not path.exists():
+    if name in (BRIDGE_FILTER, IPV6_BRIDGE_FILTER) and not exists(path):
         load_module("br_netfilter")
     if read_small(path).decode().strip() != value:
         path.write_text(value)

@@ -7,6 +7,7 @@ as a router. The table exists with or without policies, and IPv4 packets never e
 
 from __future__ import annotations
 
+from knarr.kits.system.presence import exists
 from knarr.network.elements import Elements
 from knarr.network.family import IPV6
 from knarr.network.linux import kernel
@@ -44,6 +45,6 @@ class LinkLocalTable(FamilyTable):
 
     def configure(self) -> None:
         """Load the table if it is missing or out of date, unless the kernel has no IPv6. Raises NftError, OSError."""
-        if kernel.sysctl_path("net.ipv6").exists():
+        if exists(kernel.sysctl_path("net.ipv6")):
             self.apply(Elements())
             kernel.set_sysctl(kernel.IPV6_BRIDGE_FILTER, "1")  # Otherwise packets between pods would skip the table.

@@ -13,6 +13,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.kits.api_level import KUBERNETES
 from knarr.kits.package_files import package_file
 from knarr.kits.system.paths import short_id, write_atomic
+from knarr.kits.system.presence import exists
 from knarr.testing.envtest import apiserver, etcd
 
 _HEAD: Final = b"#!/bin/sh\n# Written by `knarr envtest`.\n"
@@ -41,7 +42,7 @@ def write(directory: Path) -> Path:
         "kubectl": _exec_line("knarr.cli"),
     }
     directory.mkdir(parents=True, exist_ok=True)
-    for path in (directory / name for name in scripts if (directory / name).exists()):
+    for path in (directory / name for name in scripts if exists(directory / name)):
         with path.open("rb") as file:
             if not _HEAD.startswith(file.read(len(_HEAD))):
                 raise Refusal(f"{path} is another program", "name an empty directory")

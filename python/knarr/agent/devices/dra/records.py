@@ -9,6 +9,7 @@ from dataclasses import asdict
 from pathlib import Path
 
 from knarr.kits.system.paths import make_directory, sync_directory, write_atomic
+from knarr.kits.system.presence import glob
 
 from .claims import AllocatedDevice, Claim, PreparedDevice
 
@@ -32,7 +33,7 @@ def remove(directory: Path, uid: str) -> None:
 
 def read_all(directory: Path) -> list[Claim]:
     claims = []
-    for path in sorted(directory.glob("*.json")):
+    for path in sorted(glob(directory, "*.json")):
         try:
             claims.append(_decode(path.read_bytes()))
         except (OSError, ValueError, LookupError, TypeError, AttributeError) as error:

@@ -16,6 +16,7 @@ from typing import Any
 
 from knarr.kits.patience import patient_timeout
 from knarr.kits.system.paths import write_atomic
+from knarr.kits.system.presence import exists, glob
 from knarr.kits.text.quantity import quantity
 from knarr.network import cni_files
 
@@ -58,7 +59,7 @@ class Plugins:
     async def remove(self, sandbox_id: str, namespace: str) -> None:
         """Disconnect a sandbox, if it was connected. namespace: "" if it has ended. Raises RuntimeCallError."""
         path = self.results_dir / f"{sandbox_id}.json"
-        if not path.exists():
+        if not exists(path):
             return
         # If a power cut emptied the record, the sandbox id is enough: the reboot has already cleared the host ports.
         record = read_state(path) or {"network": self._read_network_config(), "ports": [], "arguments": ""}
@@ -72,7 +73,7 @@ class Plugins:
 
     def connected(self) -> set[str]:
         """The ids of the sandboxes that were added and not yet removed."""
-        return {path.stem for path in self.results_dir.glob("*.json")}
+        return {path.stem for path in glob(self.results_dir, "*.json")}
 
     def _read_network_config(self) -> Any:
         found = cni_files.list_files(self.conf_dir) or [self.conf_dir / cni_files.TEARDOWN_FILE]

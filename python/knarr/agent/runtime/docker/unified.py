@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
+from knarr.kits.system.presence import exists
+
 from .. import RuntimeCallError
 
 
@@ -17,7 +19,7 @@ def apply_unified(container_id: str, pid: int, settings: Mapping[str, str], root
         try:
             (group / name).write_text(value)
         except OSError as error:
-            if group.exists():
+            if exists(group):
                 raise RuntimeCallError(f"cannot set {name} in {group}: {error.strerror}") from None
 
 

@@ -22,6 +22,7 @@ from pathlib import Path
 
 from knarr.conventions.csi_names import digest
 from knarr.kits.system.paths import write_atomic
+from knarr.kits.system.presence import glob, is_dir
 
 from ...host import mounts
 
@@ -86,7 +87,7 @@ def write(pods_dir: Path, record: Record) -> None:
 
 def read_all(pods_dir: Path) -> list[Record]:
     found = []
-    for path in pods_dir.glob(f"*/{VOLUMES}/*/{FILE}"):
+    for path in glob(pods_dir, f"*/{VOLUMES}/*/{FILE}"):
         try:
             fields = json.loads(path.read_bytes())
             found.append(
@@ -112,7 +113,7 @@ def remove(pods_dir: Path, record: Record) -> None:
 
 def exists(path: Path) -> bool:
     """Check a path without touching its file system, whose server may be gone."""
-    return path.parent.is_dir() and path.name in os.listdir(path.parent)
+    return is_dir(path.parent) and path.name in os.listdir(path.parent)
 
 
 def remove_mount_point(path: Path) -> None:
@@ -132,8 +133,8 @@ def unmount_all(root: Path) -> None:
     """Unmount staged volumes and published block devices, after the drivers have exited. Raises OSError."""
     top = root / PLUGIN
     mounts.unmount_below(top)
-    for place in (top / "volumeDevices" / "publish").glob("*/*"):
-        if not place.is_dir():
+    for place in glob(top / "volumeDevices" / "publish", "*/*"):
+        if not is_dir(place):
             place.unlink()
     for directory in (*(Path(each) for each, _, _ in os.walk(top, topdown=False)), top.parent):
         with suppress(OSError):

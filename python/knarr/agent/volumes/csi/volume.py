@@ -15,6 +15,7 @@ from typing import Any
 from knarr.client import ApiError, NotFound
 from knarr.client.resources import CSI_DRIVERS, SECRETS
 from knarr.conventions.csi_names import digest
+from knarr.kits.system.presence import exists
 
 from ...host import mounts
 from ...pods.observed import timestamp
@@ -77,7 +78,7 @@ class CsiVolume(Volume):
             return
         if self._applies_fs_group():
             apply_fs_group_once(self.path, self._context, is_shared=self._in_use)
-        self.managed = not self.read_only and self.path.exists() and mounts.has_selinux_labels(self.path)
+        self.managed = not self.read_only and exists(self.path) and mounts.has_selinux_labels(self.path)
         self._prepared = True
 
     def renew_at(self) -> float:

@@ -6,6 +6,7 @@ import sys
 from dataclasses import replace
 from typing import Final
 
+from knarr.kits.system.presence import exists
 from knarr.kubectl import kuberc
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Line
@@ -19,7 +20,7 @@ _RECOMMENDED: Final = kuberc.Preferences(
 
 def _view(session: Session, line: Line) -> None:
     file, preferences = kuberc.open_for_editing(line.flags.kuberc)
-    if file.exists():
+    if exists(file):
         document = preferences.document()
         lists = {name: document[name] or [] for name in ("defaults", "aliases")}
         return format_printer(session, line.flags.output, sort=False)(document | lists)

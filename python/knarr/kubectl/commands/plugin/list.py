@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from knarr.kits.system.presence import glob, is_file
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
@@ -14,7 +15,7 @@ from knarr.kubectl.session import Session
 
 def _list(session: Session, line: Line) -> None:
     directories = dict.fromkeys(filter(None, os.get_exec_path()))
-    files = [file for directory in directories for file in sorted(Path(directory).glob(f"{PREFIX}*")) if file.is_file()]
+    files = [file for directory in directories for file in sorted(glob(Path(directory), f"{PREFIX}*")) if is_file(file)]
     if not files:
         raise CommandError("unable to find any kubectl plugins in your PATH")
     session.say("The following compatible plugins are available:\n")
