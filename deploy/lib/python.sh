@@ -50,6 +50,7 @@ add_python_package() (
 # download_python DIRECTORY. An unsupported Python is still good enough to install uv.
 download_python() (
     trap 'rm -rf "$1/.uv"' EXIT
+    trap 'exit 130' INT TERM HUP
     [ "$(package_manager)" != apt-get ] || python3 -c 'import ensurepip' 2>/dev/null || add_packages python3 python3-venv
     python3 -m venv "$1/.uv" && "$1/.uv/bin/pip" install --disable-pip-version-check -q --only-binary :all: "$UV_REQUIREMENT" &&
         "$1/.uv/bin/uv" python install --no-config --no-bin --install-dir "$1" "$PYTHON_VERSION"
