@@ -4,7 +4,8 @@
 //! 2026-11-23T20:24:18.042Z INFO knarr.core.raft leader elected member=1 leader=2 node=b term=3
 //! ```
 //!
-//! Writing a line takes no lock, so it is safe on any thread and after a fork.
+//! Writing a line waits for no lock, so it is safe on any thread and after a fork. The one exception is the first
+//! symbol outside ASCII, for which a pattern is compiled.
 
 use std::fmt::Debug;
 use std::os::fd::RawFd;
@@ -144,8 +145,7 @@ fn escape_unprintable(text: &str) -> String {
         match c {
             ' '..='~' => out.push(c),
             '\n' | '\r' | '\t' => out.extend(c.escape_default()),
-            // Keep printable characters. The leading space makes Rust escape the same categories as Python.
-            _ if format!(" {c}").escape_debug().count() == 2 => out.push(c),
+            _ if knarr_value::is_printable(c) => out.push(c),
             ..='\u{ff}' => out += &format!("\\x{:02x}", u32::from(c)),
             '\u{100}'..='\u{ffff}' => out += &format!("\\u{:04x}", u32::from(c)),
             _ => out += &format!("\\U{:08x}", u32::from(c)),

@@ -50,8 +50,8 @@ impl fmt::Display for Error {
 
 impl std::error::Error for Error {}
 
-/// Go's strconv.IsPrint: letters, marks, numbers, punctuation, symbols and the ASCII space.
-fn is_printable(c: char) -> bool {
+/// Go's strconv.IsPrint and Python's str.isprintable: letters, marks, numbers, punctuation, symbols and the ASCII space.
+pub fn is_printable(c: char) -> bool {
     static OTHERS: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"[\pM\pP\pS]").expect("the pattern is valid"));
     matches!(c, ' '..='~') || c.is_alphanumeric() || OTHERS.is_match(c.encode_utf8(&mut [0; 4]))
 }

@@ -25,7 +25,7 @@ pub mod types;
 mod value;
 pub mod yaml;
 
-pub use error::{Error, quote};
+pub use error::{Error, is_printable, quote};
 pub use json::Document;
 pub use map::Map;
 pub use pattern::Pattern;
