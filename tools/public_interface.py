@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import dis
+import enum
 import importlib
 import importlib.util
 import inspect
@@ -183,6 +184,8 @@ def _call(path: str, function: Any) -> Iterator[str]:
 def _arguments(function: Any) -> list[str]:
     """`a` is required, `a=` optional; `*`, `*args` and `**kwargs` are as in Python."""
     arguments: list[str] = []
+    if isinstance(function, enum.EnumType):  # `inspect` shows only one of the ways to call it.
+        function = enum.EnumType.__call__.__get__(function)
     for parameter in inspect.signature(function).parameters.values():
         if parameter.kind is parameter.VAR_POSITIONAL:
             arguments.append("*args")

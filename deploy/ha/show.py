@@ -165,7 +165,7 @@ def on_host(action: str, data_dir: Path) -> None:
             while (now := time.monotonic()) - begun < WRITING_SECONDS:
                 try:
                     client.patch("configmap/hello", {"metadata": {"annotations": {"written": str(now)}}})
-                except (ApiError, OSError):
+                except ApiError, OSError:
                     continue
                 times.append(time.monotonic())
             pauses = [after - before for before, after in itertools.pairwise(times)]

@@ -3,10 +3,10 @@
 # usage: sh tests/programs/release.sh NUMBER      docs/reference/compatibility.md lists the releases
 set -eu
 cd "$(dirname "$0")/../.."
-. deploy/lib.sh
+. tests/support/lib.sh
 
 [ $# = 1 ] || fail "name one release" "usage: sh tests/programs/release.sh NUMBER"
-commit=$(tr -d '`' <docs/reference/compatibility.md | awk -v name="$1" '/^\| [0-9]/ && ($2 == name "" || $4 == name "") { print $4 }')
+commit=$(release_commit "$1")
 [ -n "$commit" ] || fail "there is no release $1" "docs/reference/compatibility.md lists them"
 release=$PWD/.cache/releases/$commit
 if [ ! -e "$release/.venv/built" ]; then

@@ -10,6 +10,11 @@ unset SUDO_USER
 # need_root WHAT
 need_root() { [ "$(id -u)" = 0 ] || fail "$1 needs root" "run it as root"; }
 
+# release_commit NUMBER: prints nothing if there is no such release
+release_commit() {
+    tr -d '`' <docs/reference/compatibility.md | awk -v name="$1" '/^\| [0-9]/ && ($2 == name "" || $4 == name "") { print $4 }'
+}
+
 program_path() { sh tests/programs/get.sh "$1"; }
 get_programs() { for program in "$@"; do program_path "$program" >/dev/null; done; }
 

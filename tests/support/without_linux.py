@@ -55,6 +55,7 @@ def hide_linux() -> None:
             value = vars(module).pop(attribute)
             if attribute == "TCP_KEEPIDLE":
                 vars(module)["TCP_KEEPALIVE"] = value
+    os.process_cpu_count = os.cpu_count  # as wherever sched_getaffinity is missing
     access = os.access
     os.access = lambda path, *others, **options: not _matches(PATHS, path) and access(path, *others, **options)
     resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))

@@ -16,6 +16,7 @@ from tools.site_hooks import redirects
 
 ROOT = Path(__file__).parents[2]
 DOCUMENTS = sorted(path.relative_to(ROOT).as_posix() for path in [*ROOT.glob("*.md"), *(ROOT / "docs").rglob("*.md")])
+PYTHON_BLOCK = re.compile(r"^```python\n.*?^```", re.MULTILINE | re.DOTALL)  # `class A[T](B)` is no link
 LINK = re.compile(r"\[[^\]]*\]\(([^)\s]+)\)")
 # a path in backticks that starts at the root of the repository
 TREE_PATH = re.compile(r"`((?:bench|deploy|docs|proto|python|rust|tests|tools)/[\w./-]*[\w/])`")
@@ -38,7 +39,7 @@ def anchors(text: str) -> set[str]:
 @pytest.mark.parametrize("document", DOCUMENTS)
 def test_links_lead_somewhere(document: str) -> None:
     here = ROOT / document
-    for target in LINK.findall(here.read_text()):
+    for target in LINK.findall(PYTHON_BLOCK.sub("", here.read_text())):
         if re.match(r"[a-z]+:", target):
             continue
         path, _, anchor = target.partition("#")

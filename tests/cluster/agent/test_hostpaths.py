@@ -26,6 +26,7 @@ plugins = data / "plugins"
 plugins.mkdir(parents=True)
 for name in CNI_PLUGINS:
     (plugins / name).touch()
+import glob  # pathlib imports it on first use, and Python may be installed in /opt.
 tops = [Path(top) for top in ("/etc", "/opt", "/run", "/var/lib", "/var/log")]
 for top in tops:
     mounts.mount("tmpfs", str(top), "tmpfs")

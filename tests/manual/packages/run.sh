@@ -8,7 +8,7 @@
 # DIST=DIR: the packages (dist). SUITES: Debian's (bookworm trixie).
 set -eu
 cd "$(dirname "$0")/../../.."
-. deploy/lib.sh
+. tests/support/lib.sh
 . tests/manual/packages/python.sh
 
 for stage in "$@"; do
@@ -60,7 +60,7 @@ stage_pythons() {
 # old_packages DIRECTORY: the scripts of 0.5, and what they make of a stand-in for its wheel
 old_packages() {
     mkdir "$1"
-    git archive e65d8f4e deploy LICENSE | tar -x -C "$1" || fail "this clone lacks the release 0.5" "run: git fetch --unshallow"
+    git archive "$(release_commit 0.5)" deploy LICENSE | tar -x -C "$1" || fail "this clone lacks the release 0.5" "run: git fetch --unshallow"
     python tests/manual/packages/stand_in.py "$1"
     python "$1/deploy/packaging/deb.py" "$1"/knarr-*.whl "$1"
 }

@@ -53,7 +53,7 @@ class Writers:
                     connection.request("POST", CONFIG_MAPS, body, {"Content-Type": "application/json"})
                     response = connection.getresponse()
                     content = response.read()
-                except (OSError, http.client.HTTPException):
+                except OSError, http.client.HTTPException:
                     connection.close()  # the next request connects again
                     continue
                 if response.status == 201:
