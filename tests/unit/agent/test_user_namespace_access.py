@@ -102,5 +102,5 @@ def test_a_path_that_cannot_be_opened_is_explained(host, fault, message):
 def test_the_ids_of_other_user_namespaces_count_as_taken(monkeypatch):
     maps = {"self": "0 5000 10\n", "1": "0 5000 10\n", "2": "0 0 4294967295\n", "3": "0 100 5\n7 200 1\n"}
     monkeypatch.setattr(id_ranges, "read_or_empty", lambda path: maps[Path(path).parent.name])
-    monkeypatch.setattr(id_ranges, "Path", lambda _: SimpleNamespace(glob=lambda _: map(Path, "123")))
+    monkeypatch.setattr(id_ranges, "glob", lambda *_: map(Path, "123"))
     assert list(id_ranges._mapped_ids()) == [range(100, 105), range(200, 201)]

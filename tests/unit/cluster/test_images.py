@@ -117,7 +117,14 @@ def test_the_builder_keeps_its_last_builds_and_what_is_the_users(tmp_path, monke
     assert len(json.loads(config.paths.built_images.read_text())) == 3
 
 
-async def test_a_load_outlasts_a_master_that_is_slow_to_connect(monkeypatch):
+@pytest.fixture
+def master(tmp_path):
+    config = Config(str(tmp_path), "n1", "127.0.0.1")
+    config.paths.admin_kubeconfig.touch()
+    return config
+
+
+async def test_a_load_outlasts_a_master_that_is_slow_to_connect(master, monkeypatch):
     loaded = {"items": [node(names=(WEB.name, WEB.reference))]}
     client = AsyncMock()
     client.__aenter__.return_value = client
@@ -126,12 +133,12 @@ async def test_a_load_outlasts_a_master_that_is_slow_to_connect(monkeypatch):
     monkeypatch.setattr(images, "HttpClient", lambda _: client)
     monkeypatch.setattr(images, "load_kubeconfig", Mock())
     printed = []
-    await images.distribute(Mock(), [WEB], printed.append)
+    await images.distribute(master, [WEB], printed.append)
     assert printed == ["r.io/web:1 is on all nodes"]
 
 
-async def test_a_master_that_does_not_respond_has_not_refused(monkeypatch):
+async def test_a_master_that_does_not_respond_has_not_refused(master, monkeypatch):
     monkeypatch.setattr(images, "load_kubeconfig", lambda _: Connection(("http://127.0.0.1:1",)))
     with pytest.raises(Refusal, match="the cluster does not respond: no connection"):
-        async with images.admin_client(Mock()):
+        async with images.admin_client(master):
             raise ConnectionFailed("no connection")

@@ -348,7 +348,7 @@ async def test_docker_is_waited_for_and_gets_the_sandbox_image_once(engine, fail
 
 def test_only_the_docker_containers_of_a_deleted_node_are_removed(engine, monkeypatch):
     for exists in (False, True):
-        monkeypatch.setattr(docker, "Path", lambda _, exists=exists: SimpleNamespace(is_socket=lambda: exists))
+        monkeypatch.setattr(docker, "is_socket", lambda _, exists=exists: exists)
         docker.remove_orphaned_containers("node1")
     listed, removed = engine.calls
     assert listed[2]["filters"]["label"][1].endswith("=node1") and removed[:2] == ("DELETE", "/containers/c1")
