@@ -10,7 +10,7 @@ cd "$(dirname "$0")/../../.."
 
 case ${1:-} in -h | --help) show_help tests/manual/clients/run.sh ;; esac
 [ "$(id -u)" = 0 ] || fail "containers need root" "sudo sh tests/manual.sh clients"
-command -v mvn >/dev/null || fail "fabric8 needs Java and Maven" "apt-get install default-jdk-headless maven"
+command -v mvn >/dev/null || fail "fabric8 needs Java 25 and Maven 3.10" "put java and mvn in PATH"
 build_packages
 node_packages
 build
