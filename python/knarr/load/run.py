@@ -203,10 +203,11 @@ class _Run:
             except ApiError as error:
                 raise Refusal(f"cannot create the run's Lease: {error.message}", _ADMINISTRATOR_HINT) from None
             renewals = asyncio.create_task(run_lease.keep_renewing(self._client, self._id))
+            failure = None
             try:
                 failure = await self._measure(show)
             finally:
-                await self._remove()
+                await self._remove(failure)
                 renewals.cancel()
         if self._is_interrupted:
             raise Refusal("interrupted", "all objects of this run are removed")
@@ -242,10 +243,15 @@ class _Run:
             show(judge(self._result(stopped) | figures, steps.gaps, has_timed_out))
         return failure
 
-    async def _remove(self) -> None:
+    async def _remove(self, failure: BaseException | None) -> None:
+        """failure: the error that has ended the run. An error of the removal would hide it."""
         removal = Removal(self._client, self._id, self._say, lambda: self._steps.observer.pods.there)
         try:
             await removal.remove_all(self._nodes, may_have_nodes=self._nodes is not None)
+        except Refusal:
+            if failure is not None:
+                self._say(f"the run has failed: {str(failure) or repr(failure)}")
+            raise
         finally:
             self._steps.observer.close()
             if self._nodes is not None:

@@ -18,6 +18,8 @@ from knarr.client.kubeconfig import connect
 from knarr.cluster.refusal import Refusal
 from knarr.load import remove
 from knarr.load.nodes import Addresses
+from knarr.load.run import run as run_scenario
+from knarr.load.scenario import load_scenario
 from knarr.load.survey import Survey
 
 from tests.support.polling import eventually
@@ -161,3 +163,19 @@ def test_hollow_addresses_avoid_those_of_the_cluster(used: list[str], free: str)
     survey.add_addresses("240.0.0.0/4")
     with pytest.raises(Refusal, match="has addresses in every block"):
         survey.free_block()
+
+
+async def test_a_failed_removal_does_not_hide_why_the_run_failed(cluster, tmp_path, monkeypatch):
+    remove_all = remove.Removal.remove_all
+
+    async def remove_and_fail(*arguments, **options):
+        await remove_all(*arguments, **options)
+        raise Refusal("could not be removed", "try later")
+
+    monkeypatch.setattr(remove.Removal, "remove_all", remove_and_fail)
+    script = tmp_path / "failing.py"
+    script.write_text("nodes = 0\nasync def steps(load):\n    raise OSError('the server is gone')\n")
+    scenario, said = load_scenario(str(script), {}), []
+    with pytest.raises(Refusal, match="could not be removed"):
+        await run_scenario(scenario, connect(cluster.kubeconfig), said.append, print, beside_workloads=True)
+    assert f"the run has failed: {script}, line 3: OSError: the server is gone" in said
