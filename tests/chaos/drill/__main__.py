@@ -154,7 +154,7 @@ def main() -> int:
         only = only or [FAULTS[arguments.fault].accident]
     options = Options(folder, knarr, arguments.runtime, arguments.steps, only)
     subprocess.run(
-        ["cc", "-std=gnu23", "-shared", "-fPIC", "-O2", "-o", options.clock, HERE / "clock.c", "-ldl"], check=True
+        ["cc", "-std=gnu2x", "-shared", "-fPIC", "-O2", "-o", options.clock, HERE / "clock.c", "-ldl"], check=True
     )
     if options.runtime == "cri":
         subprocess.run([sys.executable, ROOT / "deploy/images/build.py", options.images], check=True)

@@ -79,7 +79,7 @@ def build_archive(path: Path, configs: Mapping[str, Object], shell: Path | None 
     program = path.with_suffix("")
     # The linker warns that a static program resolves only by files and DNS.
     subprocess.run(
-        ["cc", "-std=gnu23", "-static", "-s", "-pthread", "-o", program, HERE / "app.c"],
+        ["cc", "-std=gnu2x", "-static", "-s", "-pthread", "-o", program, HERE / "app.c"],
         check=True,
         capture_output=True,
     )

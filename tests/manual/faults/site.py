@@ -167,7 +167,7 @@ class Site:
         """Builds the library that shifts the clock of a host's processes."""
         check(
             "cc",
-            "-std=gnu23",
+            "-std=gnu2x",
             "-shared",
             "-fPIC",
             "-o",
