@@ -244,7 +244,7 @@ class _Run:
         return failure
 
     async def _remove(self, failure: BaseException | None) -> None:
-        """failure: the error that has ended the run. An error of the removal would hide it."""
+        """Remove the run's objects. If that fails, first print `failure`, the error that ended the run."""
         removal = Removal(self._client, self._id, self._say, lambda: self._steps.observer.pods.there)
         try:
             await removal.remove_all(self._nodes, may_have_nodes=self._nodes is not None)

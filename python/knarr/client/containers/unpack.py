@@ -1,6 +1,6 @@
 """Unpacks an archive that a container made, and therefore trusts nothing in it.
 
-tarfile's extraction filters allow writing through a symbolic link that stays inside the destination. This does not.
+It is stricter than tarfile's extraction filters, which follow symbolic links within the destination.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Tells which files exist, and raises OSError if it cannot tell.
 
-`Path.exists`, `Path.glob` and their relatives take every error for a missing file. After a failed disk, a stale mount
-or a lack of descriptors, their caller would create a new key or an empty store, or delete what seems unused.
+`Path.exists`, `Path.glob` and their relatives take every error for a missing file. On a failing disk or a stale mount,
+or without free descriptors, their caller could create a new key or an empty store, or delete what seems unused.
 Where an error should mean "no", use `os.path`.
 """
 
