@@ -16,7 +16,7 @@ use crate::config::Login;
 use crate::{Config, Error};
 
 fn crypto_provider() -> Arc<CryptoProvider> {
-    let mut provider = knarr_tls::ring_provider();
+    let mut provider = knarr_tls::crypto_provider();
     // Prefer this suite, like Go: a handshake computes many hashes, and CPUs accelerate SHA-256 but not SHA-384.
     provider.cipher_suites.sort_by_key(|suite| suite.suite() != CipherSuite::TLS13_AES_128_GCM_SHA256);
     Arc::new(provider)

@@ -57,7 +57,7 @@ impl Connector {
 
     fn read_files(files: &TlsFiles) -> Result<TlsConnector, ConnectError> {
         let verifier = ServerVerifier::with_roots(read_certificates(&files.ca)?).map_err(file_error(&files.ca))?;
-        let builder = ClientConfig::builder_with_provider(Arc::new(knarr_tls::ring_provider()))
+        let builder = ClientConfig::builder_with_provider(Arc::new(knarr_tls::crypto_provider()))
             .with_safe_default_protocol_versions()
             .expect("ring supports the default versions")
             .dangerous()

@@ -268,6 +268,16 @@ async fn documents_and_cold_routes_stand_beside_objects() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_key_exchange_is_post_quantum_and_takes_one_round_trip() {
+    let world = world();
+    let stream = world.admin().tls(b"h2").await;
+    let (_, session) = stream.get_ref();
+    let group = session.negotiated_key_exchange_group().map(|group| group.name());
+    assert_eq!(group, Some(rustls::NamedGroup::X25519MLKEM768));
+    assert_eq!(session.handshake_kind(), Some(rustls::HandshakeKind::Full));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_certificate_is_exchanged_while_serving() {
     let world = world();
     let admin = world.admin();

@@ -3,11 +3,11 @@
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
 
+use aws_lc_rs::digest;
 use bytes::Bytes;
 use hashbrown::HashMap;
 use knarr_base::Instant;
 use parking_lot::Mutex;
-use ring::digest;
 
 use crate::author::{AUTHORS, Author, stable_hash};
 

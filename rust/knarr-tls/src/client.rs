@@ -3,18 +3,18 @@
 use std::sync::Arc;
 
 use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{CryptoProvider, WebPkiSupportedAlgorithms, ring};
+use rustls::crypto::WebPkiSupportedAlgorithms;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, InconsistentKeys, RootCertStore, SignatureScheme};
 
-use crate::{check_dates_and_purpose, handshake, is_issued_by, nist_p521, parse, parse_if_ca, parse_if_version_1};
+use crate::{check_dates_and_purpose, handshake, is_issued_by, parse, parse_if_ca, parse_if_version_1};
 
 /// Pairs a certificate chain of any X.509 version with its key. Errors: either is malformed, or they do not match.
 pub fn certified_key(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Result<CertifiedKey, Error> {
-    let key = ring::sign::any_supported_type(&key).or_else(|error| nist_p521::parse_private_key(&key).ok_or(error))?;
+    let key = crate::crypto_provider().key_provider.load_private_key(key)?;
     let leaf = chain.first().ok_or(Error::NoCertificatesPresented)?;
     let certified = parse(leaf)?.public_key().raw.to_vec();
     if key.public_key().is_some_and(|public| public[..] != certified[..]) {
@@ -38,9 +38,8 @@ impl ClientVerifier {
     pub fn new(authorities: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
         authorities.iter().try_for_each(|authority| roots.add(authority.clone()))?;
-        let algorithms = *nist_p521::ALGORITHMS;
-        let provider =
-            Arc::new(CryptoProvider { signature_verification_algorithms: algorithms, ..crate::ring_provider() });
+        let provider = Arc::new(crate::crypto_provider());
+        let algorithms = provider.signature_verification_algorithms;
         let standard = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider).build();
         Ok(Self { standard: standard.map_err(|error| Error::General(error.to_string()))?, authorities, algorithms })
     }

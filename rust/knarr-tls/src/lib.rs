@@ -2,14 +2,12 @@
 //!
 //! rustls follows the rules of the public web. Kubernetes' programs use Go's library, which also accepts a self-signed
 //! certificate that is its own CA, a peer's certificate that is marked as a CA, and client certificates of X.509
-//! version 1. OpenSSL creates all three by default. This crate adds them and the curve P-521, and leaves the rest to
-//! rustls.
+//! version 1. OpenSSL creates all three by default. This crate adds them, and leaves the rest to rustls.
 //!
 //! Knows: certificates and keys. Does not know: connections, users. Start reading at [`ServerVerifier`].
 
 mod client;
 mod handshake;
-mod nist_p521;
 mod server;
 
 pub use client::{ClientVerifier, certified_key};
@@ -24,9 +22,11 @@ use x509_parser::extensions::ExtendedKeyUsage;
 use x509_parser::x509::X509Version;
 
 /// The cryptography of all the core's TLS connections.
-#[expect(deprecated, reason = "ring has no post-quantum key exchange, but the core uses it for everything else")]
-pub fn ring_provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
+///
+/// It comes from AWS-LC, which has the post-quantum key exchange X25519MLKEM768. With a peer that lacks it, a rustls
+/// server chooses P-384. rustls' other provider, ring, has only that choice, and takes milliseconds for it.
+pub fn crypto_provider() -> CryptoProvider {
+    rustls::crypto::aws_lc_rs::default_provider()
 }
 
 fn parse(der: &[u8]) -> Result<X509Certificate<'_>, Error> {

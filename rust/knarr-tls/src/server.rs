@@ -10,7 +10,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::{DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use crate::{check_dates_and_purpose, handshake, is_issued_by, nist_p521, parse, parse_if_ca};
+use crate::{check_dates_and_purpose, handshake, is_issued_by, parse, parse_if_ca};
 
 /// Decides which servers a client trusts. A server always has to prove that it owns its certificate's key.
 #[derive(Debug)]
@@ -60,7 +60,7 @@ impl ServerVerifier {
     }
 
     fn new(roots: Option<RootCertStore>, trusted: Vec<CertificateDer<'static>>) -> Self {
-        Self { roots, trusted, file: None, algorithms: *nist_p521::ALGORITHMS }
+        Self { roots, trusted, file: None, algorithms: crate::crypto_provider().signature_verification_algorithms }
     }
 }
 

@@ -6,12 +6,12 @@
 
 use std::sync::Arc;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use knarr_base::User;
 use knarr_value::Value;
 use knarr_value::time::Timestamp;
-use ring::digest::{SHA256, digest};
 
 use super::token::Objects;
 

@@ -10,6 +10,11 @@ use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use aws_lc_rs::digest::{SHA256, digest};
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::{
+    ECDSA_P256_SHA256_FIXED, ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair, UnparsedPublicKey,
+};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use foldhash::fast::RandomState;
@@ -17,11 +22,6 @@ use hashbrown::HashMap;
 use knarr_base::User;
 use knarr_value::Value;
 use parking_lot::RwLock;
-use ring::digest::{SHA256, digest};
-use ring::rand::SystemRandom;
-use ring::signature::{
-    ECDSA_P256_SHA256_FIXED, ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair, UnparsedPublicKey,
-};
 use rustls_pki_types::pem::PemObject;
 use serde_json::Value as Json;
 
@@ -54,7 +54,6 @@ fn key_id(point: &[u8]) -> String {
 /// The private key that signs tokens.
 pub struct Signer {
     pair: EcdsaKeyPair,
-    random: SystemRandom,
     kid: String,
 }
 
@@ -63,11 +62,10 @@ impl Signer {
     pub fn from_pem(pem: &[u8]) -> Result<Self, KeyError> {
         let wrong = |why: &dyn fmt::Display| KeyError(format!("token signing key: {why}"));
         let key = rustls_pki_types::PrivatePkcs8KeyDer::from_pem_slice(pem).map_err(|error| wrong(&error))?;
-        let random = SystemRandom::new();
-        let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, key.secret_pkcs8_der(), &random)
+        let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, key.secret_pkcs8_der())
             .map_err(|error| wrong(&error))?;
         let kid = key_id(pair.public_key().as_ref());
-        Ok(Self { pair, random, kid })
+        Ok(Self { pair, kid })
     }
 
     /// The public point, uncompressed, 65 bytes.
@@ -81,8 +79,10 @@ impl Signer {
         let mut token = BASE64.encode(header);
         token.push('.');
         BASE64.encode_string(claims, &mut token);
-        let signature =
-            self.pair.sign(&self.random, token.as_bytes()).map_err(|error| KeyError(format!("signing: {error}")))?;
+        let signature = self
+            .pair
+            .sign(&SystemRandom::new(), token.as_bytes())
+            .map_err(|error| KeyError(format!("signing: {error}")))?;
         token.push('.');
         BASE64.encode_string(signature.as_ref(), &mut token);
         Ok(token)

@@ -40,7 +40,7 @@ pub fn parse_subject(leaf: &[u8]) -> Option<Subject> {
         return None;
     }
     let groups = subject.iter_organization().filter_map(|group| group.as_str().ok()).map(str::to_owned).collect();
-    let fingerprint = ring::digest::digest(&ring::digest::SHA256, leaf);
+    let fingerprint = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, leaf);
     let hex: String = fingerprint.as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
     let mut extra = vec![("authentication.kubernetes.io/credential-id".to_owned(), vec![format!("X509SHA256={hex}")])];
     let host = host_and_join_time(&certificate, &name);

@@ -1,7 +1,7 @@
 //! TLS: the server's certificate and the CAs of its clients, both replaceable while it serves, and client connections
 //! to kubelets.
 //!
-//! The crypto provider (ring) is passed explicitly everywhere, because rustls panics if it has to choose between two
+//! The crypto provider is passed explicitly everywhere, because rustls panics if it has to choose between two
 //! providers in one process.
 
 use std::path::PathBuf;
@@ -26,7 +26,7 @@ use crate::authn::revocation::Issuer;
 pub struct TlsError(pub String);
 
 fn provider() -> Arc<CryptoProvider> {
-    Arc::new(knarr_tls::ring_provider())
+    Arc::new(knarr_tls::crypto_provider())
 }
 
 /// All certificates in a PEM text. Errors: there are none, or some are damaged.

@@ -79,7 +79,7 @@ pub fn accept_websocket(headers: &HeaderMap, subprotocol: &str) -> Result<Reply,
     let Some(key) = headers.get(SEC_WEBSOCKET_KEY) else {
         return Err(Box::new(text(400, "websocket: the header Sec-WebSocket-Key is missing")));
     };
-    let mut sha1 = ring::digest::Context::new(&ring::digest::SHA1_FOR_LEGACY_USE_ONLY);
+    let mut sha1 = aws_lc_rs::digest::Context::new(&aws_lc_rs::digest::SHA1_FOR_LEGACY_USE_ONLY);
     sha1.update(key.as_bytes());
     sha1.update(WEBSOCKET_GUID);
     let accept = STANDARD.encode(sha1.finish());

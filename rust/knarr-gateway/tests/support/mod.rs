@@ -245,7 +245,7 @@ fn client_tls(ca: &str, pair: Option<&Pair>) -> rustls::ClientConfig {
     use rustls_pki_types::pem::PemObject;
     let mut roots = rustls::RootCertStore::empty();
     roots.add(rustls_pki_types::CertificateDer::from_pem_slice(ca.as_bytes()).expect("PEM")).expect("a CA");
-    let builder = rustls::ClientConfig::builder_with_provider(Arc::new(knarr_tls::ring_provider()))
+    let builder = rustls::ClientConfig::builder_with_provider(Arc::new(knarr_tls::crypto_provider()))
         .with_safe_default_protocol_versions()
         .expect("versions")
         .with_root_certificates(roots);

@@ -79,7 +79,7 @@ impl TlsFiles {
     fn client_config(&self) -> Result<ClientConfig, TlsError> {
         let KeyMaterial { roots, chain, key } = self.load()?;
         let wrong = |error: rustls::Error| TlsError(error.to_string());
-        let provider = Arc::new(knarr_tls::ring_provider());
+        let provider = Arc::new(knarr_tls::crypto_provider());
         let config =
             ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions().map_err(wrong)?;
         config.with_root_certificates(roots).with_client_auth_cert(chain, key).map_err(wrong)
@@ -88,7 +88,7 @@ impl TlsFiles {
     fn server_config(&self) -> Result<ServerConfig, TlsError> {
         let KeyMaterial { roots, chain, key } = self.load()?;
         let wrong = |error: rustls::Error| TlsError(error.to_string());
-        let provider = Arc::new(knarr_tls::ring_provider());
+        let provider = Arc::new(knarr_tls::crypto_provider());
         let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider.clone())
             .build()
             .map_err(|error| TlsError(error.to_string()))?;

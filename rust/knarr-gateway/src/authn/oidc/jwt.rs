@@ -1,9 +1,9 @@
 //! Signed JSON Web Tokens and the keys that verify them. Source: RFC 7515, 7517, 7518 and 7519.
 
+use aws_lc_rs::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
 use knarr_value::{Value, json};
-use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
 
 /// Maximum length of a token. A token with hundreds of groups has about 20 kB.
 const TOKEN_BYTES_MAX: usize = 64 << 10;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use aws_lc_rs::digest::{SHA256, digest};
 use bytes::Bytes;
 use http::header::{ACCEPT, HOST, LOCATION, USER_AGENT};
 use http::{Request, Response, StatusCode};
@@ -12,7 +13,6 @@ use hyper::body::Incoming;
 use knarr_base::{Clock, WallTime};
 use knarr_metrics::{write_header, write_sample};
 use knarr_value::{Value, json};
-use ring::digest::{SHA256, digest};
 use rustls::ClientConfig;
 use tokio::runtime::Handle;
 use tokio::sync::{Notify, Semaphore, watch};

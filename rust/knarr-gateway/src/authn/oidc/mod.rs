@@ -15,10 +15,10 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use arc_swap::ArcSwap;
+use aws_lc_rs::digest::{SHA256, digest};
 use knarr_base::{Clock, User};
 use knarr_value::{Value, json};
 use parking_lot::RwLock;
-use ring::digest::{SHA256, digest};
 use tokio::runtime::Handle;
 
 use crate::conn::tls;
