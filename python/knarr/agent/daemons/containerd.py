@@ -32,6 +32,7 @@ from typing import TYPE_CHECKING
 from knarr.containerd import Client, Error
 from knarr.containerd.archive import host_architectures
 from knarr.kits.patience import patient_timeout
+from knarr.kits.system.memory import allowing_huge_pages
 from knarr.kits.system.paths import socket_dir, write_atomic
 from knarr.kits.system.presence import exists, is_dir
 from knarr.kits.system.process import Process, boot_id, find_by_arguments
@@ -268,7 +269,7 @@ class Containerd:
             folder.mkdir(parents=True, exist_ok=True)
         self.run_dir.mkdir(mode=0o700, parents=True, exist_ok=True)
         self.socket.unlink(missing_ok=True)
-        with open(self.dir / "containerd.log", "ab") as output:
+        with open(self.dir / "containerd.log", "ab") as output, allowing_huge_pages():
             child = subprocess.Popen(
                 [binary, "--config", str(self.config_file)],
                 stdin=subprocess.DEVNULL,

@@ -1,13 +1,16 @@
-"""Returns freed memory to the system."""
+"""Settings of the allocators that keep a process small."""
 
 from __future__ import annotations
 
 import ctypes
+from collections.abc import Iterator
+from contextlib import contextmanager
 
 from knarr import _core
 
 _LIBC = ctypes.CDLL(None)
 _M_ARENA_MAX = -8
+_PR_SET_THP_DISABLE = 41
 
 
 def release_memory() -> None:
@@ -22,3 +25,20 @@ def use_one_arena() -> None:
     another allocator."""
     if set_option := getattr(_LIBC, "mallopt", None):
         set_option(_M_ARENA_MAX, 1)
+
+
+@contextmanager
+def allowing_huge_pages() -> Iterator[None]:
+    """Let the programs that start in this block use transparent huge pages. Needs Linux.
+
+    The core's allocator disables them for the whole process, and all its descendants inherit that: prctl(2).
+    """
+    _set_huge_pages_disabled(False)
+    try:
+        yield
+    finally:
+        _set_huge_pages_disabled(True)
+
+
+def _set_huge_pages_disabled(is_disabled: bool) -> None:
+    _LIBC.prctl(_PR_SET_THP_DISABLE, *map(ctypes.c_ulong, (is_disabled, 0, 0, 0)))

@@ -30,13 +30,10 @@ def script(path: Path, text: str) -> Path:
     return path
 
 
-def test_a_container_s_root_is_open_whatever_mask_the_agent_has(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    """`knarr up --detach` sets the umask to 077. containerd creates each container's / with the mask that it
-    inherits."""
+def output_as_containerd(command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> str:
+    """Start a shell command in containerd's place, from an agent with the umask of `knarr up --detach`."""
     told = tmp_path / "told"
-    fake = script(tmp_path / "containerd", f"umask > {told}.new && mv {told}.new {told}; exec sleep 60")
+    fake = script(tmp_path / "containerd", f"{command} > {told}.new && mv {told}.new {told}; exec sleep 60")
     script(tmp_path / "runc", "")
     monkeypatch.setenv("PATH", f"{tmp_path}:{os.environ['PATH']}")
     config = AgentConfig(
@@ -53,7 +50,18 @@ def test_a_container_s_root_is_open_whatever_mask_the_agent_has(
         eventually(lambda: told.exists() and told.read_text())
     finally:
         os.kill(containerd._process.pid, signal.SIGKILL)
-    assert told.read_text().strip() == "0022"
+    return told.read_text().strip()
+
+
+def test_a_container_s_root_is_open_whatever_mask_the_agent_has(tmp_path, monkeypatch):
+    """containerd creates each container's / with the mask that it inherits."""
+    assert output_as_containerd("umask", tmp_path, monkeypatch) == "0022"
+
+
+@pytest.mark.skipif(not Path("/sys/kernel/mm/transparent_hugepage").exists(), reason="the kernel has no huge pages")
+def test_containers_may_use_huge_pages_although_the_agent_does_not(tmp_path, monkeypatch):
+    assert output_as_containerd("grep THP_enabled /proc/self/status", tmp_path, monkeypatch) == "THP_enabled:\t1"
+    assert "THP_enabled:\t0" in Path("/proc/self/status").read_text()
 
 
 def test_a_containerd_is_found_whose_starter_was_killed_before_it_noted_it(
