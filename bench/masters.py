@@ -17,6 +17,7 @@ from tests.support.http2 import Connection
 COMMAND = str(Path(sys.executable).with_name("knarr"))
 NET, PORT = "127.80.0", 7443
 WAIT_SECONDS_MAX = 60.0
+LOG_LINES = 30
 # A master's first backup is due 10 to 20 minutes after its start, so it would fall into a different phase of each run.
 NO_BACKUPS = ("--snapshot-schedule-cron", "none")
 
@@ -55,6 +56,12 @@ class Host:
         """Start the host with this command, and wait until its node is Ready. Returns the output."""
         where = ("--node-name", self.name, "--node-ip", self.address, "--port", str(self.port), "--runtime", "hollow")
         return self.knarr(*arguments, *where, "--config=/dev/null")
+
+    def print_logs(self) -> None:
+        """Print the end of each log, because a run's directories are deleted."""
+        for path in sorted((self.data_dir / "logs").glob("*.log")):
+            lines = path.read_text(errors="replace").splitlines()[-LOG_LINES:]
+            print(f"--- {self.name}: {path.name}", *lines, sep="\n", file=sys.stderr)
 
     def connect(self) -> Connection:
         return Connection(self.address, self.port, self.data_dir / "pki", timeout=5)
@@ -97,6 +104,10 @@ def three(folder: Path, flags: Sequence[str] = (), command: str = COMMAND, first
         node.begin(*common, told["node_token"])
         node.knarr("down")
         yield Group(hosts)
+    except Exception, SystemExit:
+        for host in hosts:
+            host.print_logs()
+        raise
     finally:
         for host in (node, *hosts):
             if host.data_dir.exists():
