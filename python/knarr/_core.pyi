@@ -806,6 +806,9 @@ class Forwarder:
     def request_probe(self) -> None:
         """Probe the chosen master now."""
 
+    def record_renewal(self, transport: Transport) -> None:
+        """Record that the node has just renewed its Lease with this transport. That may replace a probe."""
+
     def lease_interval(self) -> int | None:
         """The seconds between two renewals of a node's Lease, as the masters have last announced them."""
 

@@ -12,5 +12,8 @@ class Forwarder(Protocol):
     def request_probe(self) -> None:
         """Probe the chosen master now."""
 
+    def record_renewal(self, transport: Any) -> None:
+        """Record that the node has just renewed its Lease with this transport. That may replace a probe."""
+
     def lease_interval(self) -> int | None:
         """The seconds between two renewals of a node's Lease, if the masters announce them."""

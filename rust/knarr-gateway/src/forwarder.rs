@@ -21,6 +21,7 @@
 //!
 //! While the chosen master is ready, the probes use a connection of the agent ([`SharedProbe`]). Any other response on
 //! it, or an error, is checked on a connection of the forwarder's own, which is closed again afterwards.
+//! In a large cluster, a successful renewal of the node's Lease replaces a probe.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -37,6 +38,7 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, timeout};
 
+use crate::health::POLL_FACTOR_USUAL_MAX;
 use crate::readiness::{Group, Probe, Readiness};
 
 /// Maximum number of concurrent connections; a node's agent has some dozens.
@@ -48,6 +50,9 @@ const BUFFER_BYTES: usize = 8 << 10;
 
 /// The only master probes its own server this many times less often, because there is no other to switch to.
 const ONLY_MASTER_FACTOR: u32 = 10;
+
+/// Renewals replace at most this many probes in a row, because only a probe brings the master's announcements.
+pub const REPLACED_PROBES_MAX: u32 = 5;
 
 /// A node returns to its usual master at a random time in this range, so that a restarted master gets its nodes
 /// gradually, and only once they have resumed their watches at the others. The unit is the probe interval, which is one
@@ -96,6 +101,8 @@ struct ForwarderState {
     chosen: watch::Sender<Selection>,
     /// Triggers an immediate probe of the chosen master, after a connection has failed.
     probe_requested: Notify,
+    /// Notified when the node has renewed its Lease.
+    renewed: Notify,
     shared_probe: OnceLock<SharedProbe>,
     /// The latest response of each master.
     responses: parking_lot::Mutex<HashMap<SocketAddr, Readiness>>,
@@ -132,6 +139,7 @@ impl Forwarder {
             ranks: RandomState::new(),
             chosen: watch::Sender::new(Selection::default()),
             probe_requested: Notify::new(),
+            renewed: Notify::new(),
             shared_probe: OnceLock::new(),
             responses: parking_lot::Mutex::default(),
             lease_interval_seconds: parking_lot::Mutex::default(),
@@ -176,6 +184,11 @@ impl Forwarder {
     /// Probes the chosen master now, because a client waits for it.
     pub fn request_probe(&self) {
         self.shared.probe_requested.notify_one();
+    }
+
+    /// Records that the node has just renewed its Lease on the shared connection, so the chosen master works.
+    pub fn record_renewal(&self) {
+        self.shared.renewed.notify_waiters();
     }
 
     /// How often the masters want a node's Lease renewed; None if they do not say.
@@ -412,6 +425,16 @@ impl ForwarderState {
         readiness.is_some_and(|readiness| self.assess_health(master, readiness) == Health::Ready)
     }
 
+    /// Waits until the next probe is due. Returns true if a renewal comes first, which counts only if probes are rare.
+    async fn wait_for_probe_or_renewal(&self, factor: u32) -> bool {
+        if factor <= POLL_FACTOR_USUAL_MAX {
+            sleep(self.timeouts.probe_interval * factor).await;
+            return false;
+        }
+        // The extra second lets a renewal with the same interval come first.
+        timeout(self.timeouts.probe_interval * (factor + 1), self.renewed.notified()).await.is_ok()
+    }
+
     fn last_response(&self, master: SocketAddr) -> Option<Readiness> {
         self.responses.lock().get(&master).cloned()
     }
@@ -421,10 +444,12 @@ impl ForwarderState {
 async fn monitor_master(shared: &ForwarderState) {
     let mut masters = shared.masters.subscribe();
     let (mut connection, mut due) = (None, None);
+    let mut renewals_in_a_row = 0;
     loop {
         let current = shared.chosen.borrow().master;
         let listed = current.is_some_and(|master| masters.borrow_and_update().contains(&master));
         let health = match current {
+            Some(_) if listed && renewals_in_a_row > 0 => Health::Ready,
             Some(master) if listed => {
                 let probe = shared.probe_chosen(&mut connection, master);
                 timeout(shared.timeouts.silence, probe).await.unwrap_or(Health::Silent)
@@ -461,11 +486,16 @@ async fn monitor_master(shared: &ForwarderState) {
         let factor = response.filter(|_| shared.own.is_none()).map_or(1, |last| last.poll_factor);
         let is_only_master = health == Health::Ready && current == shared.own && masters.borrow().len() == 1;
         let factor = if is_only_master { ONLY_MASTER_FACTOR } else { factor };
-        tokio::select! {
-            () = sleep(shared.timeouts.probe_interval * factor) => {}
-            () = shared.probe_requested.notified() => sleep(shared.timeouts.probe_interval / 20).await,
+        let has_renewed = tokio::select! {
+            has_renewed = shared.wait_for_probe_or_renewal(factor) => has_renewed,
+            () = shared.probe_requested.notified() => {
+                sleep(shared.timeouts.probe_interval / 20).await;
+                false
+            }
             // The sender lives as long as the forwarder.
-            _ = masters.changed() => {}
-        }
+            _ = masters.changed() => false,
+        };
+        let replaces_probe = has_renewed && renewals_in_a_row < REPLACED_PROBES_MAX;
+        renewals_in_a_row = if replaces_probe { renewals_in_a_row + 1 } else { 0 };
     }
 }

@@ -18,7 +18,7 @@ pub const GROUP: HeaderName = HeaderName::from_static("knarr-group");
 /// probes on a node's own connection for [`POLL_FACTOR`].
 pub const LEASE_INTERVAL: HeaderName = HeaderName::from_static("knarr-lease-interval");
 /// The largest poll factor while Leases have their usual interval. Agents of release 0.5 accept no larger one.
-const POLL_FACTOR_USUAL_MAX: u32 = 10;
+pub(crate) const POLL_FACTOR_USUAL_MAX: u32 = 10;
 /// The largest poll factor. A node gets no new pods until it has left a master that is frozen.
 pub const POLL_FACTOR_MAX: u32 = 30;
 /// The poll factor grows by one for every this many polling nodes.
@@ -81,10 +81,13 @@ impl Health {
         self.lease_interval_seconds.store(seconds, Relaxed);
     }
 
-    /// The seconds between two polls of a node. They grow with the nodes, but not beyond the interval of their Leases.
+    /// The seconds between two polls of a node. They grow with the nodes. Beyond the usual limit they equal the interval
+    /// of the Leases, so that renewals can replace the polls.
     pub fn poll_factor(&self, polling_nodes: usize) -> u32 {
-        let most = self.lease_interval_seconds.load(Relaxed).clamp(POLL_FACTOR_USUAL_MAX, POLL_FACTOR_MAX);
-        u32::try_from(polling_nodes / POLLS_MAX + 1).map_or(most, |factor| factor.min(most))
+        match u32::try_from(polling_nodes / POLLS_MAX + 1) {
+            Ok(factor) if factor <= POLL_FACTOR_USUAL_MAX => factor,
+            _ => self.lease_interval_seconds.load(Relaxed).clamp(POLL_FACTOR_USUAL_MAX, POLL_FACTOR_MAX),
+        }
     }
 
     /// Tells nodes to poll less often as their number grows.
@@ -201,9 +204,9 @@ mod tests {
     #[test]
     fn a_longer_lease_interval_permits_rarer_polls() {
         let health = Health::default();
-        for (interval, factors) in [(10, [1, 10, 10]), (20, [1, 16, 20]), (60, [1, 16, 30])] {
+        for (interval, factors) in [(10, [1, 10, 10]), (20, [1, 10, 20]), (60, [1, 10, 30])] {
             health.set_lease_interval(interval);
-            assert_eq!([3, 3_000, 50_000].map(|nodes| health.poll_factor(nodes)), factors);
+            assert_eq!([3, 1_999, 2_000].map(|nodes| health.poll_factor(nodes)), factors);
         }
     }
 

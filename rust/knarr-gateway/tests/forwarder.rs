@@ -12,7 +12,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Empty};
 use hyper_util::rt::TokioIo;
-use knarr_gateway::forwarder::{Forwarder, Timeouts};
+use knarr_gateway::forwarder::{Forwarder, REPLACED_PROBES_MAX, Timeouts};
 use knarr_gateway::readiness::{Group, Readiness};
 use knarr_gateway::{drain, health, listen, tls};
 use tokio::sync::watch;
@@ -262,6 +262,14 @@ async fn a_host_moves_on_to_a_later_group_and_never_back() {
 
 /// A client's connection, on which this member responds; with None, nobody does. Returns the count of its probes.
 fn share_connection(forwarder: &Forwarder, member: Arc<parking_lot::Mutex<Option<u64>>>) -> Arc<AtomicU32> {
+    share_connection_with_factor(forwarder, member, 1)
+}
+
+fn share_connection_with_factor(
+    forwarder: &Forwarder,
+    member: Arc<parking_lot::Mutex<Option<u64>>>,
+    poll_factor: u32,
+) -> Arc<AtomicU32> {
     let probes = Arc::new(AtomicU32::new(0));
     let counted = probes.clone();
     forwarder.share_connection(Box::new(move || {
@@ -270,6 +278,7 @@ fn share_connection(forwarder: &Forwarder, member: Arc<parking_lot::Mutex<Option
         let response = http::Response::builder()
             .header(health::GROUP, format!("a/0/0/{member}"))
             .header(health::LEASE_INTERVAL, 60)
+            .header(health::POLL_FACTOR, poll_factor)
             .body(());
         Box::pin(std::future::ready(response.ok().as_ref().map(Readiness::from_response)))
     }));
@@ -295,6 +304,47 @@ async fn probes_share_a_connection_only_with_a_master_that_announces_a_lease_int
     let requests = only.requests.load(Ordering::Relaxed);
     until_it_rises("it keeps sharing", &shared).await;
     assert_eq!((only.requests.load(Ordering::Relaxed), forwarder.lease_interval_seconds()), (requests, Some(60)));
+}
+
+/// Counts the probes while the node renews its Lease 60 times. No probe is due by the clock meanwhile.
+async fn probes_during_renewals(poll_factor: u32) -> u32 {
+    let pki = Pki::new();
+    let only = master_of(&pki, Some("a/0/0/1"));
+    only.lease_interval.store(30, Ordering::Relaxed);
+    let (forwarder, _) = forwarder_with(&pki, None, &[&only], Timeouts::default());
+    let probes = share_connection_with_factor(&forwarder, Arc::new(Some(1).into()), poll_factor);
+    until("it shares a connection", || probes.load(Ordering::Relaxed) > 0).await;
+    let before = probes.load(Ordering::Relaxed);
+    for _ in 0..60 {
+        // The runtime has one thread, so the forwarder gets back to its wait during this sleep.
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        forwarder.record_renewal();
+    }
+    tokio::task::yield_now().await;
+    probes.load(Ordering::Relaxed) - before
+}
+
+#[tokio::test]
+async fn renewals_replace_most_probes_in_a_large_cluster() {
+    let probes = probes_during_renewals(30).await;
+    assert!((1..=60 / (REPLACED_PROBES_MAX + 1)).contains(&probes), "{probes}");
+}
+
+#[tokio::test]
+async fn renewals_do_not_affect_the_probes_in_a_smaller_cluster() {
+    assert_eq!(probes_during_renewals(10).await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_master_is_probed_again_once_the_renewals_end() {
+    let pki = Pki::new();
+    let only = master_of(&pki, Some("a/0/0/1"));
+    only.lease_interval.store(30, Ordering::Relaxed);
+    let (forwarder, _) = forwarder(&pki, None, &[&only]);
+    let probes = share_connection_with_factor(&forwarder, Arc::new(Some(1).into()), 30);
+    until_it_rises("it shares a connection", &probes).await;
+    forwarder.record_renewal();
+    until_it_rises("it probes again", &probes).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

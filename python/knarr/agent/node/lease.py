@@ -127,6 +127,8 @@ class Heartbeat:
             began = time.monotonic()
             with self._probing_if_slow():
                 await self._renew(client, uid, duration_for(interval))
+        if self._forwarder:
+            self._forwarder.record_renewal(client.transport)
         return self._next_pause(interval, time.monotonic() - began)
 
     def _next_pause(self, interval: int, request_seconds: float) -> float:

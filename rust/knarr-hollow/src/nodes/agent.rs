@@ -4,30 +4,48 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use tokio::time::{sleep, sleep_until};
+use tokio::sync::Notify;
+use tokio::time::{sleep, sleep_until, timeout};
 
 use super::{Fleet, Node, USUAL_RENEWAL};
 use crate::watch::random_below;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
+/// Renewals replace at most this many probes in a row, as in an agent's forwarder.
+const REPLACED_PROBES_MAX: u32 = 5;
+/// A rare probe is this late, so that a renewal with the same interval comes first.
+const PROBE_DELAY: Duration = Duration::from_secs(1);
 
 /// Runs until it is aborted. It pauses while the node has failed.
 pub async fn run(fleet: Arc<Fleet>, node: Arc<Node>) {
-    tokio::join!(keep_probing(&fleet, &node), keep_renewing(&fleet, &node));
+    let renewed = Notify::new();
+    tokio::join!(keep_probing(&fleet, &node, &renewed), keep_renewing(&fleet, &node, &renewed));
 }
 
-async fn keep_probing(fleet: &Fleet, node: &Node) {
+async fn keep_probing(fleet: &Fleet, node: &Node, renewed: &Notify) {
     sleep(random_part(node.connection.probe_interval())).await;
     loop {
         if node.is_running() {
             node.connection.probe().await;
             node.connection.schedule_failback(fleet.plan.return_seconds);
         }
-        sleep(node.connection.probe_interval()).await;
+        wait_for_next_probe(node.connection.probe_interval(), renewed).await;
     }
 }
 
-async fn keep_renewing(fleet: &Arc<Fleet>, node: &Arc<Node>) {
+/// If probes are rare, each renewal starts the wait again.
+async fn wait_for_next_probe(interval: Duration, renewed: &Notify) {
+    if interval <= USUAL_RENEWAL {
+        return sleep(interval).await;
+    }
+    for _ in 0..=REPLACED_PROBES_MAX {
+        if timeout(interval + PROBE_DELAY, renewed.notified()).await.is_err() {
+            return;
+        }
+    }
+}
+
+async fn keep_renewing(fleet: &Arc<Fleet>, node: &Arc<Node>, renewed: &Notify) {
     let mut due = Instant::now() + random_part(*node.interval.lock());
     let mut steady_interval = Some(*node.interval.lock());
     loop {
@@ -35,6 +53,7 @@ async fn keep_renewing(fleet: &Arc<Fleet>, node: &Arc<Node>) {
         let interval = fleet.plan.renewal.or(node.connection.announced_interval()).unwrap_or(USUAL_RENEWAL);
         *node.interval.lock() = interval;
         if node.is_running() && fleet.clone().renew_lease(node.clone(), due).await {
+            renewed.notify_waiters();
             let is_steady = steady_interval.replace(interval) == Some(interval);
             due = Instant::now().max(due + if is_steady { interval } else { first_pause(interval) });
         } else {

@@ -110,6 +110,11 @@ impl Forwarder {
         self.0.request_probe();
     }
 
+    /// Record that the node has just renewed its Lease with this transport.
+    fn record_renewal(&self, transport: &Transport) {
+        if transport.client.is_server_leaving() { self.0.request_probe() } else { self.0.record_renewal() }
+    }
+
     /// The seconds between two renewals of a node's Lease, as the masters have last announced them.
     fn lease_interval(&self) -> Option<u32> {
         self.0.lease_interval_seconds()

@@ -71,3 +71,4 @@ async def test_a_slow_renewal_has_the_master_probed_and_a_lost_one_gets_a_new_co
         for seconds, counts in ((5.5, (0, 0)), (1, (1, 0)), (9, (2, 1))):
             await asyncio.sleep(seconds)
             assert (forwarder.request_probe.call_count, api.close.await_count) == counts
+        assert forwarder.record_renewal.call_count == 3, "only the renewals that succeeded"

@@ -51,6 +51,9 @@ class Masters(MemoryApi):
     def request_probe(self):
         pass
 
+    def record_renewal(self, transport):
+        pass
+
     def elect(self):
         """A new leader remembers nothing."""
         self.world.views[NAME] = bind_views(node_lifecycle.CONTROLLER, self.world.sources, None)
