@@ -27,6 +27,8 @@ log = logging.getLogger(__name__)
 STRAY_SECONDS = 180.0
 """How long a shim must be without its sandbox."""
 EXIT_SECONDS = 10.0
+_SEARCH_SECONDS_MAX = 600.0
+"""The longest time between two searches for shims. On a slow host, one may start long after its bundle was made."""
 _TASKS = "io.containerd.runtime.v2.task"
 
 
@@ -37,10 +39,12 @@ class StrayShims:
         self._containerd = containerd
         self._clock = clock
         self._stray_since: dict[Process, float] = {}
+        self._shims: list[tuple[Process, str]] = []
+        self._searched: object = None  # the state of the bundles, and the period, at the last search
 
     async def sweep(self) -> None:
         """Raises OSError."""
-        shims = await asyncio.to_thread(self._containerd.shims, NAMESPACE)
+        shims = await asyncio.to_thread(self._find_shims)
         try:
             known = await self._known_ids() if shims else set()
         except Error, RuntimeCallError, TimeoutError:  # Without an answer, no shim counts as stray.
@@ -52,6 +56,18 @@ class StrayShims:
         for shim, sandbox in stray.items():
             if now - self._stray_since[shim] >= STRAY_SECONDS:
                 await asyncio.to_thread(self._end, shim, sandbox)
+
+    def _find_shims(self) -> list[tuple[Process, str]]:
+        """The running shims. A search reads the command line of every process on the host, so it is repeated only if a
+        bundle has come or gone: containerd makes one before it starts a shim. Blocks."""
+        try:
+            changed_at = (self._containerd.dir / "state" / _TASKS / NAMESPACE).stat().st_mtime_ns
+        except FileNotFoundError:
+            changed_at = None
+        if (state := (changed_at, self._clock() // _SEARCH_SECONDS_MAX)) != self._searched:
+            self._shims = self._containerd.shims(NAMESPACE)
+            self._searched = state
+        return [(shim, sandbox) for shim, sandbox in self._shims if shim.alive()]
 
     async def _known_ids(self) -> set[str]:
         """The CRI's sandboxes, and containerd's containers, which include those of other clients."""

@@ -170,3 +170,24 @@ async def test_only_a_shim_that_has_long_been_without_its_sandbox_is_stray(tmp_p
     finally:
         for process in (stray, *others):
             process.communicate()
+
+
+async def test_processes_are_searched_for_shims_only_after_a_change_of_the_bundles_or_a_long_time(tmp_path):
+    bundles = tmp_path / "state" / "io.containerd.runtime.v2.task" / "k8s.io"
+    containerd = Mock(dir=tmp_path, shims=Mock(return_value=[]))
+    shims = StrayShims(containerd, clock := Mock(return_value=0))
+
+    async def searches():
+        containerd.shims.reset_mock()
+        for _ in range(3):
+            await shims.sweep()
+        return containerd.shims.call_count
+
+    assert [await searches(), await searches()] == [1, 0]
+    bundles.mkdir(parents=True)
+    os.utime(bundles, (0, 0))
+    assert await searches() == 1
+    (bundles / "new").mkdir()
+    assert await searches() == 1
+    clock.return_value = 600
+    assert await searches() == 1
