@@ -77,14 +77,15 @@ def find_by_command_line(role: str, directory: str) -> list[Process]:
             words = Path(f"/proc/{entry}/cmdline").read_bytes().split(b"\0")
         except OSError:
             continue
-        process = Process.of(int(entry))
         # Match both `python knarr ROLE` and `python -m knarr ROLE`.
         ours = (
             os.path.basename(words[0]).startswith(b"python")
             and os.fsencode(role) in words[2:4]
             and (b"--data-dir", os.fsencode(directory)) in pairwise(words)
         )
-        if process is not None and ours and process.pid != os.getpid() and not is_in_container(entry):
+        if not ours or int(entry) == os.getpid():
+            continue
+        if (process := Process.of(int(entry))) is not None and not is_in_container(entry):
             processes.append(process)
     return processes
 
