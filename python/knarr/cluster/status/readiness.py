@@ -19,6 +19,8 @@ from knarr.kits.system.process import Process
 # The limit for each step. It exceeds the supervisor's, so that the supervisor's error arrives first.
 STALL_SECONDS_MAX = 120.0
 REJECTION_CHECK_SECONDS = 3.0
+_REJECTION_CHECK_SECONDS_MAX = 30.0
+"""The pause between two checks doubles up to this. Each costs a TLS handshake, on a host that is already slow."""
 
 
 def await_ready(
@@ -32,6 +34,7 @@ def await_ready(
     """
 
     checked_at, needs_add_on = time.monotonic(), False
+    pause = REJECTION_CHECK_SECONDS
 
     def processes() -> list[Process | None]:
         return [supervisor, containerd_of(config), *(role_process(config, role) for role in config.processes)]
@@ -47,11 +50,12 @@ def await_ready(
         wait_until(what, cause, Deadline(STALL_SECONDS_MAX, processes), f"check the logs in {config.paths.logs}", say)
 
     def node() -> str:
-        nonlocal checked_at, needs_add_on
+        nonlocal checked_at, needs_add_on, pause
         if cause := next(filter(None, map(starting, config.processes)), ""):
-            if time.monotonic() - checked_at > REJECTION_CHECK_SECONDS:  # A rejected agent would wait forever.
+            if time.monotonic() - checked_at > pause:  # A rejected agent would wait forever.
                 _check_access(config)
                 checked_at = time.monotonic()
+                pause = min(2 * pause, _REJECTION_CHECK_SECONDS_MAX)
             return cause
         if not announced():
             return "the supervisor is starting"

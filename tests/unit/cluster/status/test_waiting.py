@@ -82,6 +82,14 @@ def test_the_refusal_of_a_role_ends_the_wait_once_all_have_served(host, start):
         start(lambda: False)
 
 
+def test_a_node_that_starts_slowly_asks_the_masters_less_and_less_often(host, start):
+    host.become_node()
+    host.state["roles"]["agent"]["ready"] = False
+    with pytest.raises(Refusal, match="gave up"):
+        start()
+    assert 4 <= host.api.requests.count("GET /readyz") < 10
+
+
 def test_a_node_that_the_masters_reject_does_not_wait(host, start, monkeypatch):
     host.become_node()
     host.state["roles"]["agent"]["ready"] = False
