@@ -110,6 +110,8 @@ class DiskMonitor:
                     worker.end_grace_period()
                     if self._is_nearing_floor(signal, disk, KILL_SECONDS):
                         to_kill |= {c.id for c in worker.containers.values() if c.state is ContainerState.RUNNING}
+        if not to_kill:
+            return
         # A container that hangs must not stall the monitor. Its worker keeps trying, and reports errors.
         with suppress(TimeoutError):
             async with asyncio.timeout(KILL_SECONDS):

@@ -29,6 +29,7 @@ from knarr.conventions.node_leases import (
 from knarr.kits.system.load import stretch
 from knarr.kits.tasks import report_failure, report_healthy
 from knarr.kits.text.timestamps import format_micro_time
+from knarr.kits.ticks import until_tick
 
 from ..config import AgentConfig
 from ..pools import USER_AGENT
@@ -78,7 +79,7 @@ class Heartbeat:
         thread.start()
         try:
             while not renewals.done():
-                await asyncio.sleep(RETRY_SECONDS)
+                await asyncio.sleep(until_tick(RETRY_SECONDS))
                 self._progress_at = time.monotonic()
                 if problem := self._problem:
                     report_failure(problem)
