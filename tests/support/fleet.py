@@ -8,12 +8,14 @@ same limit suits five hosts and two hundred.
 from __future__ import annotations
 
 import os
+import random
 import signal
 import subprocess
 import sys
 import time
 from collections.abc import Callable, Collection, Mapping, Sequence
 from contextlib import ExitStack, suppress
+from functools import partial
 from pathlib import Path
 
 from knarr.kits.deadline import Deadline
@@ -28,9 +30,12 @@ from tests.support.processes import cpu_seconds_with_ended_children
 NODES_MAX = 250  # The default pod network has 256 ranges.
 STALL_SECONDS = 600.0  # longer than the commands' own limits, so that their errors come first
 POLL_SECONDS_MIN, POLL_SECONDS_MAX = 0.2, 20.0
+POLL_SECONDS_PER_COMMAND = 0.01
 NAMED_MAX = 5
-# Real masters have processors of their own. Here they would get no larger share than each of the nodes.
+# Real masters have processors of their own, and so has a test. Here they would get no larger share than each node.
 NICENESS_GAP = 15
+CLOCK_SHIFT_SECONDS_MAX = 60  # a multiple of the periods of a host's checks
+CLONE_NEWTIME = 0x80  # Some builds of Python lack it.
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM, signal.SIGHUP)
 CALL = "import pathlib, pkgutil, sys; pkgutil.resolve_name(sys.argv[1])(pathlib.Path(sys.argv[2]), *sys.argv[3:])"
 
@@ -84,6 +89,18 @@ def prefer_session(pid: int) -> None:
         Path(f"/proc/{pid}/autogroup").write_text(str(-NICENESS_GAP))
 
 
+def shift_clock(host: str) -> None:
+    """Give the programs that this process starts the monotonic clock of this host: time_namespaces(7).
+
+    A host runs its periodic checks at multiples of their period on that clock. With one clock, all hosts would run them
+    at the same moment, and any other work would wait for seconds.
+    """
+    seconds, nanoseconds = divmod(random.Random(host).randrange(CLOCK_SHIFT_SECONDS_MAX * 10**9), 10**9)
+    with suppress(OSError):  # The kernel may lack these namespaces.
+        os.unshare(CLONE_NEWTIME)
+        Path("/proc/self/timens_offsets").write_text(f"monotonic {seconds} {nanoseconds}")
+
+
 def some_of(items: Collection[object]) -> str:
     return ", ".join(sorted(map(str, items))[:NAMED_MAX]) + (" ..." if len(items) > NAMED_MAX else "")
 
@@ -98,6 +115,7 @@ class Fleet:
         assert os.getppid() == 1, "a fleet needs the namespaces of `run_worker`"
         sys.stdin.read()
         mount_private_directories()
+        prefer_session(os.getpid())
         self.folder = folder
         self._program = program
         self._networks = ExitStack()  # It is never closed: they end with the worker's namespaces.
@@ -151,7 +169,12 @@ class Fleet:
         command = [*priority, *host.prefix, self._program, *arguments, "--data-dir", host.data_dir]
         with self._output(host.node, "out").open("w") as out, self._output(host.node, "err").open("w") as err:
             process = subprocess.Popen(
-                command, stdin=subprocess.DEVNULL, stdout=out, stderr=err, start_new_session=True
+                command,
+                stdin=subprocess.DEVNULL,
+                stdout=out,
+                stderr=err,
+                start_new_session=True,
+                preexec_fn=partial(shift_clock, host.node),
             )
         if host in self.masters:
             prefer_session(process.pid)
@@ -163,7 +186,7 @@ class Fleet:
         while rest := [name for name, process in running.items() if process.poll() is None]:
             deadline.progress({name: self._output(name, "err").stat().st_size for name in rest})
             assert not deadline.expired(), f"a command hangs on {some_of(rest)}"
-            time.sleep(POLL_SECONDS_MIN)
+            time.sleep(max(POLL_SECONDS_MIN, len(rest) * POLL_SECONDS_PER_COMMAND))
 
     def _output(self, host: str, stream: str) -> Path:
         return self.folder / f"{host}.{stream}"

@@ -1,7 +1,10 @@
 """Goal: the test with many hosts restores the kernel's settings, and its waits end only without progress. Method: a
 directory in place of /proc/sys, and a clock that advances with each sleep."""
 
+import os
+import subprocess
 from functools import partial
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
@@ -34,3 +37,14 @@ def test_a_wait_lasts_as_long_as_less_is_missing(monkeypatch):
     assert len(sleeps) == 200
     with pytest.raises(AssertionError, match="waited for nodes"):
         fleet.wait_for("nodes", lambda: range(1 + len(sleeps) % 2))
+
+
+@pytest.mark.skipif(
+    os.geteuid() != 0 or not Path("/proc/self/ns/time").exists(), reason="needs root and time namespaces"
+)
+def test_each_host_has_a_clock_of_its_own_for_all_its_commands():
+    def offsets(host):
+        command = ["cat", "/proc/self/timens_offsets"]
+        return subprocess.check_output(command, preexec_fn=partial(fleet.shift_clock, host))
+
+    assert offsets("a") == offsets("a") != offsets("b")

@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import Any, NamedTuple
 
 from knarr.kits.objects import condition, is_ready, name_of
+from knarr.kits.system.netns import inside_namespace
 from knarr.network.pod_routes.routes import PROTOCOL, TUNNEL
 
 from tests.support.fleet import STALL_SECONDS, Fleet, some_of, wait_for
@@ -100,7 +101,9 @@ class Site:
         ranges = {name: node["spec"]["podCIDR"] for name, node in self.by_name(NODES).items()}
 
         def has_its_routes(host: HostCluster) -> bool:
-            routes = json.loads(ip("-n", host.namespace, "-json", "route", "show", "proto", str(PROTOCOL)))
+            # `ip -n` would copy the table of mounts, which has those of all hosts.
+            with open(f"/run/netns/{host.namespace}", "rb") as namespace, inside_namespace(namespace.fileno()):
+                routes = json.loads(ip("-json", "route", "show", "proto", str(PROTOCOL)))
             return {route["dst"]: route["dev"] for route in routes} == {
                 ranges[other.node]: "eth0" if subnet_of(other) == subnet_of(host) else TUNNEL
                 for other in self.fleet.hosts
