@@ -24,7 +24,6 @@ from knarr.kits.api_level import KUBERNETES
 from knarr.kits.objects import condition_status, resource_version_of
 from knarr.kits.system.user_namespace import is_in_user_namespace
 from knarr.kits.tasks import Latch, TaskFailure, TaskHealth, report_healthy
-from knarr.kits.text.quantity import quantity
 from knarr.kits.ticks import until_tick
 from knarr.network.pod_routes import node_link
 from knarr.network.pod_routes.pod_ranges import FOLLOWS_RANGES_ANNOTATION
@@ -221,6 +220,9 @@ class NodeStatus:
         self._deleted = False
         self._stopped_at = ""  # the notice of the last stop. A later one announces the next stop, and must stay.
         self._reported_at = self._features_due = 0.0
+        # For each field of the status, the value that was last sent, and how the server stored it. The server rewrites
+        # quantities and omits empty lists, which is no reason to write again.
+        self._written: dict[str, tuple[object, object]] = {}
         self.node: dict[str, Any] = {}
         self.ready = asyncio.Event()
         self.registered = asyncio.Event()
@@ -266,12 +268,13 @@ class NodeStatus:
             self.node = node
             self._deleted = False
 
-    async def _patch_status(self, body: dict[str, Any]) -> None:
-        """Patch the status, and keep the returned Node unless a newer revision arrived in the meantime."""
+    async def _patch_status(self, body: dict[str, Any]) -> dict[str, Any]:
+        """Patch the status, and return the Node. It is also kept, unless a newer revision arrived in the meantime."""
         before = self.node
         response = await self._client.patch(NODES, self._config.node_name, body, type="strategic", subresource="status")
         if self.node is before or resource_version_of(response) >= resource_version_of(self.node):
             self.node = response
+        return response
 
     def on_deleted(self) -> None:
         """Record that the Node was deleted. The agent does not register it again until it restarts."""
@@ -438,6 +441,7 @@ class NodeStatus:
             body["spec"] = spec | self._cidr_spec() | cloud.spec_patch(config, {})
             try:
                 self.node = await self._client.create(NODES, body)
+                self._record_written(status, self.node)
                 if self.runtime is not None:
                     self._mark_reported(status)
                 return
@@ -500,7 +504,11 @@ class NodeStatus:
         if lacks_features and not due:
             status = without_features(status)
         old = self.node.get("status") or {}
-        patch = {k: v for k, v in status.items() if old.get(k) != v}
+        patch = {field: value for field, value in status.items() if old.get(field) != value}
+        if not due:
+            patch = {
+                field: value for field, value in patch.items() if self._written.get(field) != (value, old.get(field))
+            }
         if not due and _has_conditions(old.get("conditions") or [], status["conditions"]):
             patch.pop("conditions", None)
         if "addresses" in patch:
@@ -526,25 +534,21 @@ class NodeStatus:
         if is_link_known and self._link != self._annotations.get(node_link.ANNOTATION):
             metadata.setdefault("annotations", {})[node_link.ANNOTATION] = self._link
         more = {"metadata": metadata} if metadata else {}
-        # The server normalizes quantities, so a difference in notation is not a change.
-        if not due and not more and set(patch) <= {"capacity", "allocatable"} and self._quantities_equal(old, patch):
+        if not (due or patch or more):
             return
         if patch or more:
-            await self._patch_status({"status": patch, **more})
+            response = await self._patch_status({"status": patch, **more})
+            self._record_written({field: status[field] for field in patch}, response)
         self._mark_reported(status)
+
+    def _record_written(self, sent: Mapping[str, Any], node: Mapping[str, Any]) -> None:
+        stored = node.get("status") or {}
+        self._written |= {field: (value, stored.get(field)) for field, value in sent.items()}
 
     @property
     def _annotations(self) -> dict[str, str]:
         """The Node's annotations. The annotation of the used ports defaults to an empty string."""
         return {ANNOTATION: "", **(self.node["metadata"].get("annotations") or {})}
-
-    @staticmethod
-    def _quantities_equal(old: Mapping[str, Any], patch: Mapping[str, Any]) -> bool:
-        return all(
-            value is not None and name in (old.get(part) or {}) and quantity(old[part][name]) == quantity(value)
-            for part, values in patch.items()
-            for name, value in values.items()
-        )
 
     async def run_status(self) -> None:
         """Check the machine regularly, and more often while the node is not ready."""

@@ -111,7 +111,6 @@ async def test_a_steady_node_is_written_every_five_minutes_and_a_change_at_once(
         [],
         None,
     )
-    scene.edit({"status": {"allocatable": {"cpu": "2000m"}}})
     async with running(node.run_status()):
         assert (await scene.writes_in(295), scene.checks) == (0, 30)
         assert await scene.writes_in(20) == 1
@@ -377,3 +376,23 @@ async def test_a_node_reports_ipv6_once_it_has_such_a_range_and_goes_on_without(
     assert scene.node["metadata"]["annotations"]["knarr.dev/ipv6"] == "it is off"
     assert scene.condition("TasksFailing")["message"] == "ipv6: new pods get no IPv6 address: it is off"
     assert (scene.condition()["status"], node.addresses.usable(node.pod_ranges())) == ("True", (RANGE,))
+
+
+@on_jumping_clock
+async def test_a_field_that_the_server_stores_in_another_form_is_not_written_again(scene, monkeypatch):
+    """A real server omits empty lists, and has its own notation for quantities."""
+    patch = scene.api.patch
+
+    async def patch_and_rewrite(resource, name, body, **options):
+        stored = {field: None if value == [] else value for field, value in body["status"].items()}
+        stored |= {"allocatable": {"cpu": "2000m"}} if "allocatable" in stored else {}
+        return await patch(resource, name, body | {"status": stored}, **options)
+
+    monkeypatch.setattr(scene.api, "patch", patch_and_rewrite)
+    await scene.start().register()
+    scene.edit({"status": {"images": None, "allocatable": {"cpu": "2000m"}}})
+    async with running(scene.status.run_status()):
+        await asyncio.sleep(15)
+        assert await scene.writes_in(120) == 0
+        scene.edit({"status": {"images": [{"names": ["forged"]}]}})
+        assert (await scene.writes_in(120), scene.node["status"].get("images")) == (1, None)
