@@ -52,7 +52,10 @@ def option_for_setting(setting: Setting) -> Function:
         return given if setting.key == "tls-san" and "" in given else items
 
     def number_or_auto(context: click.Context, option: click.Parameter, given: str | None) -> object:
-        return given if given in (None, AUTO) else click.INT(given, option, context)
+        try:
+            return given if given is None or given == AUTO else int(given)
+        except ValueError:
+            raise click.BadParameter(f"{given!r} is neither a whole number nor {AUTO!r}.", context, option) from None
 
     flag = f"--{setting.key}"
     if setting.accepts_auto:

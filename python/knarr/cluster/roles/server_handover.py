@@ -64,7 +64,7 @@ class ServerHandover:
             while (left := self._gateway.drain()) and self._has_other_masters() and self._pause():
                 if time.monotonic() - reported_at >= REPORT_SECONDS:
                     reported_at = time.monotonic()
-                    self._report(f"nodes left to hand over: {left} of {nodes}")
+                    self._report(f"nodes left to hand over: {left} of {max(left, nodes)}")
 
     def _report(self, text: str) -> None:
         with suppress(OSError), self._marker.open("a") as file:

@@ -42,7 +42,7 @@ def test_the_file_takes_the_interval_back_to_auto(host, tmp_path):
 
 
 def test_other_words_and_other_numbers_have_no_auto():
-    assert "'often' is not a valid integer" in parse_flags("--node-lease-interval=often")
+    assert "'often' is neither a whole number nor 'auto'" in parse_flags("--node-lease-interval=often")
     assert "'auto' is not a valid integer" in parse_flags("--max-pods=auto")
 
 
