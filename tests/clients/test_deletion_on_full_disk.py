@@ -1,5 +1,6 @@
-"""Goal: a plan and a deletion say when a full disk would push a claim's data out of the bin at once, and a deletion
-says how many objects go with a CRD. Method: a cluster with hollow nodes, whose answers about disks are made up."""
+"""Goal: a plan, a deletion and the server say when a full disk would push a claim's data out of the bin at once, and a
+deletion says how many objects go with a CRD. Method: a cluster with hollow nodes, whose answers about disks are made
+up."""
 
 from __future__ import annotations
 
@@ -7,8 +8,12 @@ import io
 
 import pytest
 from knarr import Cluster, kubectl
+from knarr.apiserver import bin_warnings
 from knarr.cli.plan_commands import run as plan_command
 from knarr.client import bin_forecast
+from knarr.client.http import HttpClient
+from knarr.client.kubeconfig import load_kubeconfig
+from knarr.client.wire import Blocking, finish
 from knarr.kubectl.resource import data_at_stake
 
 from tests.support import plans
@@ -39,6 +44,7 @@ def disk(cluster, monkeypatch):
         return inventory
 
     monkeypatch.setattr(bin_forecast, "_read_inventory", read)
+    monkeypatch.setattr(bin_warnings.BinWarnings, "_inventory", lambda _self, _host, _deadline: inventory)
     monkeypatch.setenv("KUBECONFIG", str(cluster.kubeconfig))
     return inventory
 
@@ -79,7 +85,48 @@ def test_a_script_is_warned_and_goes_on_and_a_deletion_without_claims_is_quiet(c
     assert kubectl.main(["delete", "statefulset", "keeper"], "knarr") == 0
     assert capsys.readouterr().err == ""
     assert kubectl.main(["delete", "pvc", "data-keeper-0"], "knarr") == 0
-    assert f"warning: claim default/data-keeper-0: {TOO_FULL}" in capsys.readouterr().err
+    (line,) = capsys.readouterr().err.splitlines()
+    assert line.startswith(f"warning: claim default/data-keeper-0: {TOO_FULL}")
+
+
+CLAIMS = "/api/v1/namespaces/default/persistentvolumeclaims"
+STATEFUL_SET = "/apis/apps/v1/namespaces/default/statefulsets/db"
+
+
+def warnings_of_server(cluster, path, **options):
+    http = HttpClient(load_kubeconfig(str(cluster.kubeconfig)), wire=Blocking())
+    try:
+        finish(http.call("DELETE", path, None, {"dryRun": ["All"], **options}))
+        return http.transport.warnings()
+    finally:
+        http.transport.close()
+
+
+@pytest.mark.parametrize("path", [f"{CLAIMS}/data-db-0", CLAIMS, STATEFUL_SET])
+def test_the_server_warns_any_client_of_a_full_disk_only(cluster, disk, path):
+    assert warnings_of_server(cluster, path)[0].startswith(f"claim default/data-db-0: {TOO_FULL}")
+    assert bool(warnings_of_server(cluster, path, propagationPolicy="Orphan")) == (path != STATEFUL_SET)
+    disk["volumes"] = []
+    assert not warnings_of_server(cluster, path)
+    disk.clear()
+    assert not warnings_of_server(cluster, path)
+
+
+def test_the_python_client_warns_of_the_claims_of_a_namespace(cluster, disk):
+    client = cluster.client
+    client.apply({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "doomed"}})
+    client.apply(plans.database("db"), namespace="doomed")
+    client.wait("statefulset/db", namespace="doomed", timeout=DEADLINE_SECONDS)
+    disk["volumes"] += [{"name": each.metadata.name, "is_disk_low": True} for each in client.list("pv")]
+    client.delete("statefulset/db", namespace="doomed")  # Its claim stays, so there is no warning.
+    with pytest.warns(UserWarning, match=f"^claim doomed/data-db-0: {TOO_FULL}") as caught:
+        client.delete("namespace/doomed")
+    assert [each.filename for each in caught] == [__file__]
+
+
+def test_a_deletion_succeeds_even_if_its_warning_fails(cluster, disk):
+    disk["volumes"] = None
+    assert not warnings_of_server(cluster, f"{CLAIMS}/data-db-0")
 
 
 @pytest.mark.parametrize(

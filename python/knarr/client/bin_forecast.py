@@ -4,15 +4,18 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable
-from typing import Final, Literal, NamedTuple
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple
 
 from knarr.client.errors import ApiError
-from knarr.client.http import HttpClient
 from knarr.client.resources import NODES, PERSISTENT_VOLUMES
 from knarr.conventions.volume_backups import host_of, is_local_path
 from knarr.kits.objects import Object, annotations_of, at, is_ready, name_of, namespaced_name
 
+if TYPE_CHECKING:
+    from knarr.client.http import HttpClient
+
 _NODE_SECONDS_MAX: Final = 10.0
+_LOST: Final = "its data is deleted for good"
 
 
 class BinProblem(NamedTuple):
@@ -23,8 +26,8 @@ class BinProblem(NamedTuple):
 
     def __str__(self) -> str:
         return {
-            "low-disk": f"its data is deleted for good, because the disk on {self.host} is too full for the bin",
-            "no-bin": f"its data is deleted for good, because the bin of {self.host} is switched off",
+            "low-disk": f"{_LOST}, because the disk on {self.host} is too full for the bin",
+            "no-bin": f"{_LOST}, because the bin of {self.host} is switched off",
             "unknown": f"its data goes to the bin unless the disk on {self.host} is nearly full, which is not known",
         }[self.cause]
 
@@ -38,28 +41,33 @@ async def bin_problems(client: HttpClient, volume_names: Iterable[str]) -> dict[
             volume = await client.get(PERSISTENT_VOLUMES, name)
         except ApiError:
             continue
-        if not _is_meant_for_bin(volume):
+        if not is_meant_for_bin(volume):
             continue
         host = host_of(volume)
         if host not in inventories:
             inventories[host] = await _read_inventory(client, host)
-        if problem := _problem_in_inventory(name, host, inventories[host]):
+        if problem := problem_in_inventory(name, host, inventories[host]):
             problems[name] = problem
     return problems
 
 
-def _is_meant_for_bin(volume: Object) -> bool:
+def is_meant_for_bin(volume: Object) -> bool:
     is_deleted = at(volume, "spec", "persistentVolumeReclaimPolicy") == "Delete"
     return is_deleted and is_local_path(volume) and annotations_of(volume).get("knarr.dev/bin") != "false"
 
 
-def _problem_in_inventory(name: str, host: str, inventory: Object) -> BinProblem | None:
+def problem_in_inventory(name: str, host: str, inventory: Object) -> BinProblem | None:
     if "has_bin" not in inventory:  # The node did not answer, or has release 0.5.
         return BinProblem("unknown", host)
     if not inventory["has_bin"]:
         return BinProblem("no-bin", host)
     is_low = any(each["name"] == name and each.get("is_disk_low") for each in inventory["volumes"])
     return BinProblem("low-disk", host) if is_low else None
+
+
+def has_disk(node: Object) -> bool:
+    """Whether a node can be asked for its volumes. A hollow node cannot."""
+    return bool(at(node, "status", "daemonEndpoints", "kubeletEndpoint", "Port"))
 
 
 async def _read_inventory(client: HttpClient, host: str) -> Object:
@@ -69,7 +77,7 @@ async def _read_inventory(client: HttpClient, host: str) -> Object:
         node = next(filter(is_ready, nodes["items"]), None)
         if node is None:
             return {}
-        if not at(node, "status", "daemonEndpoints", "kubeletEndpoint", "Port"):  # A hollow node has no disk.
+        if not has_disk(node):
             return {"has_bin": True, "volumes": []}
         path = NODES.path("", name_of(node), "proxy/volumes")
         answer = await client.request("GET", path, params={"sizes": "false"}, timeout_seconds=_NODE_SECONDS_MAX)
@@ -79,11 +87,17 @@ async def _read_inventory(client: HttpClient, host: str) -> Object:
 
 
 async def warnings_of_loss(client: HttpClient, claims: Iterable[Object]) -> list[str]:
-    """One line for each of these claims whose data a full disk would push out of the bin at once."""
+    """One warning for each of these claims whose data a full disk would push out of the bin at once."""
     by_volume = {name: each for each in claims if (name := at(each, "spec", "volumeName"))}
     problems = await bin_problems(client, by_volume)
-    return [
-        f"warning: claim {namespaced_name(by_volume[name])}: {problem}"
-        for name, problem in problems.items()
-        if problem.cause == "low-disk"
-    ]
+    return [text for name, problem in problems.items() if (text := loss_warning(by_volume[name], problem))]
+
+
+def loss_warning(claim: Object, problem: BinProblem | None) -> str:
+    """The warning for a claim whose deletion has this problem; "" unless a full disk is its cause."""
+    return f"claim {namespaced_name(claim)}: {problem}" if problem and problem.cause == "low-disk" else ""
+
+
+def is_loss_warning(text: str) -> bool:
+    """Whether a server's warning is from `loss_warning`."""
+    return text.startswith("claim ") and _LOST in text

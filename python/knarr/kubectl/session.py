@@ -102,6 +102,7 @@ class Session:
         self.program = program
         self._fallback = fallback
         self._warnings: set[str] = set()
+        self._foretold: set[str] = set()
         self.is_rehearsal = False  # The command runs on the copy of `knarr plan`.
         self.change_cause = ""  # with --record: the command line
         self.hints: list[str] = []  # printed after the command's error
@@ -229,7 +230,7 @@ class Session:
             return finish(work)
         finally:
             for warning in self.http.transport.warnings():
-                if warning not in self._warnings:
+                if warning not in self._warnings and warning not in self._foretold:
                     self._warnings.add(warning)
                     self.warn(f"Warning: {warning}")
 
@@ -342,3 +343,9 @@ def joined(pairs: Mapping[str, str] | Iterable[tuple[str, str]]) -> str:
 
 
 __all__ = ["GLOBAL", "JSON", "TABLE", "ApiError", "Object", "Place", "Session", "joined"]
+
+
+def warn_ahead_of_server(session: Session, text: str) -> None:
+    """Show a warning before the request for which the server would send it, and not again afterwards."""
+    session._foretold.add(text)
+    session.warn(f"warning: {text}")

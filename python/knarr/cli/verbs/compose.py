@@ -105,8 +105,8 @@ def down(given: tuple[Selection, str], volumes: bool, yes: bool, timeout: int) -
 
     def confirm(claims: list[Object]) -> None:
         deleted.extend(map(name_of, claims))
-        for line in finish(warnings_of_loss(stored.client, claims)):
-            click.echo(line, err=True)
+        for text in finish(warnings_of_loss(stored.client, claims)):
+            click.echo(f"warning: {text}", err=True)
         if not yes:
             confirm_on_terminal(f"Delete the data of {', '.join(deleted)} in the namespace {stored.namespace}?")
 

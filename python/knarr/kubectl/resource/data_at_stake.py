@@ -19,7 +19,7 @@ from knarr.diagnosis.data_table import ordinals_of
 from knarr.kits.objects import at, name_of, namespace_of, owners_of
 from knarr.kits.system.terminal import is_interactive
 from knarr.kubectl.errors import CommandError
-from knarr.kubectl.session import Object, Place, Session
+from knarr.kubectl.session import Object, Place, Session, warn_ahead_of_server
 
 _BUILT_IN_WITH_CLAIMS: Final = ("namespaces", "persistentvolumeclaims", "statefulsets", "customresourcedefinitions")
 
@@ -47,10 +47,10 @@ def confirm_scaling(session: Session, workload: Object, replicas: int) -> None:
 
 
 def _confirm(session: Session, claims: list[Object]) -> None:
-    lines = session.finish(warnings_of_loss(session.http, claims))
-    for line in lines:
-        session.warn(line)
-    if lines and not session.is_kubectl and is_interactive():
+    warnings = session.finish(warnings_of_loss(session.http, claims))
+    for text in warnings:
+        warn_ahead_of_server(session, text)
+    if warnings and not session.is_kubectl and is_interactive():
         refusal = "the deletion is cancelled. Free some space on that disk, or back the claims up first"
         _ask("`knarr undo` cannot bring that data back. Delete it?", refusal)
 
