@@ -158,6 +158,7 @@ class NodeNetwork:
             local=self._local,
             own_network=self._uses_bridge,
             enabled="network-policy" not in config.disabled,
+            bridge=config.bridge,
         )
         self._connections = ConnectionShares(tables, config.bridge, self._local.pods, record, config.cluster_ports)
         self._masquerade = MasqueradeTable(tables, config.bridge, config.cluster_cidr, config.routed_cidrs)

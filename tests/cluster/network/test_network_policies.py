@@ -60,6 +60,8 @@ def test_policies_decide_who_connects(real: HostCluster, server: str) -> None:
         create(real, "inside", body)
 
     eventually(lambda: who_reaches(real, server) == set(CLIENTS))
+    guarded = run(*real.prefix, "nft", "list", "set", "bridge", "knarr-policies", "addresses").out
+    assert server in guarded, "no pod can forge its address, even before the first policy"
 
     only_server = {"matchLabels": {"app": "server"}}
     policy("closed", podSelector=only_server)

@@ -55,14 +55,14 @@ def stall_peers(api):
 
 
 @on_jumping_clock
-async def test_tables_and_watches_exist_only_while_there_are_policies(host, api):
+async def test_rules_and_watches_of_policies_exist_only_while_there_are_policies(host, api):
     start_db(host, api)
     host.start_pod(pod("open", "10.244.0.8")[1])
     api.add(pod("web", "10.244.1.5", "other", app="web"))
     host.nft.execute(f"table {TABLE}\ntable {GUARD}")
     enforcer = new_enforcer(host, api)
     async with settled(enforcer.run()):
-        assert not host.nft.tables and not api.watched("pods") and not enforcer.has_policies
+        assert host.nft.tables.keys() == {GUARD} and not api.watched("pods") and not enforcer.has_policies
         api.add(policy("db", DB, FROM_WEB))
         await settle()
         assert (isolated(host), peers(host)) == ({"10.244.0.7"}, {"10.244.1.5"})
@@ -77,7 +77,8 @@ async def test_tables_and_watches_exist_only_while_there_are_policies(host, api)
         assert (enforcer.describe_gap(), enforcer.describe_weakness()) == ("", "")
         api.remove(NETWORK_POLICIES, "db", "default")
         await settle()
-        assert not host.nft.tables and len(api.watched("pods")) == 2
+        assert host.nft.tables.keys() == {GUARD} and len(api.watched("pods")) == 2
+        assert not host.nft.elements(GUARD, "isolated")
         await asyncio.sleep(UNUSED_SECONDS_MAX + CHECK_SECONDS)
         assert api.watched("pods") == [("", "")]
         api.remove(PODS, "web", "default")
@@ -112,7 +113,7 @@ async def test_a_pod_with_ipv6_waits_for_the_ipv6_rules_which_exist_only_from_th
         assert host.sysctl("net/bridge/bridge-nf-call-ip6tables") == 1
         api.remove(NETWORK_POLICIES, "db", "default")
         await settle()
-        assert not host.nft.tables
+        assert host.nft.tables.keys() == {GUARD}
 
 
 @on_jumping_clock
@@ -337,12 +338,77 @@ async def test_a_policy_that_does_not_fit_gets_an_event_and_a_namespace_in_debt_
         ]
 
 
+def guarded(host):
+    return list(host.nft.elements(GUARD, "ports")) if GUARD in host.nft.tables else []
+
+
 @on_jumping_clock
-async def test_without_policies_a_pod_starts_at_once(host, api):
+async def test_without_policies_a_pod_starts_as_soon_as_it_cannot_forge_its_address(host, api):
+    enforcer = new_enforcer(host, api)
+    async with settled(enforcer.run()), asyncio.timeout(0.1):
+        assert not host.nft.tables
+        start_db(host, api)
+        await enforcer.secure_pod("uid-db", new=True)
+        assert list(host.nft.elements(GUARD, "addresses")) == ['"veth-db" . 10.244.0.7']
+        assert not api.watched("pods")
+
+
+def container(**context):
+    return [{"name": "a", "securityContext": context}]
+
+
+@pytest.mark.parametrize(
+    ("spec", "may_route"),
+    [
+        ({"containers": container(privileged=True)}, True),
+        ({"containers": container(capabilities={"add": ["NET_ADMIN"]})}, True),
+        ({"initContainers": container(capabilities={"add": ["cap_net_admin"]})}, True),
+        ({"ephemeralContainers": container(capabilities={"add": ["ALL"]})}, True),
+        ({"containers": container(capabilities={"add": ["NET_RAW"]})}, True),
+        ({"securityContext": {"sysctls": [{"name": "net.ipv4.ip_forward", "value": "1"}]}}, True),
+        ({"securityContext": {"sysctls": [{"name": "net/ipv6/conf/all/forwarding", "value": "1"}]}}, True),
+        ({"securityContext": {"sysctls": [{"name": "net.ipv4.tcp_syncookies", "value": "1"}]}}, False),
+        ({"containers": container(privileged=False, capabilities={"add": ["CHOWN"], "drop": ["ALL"]})}, False),
+    ],
+)
+@on_jumping_clock
+async def test_a_pod_with_rights_over_its_network_is_guarded_only_while_there_are_policies(host, api, spec, may_route):
+    router = pod("router", "10.244.0.7")[1]
+    router["spec"] |= spec
+    host.start_pod(router)
+    async with settled(new_enforcer(host, api).run()):
+        assert guarded(host) == ([] if may_route else ['"veth-router"'])
+        api.add(policy("db", DB))
+        await settle()
+        assert guarded(host) == ['"veth-router"']
+        api.remove(NETWORK_POLICIES, "db", "default")
+        await settle()
+        assert guarded(host) == ([] if may_route else ['"veth-router"'])
+
+
+@pytest.mark.parametrize("options", [{"enabled": False}, {"own_network": lambda: False}, {"bridge": "another"}])
+@on_jumping_clock
+async def test_without_policies_only_the_built_in_network_is_guarded(host, api, options):
+    start_db(host, api)
+    enforcer = new_enforcer(host, api, **options)
+    async with settled(enforcer.run()):
+        await enforcer.secure_pod("uid-db", new=True)
+        assert not host.nft.tables
+
+
+@on_jumping_clock
+async def test_without_policies_a_kernel_without_bridge_tables_runs_pods_and_is_asked_only_for_new_ones(host, api):
+    host.nft.refuse = lambda script: "not supported" * ("table bridge" in script)
     start_db(host, api)
     enforcer = new_enforcer(host, api)
-    async with settled(enforcer.run()), asyncio.timeout(0.001):
-        assert await enforcer.secure_pod("uid-db", new=True) is None
+    async with settled(enforcer.run()):
+        await enforcer.secure_pod("uid-db", new=True)
+        assert not enforcer.describe_weakness()
+        host.nft.refuse = lambda _: ""
+        await asyncio.sleep(2 * CHECK_SECONDS)
+        assert not guarded(host)
+        await enforcer.secure_pod("uid-db")
+        assert guarded(host) == ['"veth-db"']
 
 
 @on_jumping_clock

@@ -54,7 +54,7 @@ async def test_without_any_policy_a_pod_costs_one_list_and_the_watch_stays(host,
         await enforcer.secure_pod("uid-db", new=True)
         await asyncio.sleep(2 * CHECK_SECONDS)
         assert take_lists(api) == ["", "default"] and watched(api) == [None]
-        assert api.watches == [watch] and not host.nft.scripts
+        assert api.watches == [watch] and host.nft.tables.keys() == {GUARD}
 
 
 @on_jumping_clock
@@ -107,7 +107,7 @@ async def test_a_further_namespace_loses_no_event_and_repeats_none(host, api, se
 
 
 @on_jumping_clock
-async def test_a_node_guards_its_ports_while_the_cluster_has_a_policy_anywhere(host, api, monkeypatch):
+async def test_a_node_has_the_tables_of_policies_while_the_cluster_has_one_anywhere(host, api, monkeypatch):
     monkeypatch.setattr(policy_watch, "RECHECK_SECONDS", CHECK_SECONDS)
     api.add(policy("far/away", {}))
     enforcer = new_enforcer(host, api)
@@ -123,7 +123,7 @@ async def test_a_node_guards_its_ports_while_the_cluster_has_a_policy_anywhere(h
         assert host.nft.tables.keys() == {TABLE, GUARD}
         api.remove(NETWORK_POLICIES, "away", "far")
         await asyncio.sleep(3 * CHECK_SECONDS)
-        assert not host.nft.tables and watched(api) == [None]
+        assert host.nft.tables.keys() == {GUARD} and watched(api) == [None]
 
 
 @on_jumping_clock

@@ -1,8 +1,8 @@
 """Watches NetworkPolicies, and updates the tables `knarr-policies` accordingly: `ip`, `ip6` and `bridge`.
 
-As long as a cluster has no policy, its nodes watch nothing else for them. From the first one on, each node also watches
-the namespaces and its own pods, and the peers that the policies of these pods name (`scopes.py`). It holds only the
-policies of its pods' namespaces (`policy_watch.py`), but guards its ports for the sake of all other namespaces too.
+As long as a cluster has no policy, its nodes watch nothing else for them, and only guard their ports (`port_guard.py`).
+From the first one on, each node also watches the namespaces and its own pods, and the peers that the policies of these
+pods name (`scopes.py`). It holds only the policies of its pods' namespaces (`policy_watch.py`).
 """
 
 from __future__ import annotations
@@ -17,18 +17,18 @@ from knarr.client.resources import NAMESPACES, NETWORK_POLICIES, PODS
 from knarr.kits.objects import Object
 from knarr.kits.tasks import Backoff, Latch
 from knarr.network import replacements
-from knarr.network.attachments import LocalPods
+from knarr.network.attachments import Attachment, LocalPods
 from knarr.network.copy_limits import CopyLimit, peer_fields
 from knarr.network.elements import DesiredState, Elements
 from knarr.network.family import FAMILIES, IPV4, IPV6
 from knarr.network.linux import kernel
-from knarr.network.nft import HINT, Nft, NftError
+from knarr.network.nft import HINT, Nft, NftError, Table
 from knarr.network.pacing import ResumeTimer, run_cooperatively
 from knarr.network.policy.peer_watches import PeerWatches
 from knarr.network.policy.policies import Pod, is_in_pod_network, parse_pod_at
 from knarr.network.policy.policy_state import PolicyState
 from knarr.network.policy.policy_watch import PolicyWatch
-from knarr.network.policy.port_guard import UNSUPPORTED, PortGuardTable, port_elements
+from knarr.network.policy.port_guard import UNSUPPORTED, PortGuardTable, may_route, port_elements
 from knarr.network.policy.scopes import Scope
 from knarr.network.policy.table import PolicyTable
 from knarr.network.reconcile import reconcile
@@ -42,6 +42,7 @@ POD_FIELDS = ("metadata.labels", "spec.nodeName", "status.phase", "status.podIPs
 """The mutable fields of a pod that policies depend on."""
 SECURE_SECONDS_MAX = 30.0
 NOT_LISTED = "the API server has not listed the networkpolicies"
+NOT_ACCEPTED = "the kernel has not accepted the rules; see the conditions of the Node"
 
 
 class NetworkError(Exception):
@@ -65,6 +66,7 @@ class Enforcer:
         local: LocalPods,
         own_network: Callable[[], bool] = lambda: True,  # returns whether pods use knarr's bridge
         enabled: bool = True,  # False only removes the tables, and counts the policies
+        bridge: str = "",  # the bridge that is guarded even without policies; "" for any
     ) -> None:
         self._tables = {family: PolicyTable(nft, cluster_cidr, family) for family in FAMILIES}
         self._ports = PortGuardTable(nft)
@@ -78,6 +80,7 @@ class Enforcer:
         self._sandboxes: dict[str, tuple[Object, Pod]] = {}
         self._client = client
         self._own_network = own_network
+        self._bridge = bridge
         self._has_applied = False
         self._enabled = enabled
         self._guards_ports = True
@@ -149,7 +152,7 @@ class Enforcer:
             self.peers.pause()
 
     async def secure_pod(self, uid: str, new: bool = False) -> None:
-        """Wait until the policies for the pod's running sandbox are in force. Raises NetworkError.
+        """Wait until the policies and the guard of the pod's running sandbox are in force. Raises NetworkError.
 
         new: the pod has had no container yet. Only then is the API asked, so that restarts work while it is down.
         """
@@ -158,9 +161,9 @@ class Enforcer:
             return
         namespace = running[0].pod["metadata"]["namespace"]
         await self._wait_for_policies(namespace, new)
-        if not self._must_enforce():
-            return
         sandboxes = {each.sandbox_id for each in running}
+        if not self._must_enforce() and sandboxes.isdisjoint(each.sandbox_id for each in self._default_attachments()):
+            return
         applied = asyncio.Event()
         self._waiting[applied] = namespace
         self._changed.set()
@@ -226,7 +229,16 @@ class Enforcer:
     def _must_enforce(self) -> bool:
         return self._enabled and self.has_policies and (self._own_network() or not replacements.enforcing_network())
 
+    def _default_attachments(self) -> list[Attachment]:
+        """The attachments whose ports are guarded while no policy is enforced."""
+        if not self._enabled or not self._own_network():
+            return []
+        routers = {each.sandbox_id for each in self._local.pods() if may_route(each.pod)}
+        return [each for each in self._local.attachments(self._bridge) if each.sandbox_id not in routers]
+
     def _why_not_enforced(self) -> str:
+        if not self._must_enforce():
+            return NOT_ACCEPTED
         for watch in (self.namespaces, self.pods):
             if not watch.informer.synced.is_set():
                 return f"the API server has not listed the {watch.informer.resource.plural}"
@@ -234,7 +246,7 @@ class Enforcer:
             return NOT_LISTED
         if self.peers.unsynced_scopes():
             return "the API server has not listed the pods that they name"
-        return "the kernel has not accepted the rules; see the conditions of the Node"
+        return NOT_ACCEPTED
 
     async def step(self) -> None:
         """Write the policies to nftables, and wake the pods that wait for them. Raises NftError, OSError."""
@@ -254,10 +266,20 @@ class Enforcer:
             for desired in self._state.desired.values():
                 desired.forget_changes()
             self.peers.set_needed(set())
-            await asyncio.to_thread(self._remove_tables)
+            await self._guard_without_policies(has_new_pods=bool(waiting))
         self._has_applied = True
         for applied in waiting:
             applied.set()
+
+    async def _guard_without_policies(self, has_new_pods: bool) -> None:
+        """Remove the tables of policies, and keep only the guard. A kernel without it is asked again for new pods."""
+        attachments = self._default_attachments()
+        unused: list[Table] = [*self._tables.values(), *([] if attachments else [self._ports])]
+        for table in unused:
+            if not table.is_known_absent():
+                await asyncio.to_thread(table.ensure_removed)
+        if attachments and (self._guards_ports or has_new_pods):
+            await self._guard_ports(port_elements(attachments, isolated=()))
 
     async def _enforce(self, starting: set[str]) -> None:
         """Apply the policies, waiting briefly for their peers so that allowed connections are not dropped. The
@@ -324,7 +346,3 @@ class Enforcer:
             kernel.set_sysctl(kernel.IPV6_BRIDGE_FILTER, "1")
         else:
             self._tables[IPV6].ensure_removed()
-
-    def _remove_tables(self) -> None:
-        for table in (*self._tables.values(), self._ports):
-            table.ensure_removed()

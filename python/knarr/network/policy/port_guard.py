@@ -4,6 +4,9 @@ Policies recognize pods by their addresses. So a pod may send only IP and ARP, a
 frames would not pass the policies at all. Its link-local address serves only to find neighbours, and it may advertise
 no other address than its own. A pod with an ingress policy receives only what is addressed to it, because a broadcast
 would not find its chain.
+
+A cluster without policies needs the guard too, because the shares of connections and DNS go by address, and a pod could
+take its neighbours' traffic with ARP. There, pods that were given rights over their network stay free to route.
 """
 
 from __future__ import annotations
@@ -12,6 +15,7 @@ from collections.abc import Container, Iterable
 from dataclasses import dataclass
 from ipaddress import IPv6Address
 
+from knarr.kits.objects import Object, at
 from knarr.network.attachments import Attachment
 from knarr.network.elements import Elements
 from knarr.network.family import IPV6
@@ -21,6 +25,8 @@ from knarr.network.policy.policies import short_hash
 from knarr.network.policy.table import PolicyTable
 
 UNSUPPORTED = "the kernel lacks nftables for bridges, so pods can evade NetworkPolicies with forged packets"
+_NETWORK_CAPABILITIES = frozenset({"ALL", "NET_ADMIN", "NET_RAW"})
+_FORWARDING_SYSCTLS = ("ip_forward", "forwarding")
 IPV6_RULES = f"""
     set addresses6 {{ type ifname . ipv6_addr; }}
     set link_local {{ type ifname . ipv6_addr; }}
@@ -96,6 +102,22 @@ class PortGuardTable(Table):
         {to_pod}
     }}
 """)
+
+
+def may_route(pod: Object) -> bool:
+    """Whether a pod asks for what routers, VPNs and virtual machines need. Pod Security `baseline` forbids all of it.
+
+    NET_RAW counts only if it is added, although runtimes also grant it by default.
+    """
+    spec = pod["spec"]
+    if any(each["name"].endswith(_FORWARDING_SYSCTLS) for each in at(spec, "securityContext", "sysctls") or ()):
+        return True
+    fields = ("containers", "initContainers", "ephemeralContainers")
+    for context in (each.get("securityContext") or {} for field in fields for each in spec.get(field) or ()):
+        added = {name.upper().removeprefix("CAP_") for name in at(context, "capabilities", "add") or ()}
+        if context.get("privileged") or added & _NETWORK_CAPABILITIES:
+            return True
+    return False
 
 
 def port_elements(attachments: Iterable[Attachment], isolated: Container[str]) -> Elements:
