@@ -191,27 +191,40 @@ def renew_certificates(context: RouteContext, request: Request) -> Response:
 
 
 def leave(context: RouteContext, request: Request) -> Response:
-    """POST /knarr/v1/leave: delete a host's Node and revoke its credentials. A node may do this only for itself."""
+    """POST /knarr/v1/leave: revoke a host's credentials and delete its Node. A node may do this only for itself.
+
+    The Node goes last, or the host could register again without its taints. Kubernetes' node authorizer lets no node
+    delete its Node at all.
+    """
     body = request.object("knarr.dev/v1", "Departure")
     name = required_string(body, "name")
-    if "system:masters" not in request.user.groups and request.user.name != f"{NODE_PREFIX}{name}":
+    is_administrator = "system:masters" in request.user.groups
+    if not is_administrator and request.user.name != f"{NODE_PREFIX}{name}":
         raise StatusError.forbidden("", "", "", f"{request.user.name} cannot remove {name} from the cluster")
     is_master = CONTROL_PLANE in (get_node(context, name) or {}).get("metadata", {}).get("labels", {})
-    with suppress(NotFound):
-        context.local.request("delete", "", "v1", "nodes", "", name)
+    is_revocable = _is_revocable(context, name)
+    # Only a node's certificate has a join time.
+    if not is_administrator and not (is_revocable and hosts.JOIN_TIME_KEY in request.user.extra):
+        cure = f"run `knarr host remove {name}` on a master"
+        raise StatusError.forbidden("", "", "", f"the credentials of {name} cannot be revoked; {cure}")
+    with suppress(NotFound):  # If a webhook refuses the deletion, the host must be able to try again.
+        context.local.request("delete", "", "v1", "nodes", "", name, query={"dryRun": "All"})
     with suppress(NotFound):
         context.local.request("delete", *NODE_LEASES, name)
+    if is_revocable:
+        hosts.revoke_certificates(context.local, name, is_master)
+    with suppress(NotFound):
+        context.local.request("delete", "", "v1", "nodes", "", name)
+    return answer(request, {"name": name})
+
+
+def _is_revocable(context: RouteContext, name: str) -> bool:
     # Do not revoke a master that is still a member. On etcd, a stopped master is listed until its lease ends.
     remaining = [
         each for each in context.store.members()[1] if not is_on_etcd(context) or is_this_member(context, each)
     ]
-    if (
-        len(name) <= REVOCABLE_LENGTH_MAX
-        and NODE_NAME.fullmatch(name)
-        and all(each["name"] != name for each in remaining)
-    ):
-        hosts.revoke_certificates(context.local, name, is_master)
-    return answer(request, {"name": name})
+    is_valid = len(name) <= REVOCABLE_LENGTH_MAX and NODE_NAME.fullmatch(name) is not None
+    return is_valid and all(each["name"] != name for each in remaining)
 
 
 def is_this_member(context: RouteContext, member: Object) -> bool:
