@@ -7,7 +7,11 @@ import datetime
 import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes
-from knarr import Cluster
+from knarr import Client, Cluster
+from knarr.client.http import HttpClient
+from knarr.client.kubeconfig import load_kubeconfig
+from knarr.client.resources import INGRESSES
+from knarr.client.wire import Blocking, finish
 from knarr.errors import Forbidden
 from knarr.kits.crypto.certificates import make_key, pem_of, pem_of_key
 
@@ -18,7 +22,7 @@ KEY = make_key()
 
 
 @pytest.fixture(scope="module")
-def api():
+def cluster():
     with Cluster(controllers=()) as cluster:
         client = cluster.client
         for name, controller in (("traefik", "traefik.io/ingress-controller"), ("other", "example.com/other")):
@@ -28,7 +32,12 @@ def api():
         client.create(build("v1", "Namespace", "team", {"knarr.dev/hosts": "team.test, *.apps.test"}))
         for kind in GATEWAY_KINDS:
             client.wait(client.create(definition(kind)), "condition=Established")
-        yield client
+        yield cluster
+
+
+@pytest.fixture(scope="module")
+def api(cluster):
+    return cluster.client
 
 
 def build(api_version, kind, name, annotations=None, **content):
@@ -237,3 +246,66 @@ def test_a_route_that_is_older_than_the_annotation_can_only_be_corrected_or_remo
     assert "may serve no host name" in refusal(api, "old", ingress(host="", service="other"))
     assert refusal(api, "old", ingress(host="", annotations={TRAEFIK + "router.priority": "9999"}))
     api.delete("ingress/site", namespace="old")
+
+
+@pytest.fixture(scope="module")
+def editor(cluster, api):
+    """A client that may write routes in every namespace, but is no administrator."""
+    rbac = "rbac.authorization.k8s.io"
+    rules = [{"apiGroups": ["networking.k8s.io", GATEWAY_API], "resources": ["*"], "verbs": ["*"]}]
+    api.create(build(f"{rbac}/v1", "ClusterRole", "routes", rules=rules))
+    role, user = {"apiGroup": rbac, "kind": "ClusterRole", "name": "routes"}, {"kind": "User", "name": "editor"}
+    api.create(build(f"{rbac}/v1", "ClusterRoleBinding", "routes", roleRef=role, subjects=[user]))
+    with Client.sync(load_kubeconfig(cluster.kubeconfig).with_headers(Impersonate_User="editor")) as client:
+        yield client
+
+
+def routes_for(host, name="taker"):
+    return ingress(name, host), gateway_object("HTTPRoute", name, parentRefs=SHARED, hostnames=[host])
+
+
+@pytest.mark.parametrize("kind", [0, 1], ids=["Ingress", "HTTPRoute"])
+@pytest.mark.parametrize(("first", "second"), [("team", "default"), ("default", "team")])
+def test_a_tenant_and_another_namespace_cannot_take_each_others_host(api, editor, first, second, kind):
+    host = f"{first}-{kind}.apps.test"
+    editor.create(routes_for(host, f"first-{kind}")[kind], namespace=first)
+    for item in routes_for(host):
+        assert f"another namespace already routes {host}; use another name" in refusal(editor, second, item)
+        assert not refusal(editor, first, item)
+    editor.create(ingress(f"renamed-{kind}", f"free-{host}"), namespace=second)
+    assert "already routes" in refusal(editor, second, ingress(f"renamed-{kind}", host))
+
+
+def test_only_a_tenants_wildcard_is_refused_for_the_names_in_it(editor):
+    editor.create(ingress("wiki", "wiki.staff.apps.test"), namespace="default")
+    assert "already routes a name in *.staff.apps.test" in refusal(editor, "team", ingress(host="*.staff.apps.test"))
+    editor.create(ingress("lab", "a.lab.apps.test"), namespace="team")
+    editor.create(ingress("catch-all", "*.lab.apps.test"), namespace="default")
+    assert not refusal(editor, "team", ingress(host="b.lab.apps.test"))
+
+
+def test_an_administrator_shares_a_host_with_a_warning_and_both_namespaces_keep_it(cluster, editor):
+    host = "shared.apps.test"
+    editor.create(ingress("shared", host), namespace="team")
+    http = HttpClient(load_kubeconfig(cluster.kubeconfig), wire=Blocking())
+    finish(http.call("POST", INGRESSES.path("default"), None, ingress("shared", host)))
+    (warning,) = http.transport.warnings()
+    http.transport.close()
+    assert warning.startswith(f"another namespace already routes {host}, so")
+    for namespace in ("team", "default"):
+        assert not refusal(editor, namespace, ingress("shared", host, port=81))
+        assert not refusal(editor, namespace, ingress("more", host))
+
+
+def test_a_host_is_not_taken_from_its_owner_by_challenges_or_among_other_namespaces(api, editor):
+    for host in ("team.test", "no-tenant.test"):
+        api.create(ingress(host, host, service="owner"), namespace="shop--preview")
+    assert not refusal(editor, "team", ingress(host="team.test"))
+    assert not refusal(editor, "default", ingress(host="no-tenant.test"))
+    editor.create(ingress("secure", "secure.apps.test"), namespace="team")
+    solver, route = routes_for("secure.apps.test")
+    solver["spec"]["rules"][0]["http"]["paths"][0]["path"] = path = "/.well-known/acme-challenge/token"
+    route["spec"]["rules"] = [{"matches": [{"path": {"type": "Exact", "value": path}}]}]
+    assert not refusal(editor, "default", solver) and not refusal(editor, "default", route)
+    route["spec"]["rules"].append({})
+    assert "already routes" in refusal(editor, "default", route)

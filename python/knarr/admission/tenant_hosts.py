@@ -1,4 +1,5 @@
-"""TenantHosts: confines the routes and certificates of a namespace to the names in its annotation `knarr.dev/hosts`."""
+"""TenantHosts: confines the routes and certificates of a namespace to the names in its annotation `knarr.dev/hosts`,
+and keeps it and other namespaces from taking each other's names."""
 
 from knarr.declare import Plugin
 
@@ -10,5 +11,5 @@ PLUGIN = Plugin(
     "TenantHosts",
     order=81,
     resources=frozenset({"/secrets", "/services", "networking.k8s.io/ingresses", *_GATEWAY_API}),
-    reads=("namespaces", "secrets", "ingresses", *_SECRET_USERS),
+    reads=("namespaces", "secrets", "ingresses", *_SECRET_USERS, *_ROUTES[:3]),
 )

@@ -8,6 +8,14 @@ use crate::annotation;
 /// at any depth.
 const ANNOTATION: &str = "knarr.dev/hosts";
 
+/// Whether a name or wildcard includes `host`.
+pub fn matches_host(pattern: &str, host: &str) -> bool {
+    match pattern.strip_prefix('*') {
+        Some(suffix) => suffix.starts_with('.') && host.ends_with(suffix),
+        None => host == pattern,
+    }
+}
+
 pub struct GrantedHosts(Vec<String>);
 
 impl GrantedHosts {
@@ -20,10 +28,12 @@ impl GrantedHosts {
     /// Whether every name that `host` matches is granted. `host` may be a wildcard.
     pub fn covers(&self, host: &str) -> bool {
         let host = host.trim_end_matches('.').to_ascii_lowercase();
-        self.0.iter().any(|granted| match granted.strip_prefix('*') {
-            Some(suffix) => suffix.starts_with('.') && host.ends_with(suffix),
-            None => host == *granted,
-        })
+        self.0.iter().any(|granted| matches_host(granted, &host))
+    }
+
+    /// Whether this single name is granted by itself, as opposed to by a wildcard.
+    pub fn has_exact_name(&self, host: &str) -> bool {
+        !host.starts_with('*') && self.0.iter().any(|granted| granted == host)
     }
 
     /// Checks that a name is granted. `field` says where the name is. An empty name means every host.

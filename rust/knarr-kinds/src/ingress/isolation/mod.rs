@@ -1,12 +1,14 @@
 //! Two admission plugins that keep one namespace's routes from harming another's. Kubernetes has neither.
 //!
 //! - IngressNames rejects an Ingress that Traefik would confuse with another one.
-//! - TenantHosts confines a namespace with the annotation `knarr.dev/hosts` to those host names.
+//! - TenantHosts confines a namespace with the annotation `knarr.dev/hosts` to those host names, and keeps it and
+//!   other namespaces from taking each other's.
 
 mod certificates;
 mod granted_hosts;
 mod route_rules;
 mod route_size;
+mod taken_hosts;
 mod tenant_hosts;
 mod traefik_names;
 
@@ -16,6 +18,7 @@ pub use tenant_hosts::TenantHosts;
 pub use traefik_names::IngressNames;
 
 const NETWORKING: &str = "networking.k8s.io";
+const GATEWAY_API: &str = "gateway.networking.k8s.io";
 const INGRESSES: &str = "ingresses";
 
 /// Whether the request creates or changes an object, as opposed to its status.

@@ -7,10 +7,9 @@ use knarr_value::Value;
 use super::certificates::{CERTIFICATE_KEY, PRIVATE_KEY, check_secret};
 use super::granted_hosts::GrantedHosts;
 use super::route_rules::{self, GATEWAYS, LISTENER_SETS, REFERENCE_GRANTS, served_secrets, traefik_annotations};
-use super::{INGRESSES, NETWORKING, validates_object, writes_object};
+use super::{GATEWAY_API, INGRESSES, NETWORKING, taken_hosts, writes_object};
 
 const SECRETS: &str = "secrets";
-const GATEWAY_API: &str = "gateway.networking.k8s.io";
 /// The resources that name Secrets with certificates to serve.
 const SECRET_USERS: [(&str, &str); 4] =
     [(NETWORKING, INGRESSES), (GATEWAY_API, GATEWAYS), (GATEWAY_API, LISTENER_SETS), (GATEWAY_API, REFERENCE_GRANTS)];
@@ -65,9 +64,19 @@ fn check_secret_if_used(namespace: &str, secret: &Value, hosts: &GrantedHosts, r
     Ok(())
 }
 
+/// The pass that looks for host names that are taken. An administrator may share one, and is only warned.
+fn pass_for_taken_hosts(request: &AdmissionRequest<'_>) -> Pass {
+    if request.user.groups.iter().any(|group| group == "system:masters") { Pass::Warn } else { Pass::Validate }
+}
+
+fn taken_host(pass: Pass, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Option<String> {
+    if pass == pass_for_taken_hosts(request) { taken_hosts::conflict(request, object, reads) } else { None }
+}
+
 impl Plugin for TenantHosts {
     fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, object: &Value, reads: &mut Vec<ObjectQuery>) {
-        if validates_object(pass, request) && is_relevant_change(request, object) {
+        if matches!(pass, Pass::Validate | Pass::Warn) && writes_object(request) && is_relevant_change(request, object)
+        {
             reads.push(ObjectQuery::new("", "namespaces", "", request.namespace));
         }
     }
@@ -80,6 +89,9 @@ impl Plugin for TenantHosts {
         found: Reads<'_>,
         reads: &mut Vec<ObjectQuery>,
     ) {
+        if pass == pass_for_taken_hosts(request) {
+            taken_hosts::add_reads(request, object, found, reads);
+        }
         let Some(hosts) = hosts_to_enforce(request, object, found).filter(|_| pass == Pass::Validate) else { return };
         let namespace = request.namespace;
         if request.resource != SECRETS {
@@ -91,11 +103,21 @@ impl Plugin for TenantHosts {
     }
 
     fn validate(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Result<(), Denial> {
-        let Some(hosts) = hosts_to_enforce(request, object, reads) else { return Ok(()) };
-        let verdict = match request.resource {
-            SECRETS => check_secret_if_used(request.namespace, object, &hosts, reads),
-            _ => check_route(request, object, &hosts, reads),
+        let verdict = match hosts_to_enforce(request, object, reads) {
+            None => Ok(()),
+            Some(hosts) if request.resource == SECRETS => {
+                check_secret_if_used(request.namespace, object, &hosts, reads)
+            }
+            Some(hosts) => check_route(request, object, &hosts, reads),
         };
-        verdict.map_err(|why| request.forbidden(object, why))
+        verdict.map_err(|why| request.forbidden(object, why))?;
+        let Some(why) = taken_host(Pass::Validate, request, object, reads) else { return Ok(()) };
+        let cure = "use another name, or ask an administrator to apply this object";
+        Err(request.forbidden(object, format_args!("{why}; {cure}")))
+    }
+
+    fn warnings(&self, request: &AdmissionRequest<'_>, object: &Value, reads: Reads<'_>) -> Vec<String> {
+        let why = taken_host(Pass::Warn, request, object, reads);
+        why.map(|why| format!("{why}, so the two can take each other's requests")).into_iter().collect()
     }
 }
