@@ -279,6 +279,14 @@ def test_a_silent_node_is_named(mocks, monkeypatch, responds):
     over.set()
 
 
+def test_an_overloaded_master_waits_longer_for_a_node(mocks, monkeypatch):
+    monkeypatch.setattr(nodes, "SILENCE_SECONDS_MAX", 0.05)
+    monkeypatch.setattr("knarr.kits.patience.slowdown", lambda: 10_000)
+    respond = stored(line("a", 1))
+    mocks.add("a", lambda query: time.sleep(0.3) or respond(query))
+    assert messages(mocks.client.search_logs()) == ["a1"]
+
+
 def test_a_notice_is_a_warning_and_does_not_make_the_result_partial(mocks):
     mocks.add("a", stored(b'{"notice":{"reason":"Retention","message":"too old","lines":7}}\n', line("a", 1)))
     with pytest.warns(LogNotice, match=r"node a: too old \(lines: 7\)"):

@@ -22,12 +22,14 @@ from knarr.apiserver.usage import agent_address, agent_tls, is_hollow
 from knarr.conventions.shared_settings import settings_of
 from knarr.errors import StatusError
 from knarr.kits.objects import name_of
+from knarr.kits.patience import patient_timeout
 from knarr.logs.query import LogQuery
 
 Address = tuple[str, int]
 
 SILENCE_SECONDS_MAX = 10.0
-"""The timeout of a read. A node sends a keep-alive every two seconds."""
+"""The timeout of a read, while this master is not overloaded. A node sends a keep-alive every two seconds."""
+_AWAITED: Final = "a node's logs"
 LIST_SECONDS = 2.0
 _LIST_PAUSE_FACTOR: Final = 500
 """The pause between two lists of the nodes is at least this multiple of the CPU time that a list took."""
@@ -78,7 +80,7 @@ async def stream_node_response(
         async with AsyncExitStack() as stack:
             session = aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(total=None), auto_decompress=False)
             await stack.enter_async_context(session)
-            async with connecting, asyncio.timeout(SILENCE_SECONDS_MAX):
+            async with connecting, patient_timeout(SILENCE_SECONDS_MAX, _AWAITED):
                 request = session.get(url, params=query.params(), ssl=_current_tls(pki_dir), allow_redirects=False)
                 response = await stack.enter_async_context(request)
                 await _check_status(response)
@@ -115,5 +117,5 @@ async def _check_status(response: aiohttp.ClientResponse) -> None:
 
 
 async def _read_chunk(response: aiohttp.ClientResponse) -> bytes:
-    async with asyncio.timeout(SILENCE_SECONDS_MAX):
+    async with patient_timeout(SILENCE_SECONDS_MAX, _AWAITED):
         return await response.content.readany()
