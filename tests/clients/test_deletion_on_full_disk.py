@@ -20,6 +20,7 @@ from tests.support import plans
 from tests.support.polling import DEADLINE_SECONDS
 
 TOO_FULL = "its data is deleted for good, because the disk on"
+NOT_KNOWN = "is nearly full, which is not known"
 
 
 @pytest.fixture(scope="module")
@@ -108,8 +109,23 @@ def test_the_server_warns_any_client_of_a_full_disk_only(cluster, disk, path):
     assert bool(warnings_of_server(cluster, path, propagationPolicy="Orphan")) == (path != STATEFUL_SET)
     disk["volumes"] = []
     assert not warnings_of_server(cluster, path)
+
+
+def test_the_server_says_when_it_could_not_check_the_disk(cluster, disk, monkeypatch):
     disk.clear()
-    assert not warnings_of_server(cluster, path)
+    monkeypatch.setattr(bin_warnings, "_WAIT_SECONDS", 0)
+    [warning] = warnings_of_server(cluster, STATEFUL_SET)
+    assert warning.startswith("claim default/data-db-0: ")
+    assert warning.endswith(NOT_KNOWN)
+    cluster.client.apply(plans.database("unsure"))
+    cluster.client.wait("statefulset/unsure", timeout=DEADLINE_SECONDS)
+    with pytest.warns(UserWarning, match=f"^claim default/data-unsure-0: .*{NOT_KNOWN}"):
+        cluster.client.delete("pvc/data-unsure-0")
+
+
+def test_a_node_without_a_disk_causes_no_warning(cluster, monkeypatch):
+    monkeypatch.setattr(bin_warnings, "_WAIT_SECONDS", DEADLINE_SECONDS)
+    assert not warnings_of_server(cluster, STATEFUL_SET)
 
 
 def test_the_python_client_warns_of_the_claims_of_a_namespace(cluster, disk):
@@ -135,7 +151,7 @@ def test_a_deletion_succeeds_even_if_its_warning_fails(cluster, disk):
         ({}, TOO_FULL),
         ({"volumes": []}, "goes to the node's bin for a while"),
         ({"has_bin": False}, "is switched off"),
-        (None, "is nearly full, which is not known"),
+        (None, NOT_KNOWN),
     ],
 )
 def test_a_plan_promises_the_bin_only_if_it_would_keep_the_data(disk, capsys, answer, expected):

@@ -1,7 +1,7 @@
 """Warns any client when a full disk would push the data of what it deletes out of the bin at once.
 
-The hook asks the nodes, as `knarr delete` does. All hooks share one thread, so it waits only briefly, and says nothing
-about a node that is slower.
+The hook asks the nodes, as `knarr delete` does. All hooks share one thread, so it waits only briefly. If a node is slower,
+the warning says that the state of its disk is not known.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from typing import Final, NamedTuple
 from knarr.apiserver.encoded_kinds import EncodedKind
 from knarr.apiserver.local import ANY_REVISION, Local
 from knarr.apiserver.usage import fetch_from_agent
-from knarr.client.bin_forecast import has_disk, is_meant_for_bin, loss_warning, problem_in_inventory
+from knarr.client.bin_forecast import hollow_inventory, is_meant_for_bin, loss_warning, problem_in_inventory
 from knarr.conventions.volume_backups import host_of
 from knarr.errors import StatusError
 from knarr.kits.objects import Object, at, is_ready, name_of, namespace_of, owners_of
@@ -53,7 +53,7 @@ class BinWarnings:
         warnings = []
         with suppress(StatusError):
             for claim in self._claims_deleted_with(kind, deleted):
-                if time.monotonic() < deadline and (warning := self._warning(claim, deadline)):
+                if warning := self._warning(claim, deadline):
                     warnings.append(warning)
         return warnings
 
@@ -86,7 +86,9 @@ class BinWarnings:
         if not is_meant_for_bin(volume):
             return ""
         host = host_of(volume)
-        return loss_warning(claim, problem_in_inventory(name, host, self._inventory(host, deadline)))
+        problem = problem_in_inventory(name, host, self._inventory(host, deadline))
+        # A bin is switched off on purpose.
+        return loss_warning(claim, problem) if problem and problem.cause != "no-bin" else ""
 
     def _inventory(self, host: str, deadline: float) -> Object:
         """A node's inventory of volumes; empty if it has not answered in time."""
@@ -97,6 +99,8 @@ class BinWarnings:
             if now - each.asked_at < _FRESH_SECONDS or not each.inventory.done()
         }
         if host not in self._questions:
+            if now >= deadline:
+                return {}
             question = _Question(now, Future())
             threading.Thread(target=self._ask, args=(host, question.inventory), name="bin", daemon=True).start()
             self._questions[host] = question
@@ -112,7 +116,10 @@ class BinWarnings:
         try:
             with suppress(StatusError, OSError, ValueError, TypeError):
                 nodes = self.local.request("list", "", "v1", "nodes", query=query)["items"]
-                if (node := next(filter(is_ready, nodes), None)) and has_disk(node):
-                    inventory = dict(json.loads(fetch_from_agent(self._pki_dir, node, "/volumes?sizes=false")))
+                if node := next(filter(is_ready, nodes), None):
+                    inventory = hollow_inventory(node) or self._fetch_inventory(node)
         finally:
             answer.set_result(inventory)
+
+    def _fetch_inventory(self, node: Object) -> Object:
+        return dict(json.loads(fetch_from_agent(self._pki_dir, node, "/volumes?sizes=false")))

@@ -16,6 +16,7 @@ if TYPE_CHECKING:
 
 _NODE_SECONDS_MAX: Final = 10.0
 _LOST: Final = "its data is deleted for good"
+_UNSURE: Final = "its data goes to the bin unless"
 
 
 class BinProblem(NamedTuple):
@@ -28,7 +29,7 @@ class BinProblem(NamedTuple):
         return {
             "low-disk": f"{_LOST}, because the disk on {self.host} is too full for the bin",
             "no-bin": f"{_LOST}, because the bin of {self.host} is switched off",
-            "unknown": f"its data goes to the bin unless the disk on {self.host} is nearly full, which is not known",
+            "unknown": f"{_UNSURE} the disk on {self.host} is nearly full, which is not known",
         }[self.cause]
 
 
@@ -65,9 +66,10 @@ def problem_in_inventory(name: str, host: str, inventory: Object) -> BinProblem 
     return BinProblem("low-disk", host) if is_low else None
 
 
-def has_disk(node: Object) -> bool:
-    """Whether a node can be asked for its volumes. A hollow node cannot."""
-    return bool(at(node, "status", "daemonEndpoints", "kubeletEndpoint", "Port"))
+def hollow_inventory(node: Object) -> Object | None:
+    """The inventory of a hollow node, which has no disk and cannot be asked. None for a real node."""
+    is_real = at(node, "status", "daemonEndpoints", "kubeletEndpoint", "Port")
+    return None if is_real else {"has_bin": True, "volumes": []}
 
 
 async def _read_inventory(client: HttpClient, host: str) -> Object:
@@ -77,8 +79,8 @@ async def _read_inventory(client: HttpClient, host: str) -> Object:
         node = next(filter(is_ready, nodes["items"]), None)
         if node is None:
             return {}
-        if not has_disk(node):
-            return {"has_bin": True, "volumes": []}
+        if inventory := hollow_inventory(node):
+            return inventory
         path = NODES.path("", name_of(node), "proxy/volumes")
         answer = await client.request("GET", path, params={"sizes": "false"}, timeout_seconds=_NODE_SECONDS_MAX)
     except ApiError:
@@ -90,14 +92,13 @@ async def warnings_of_loss(client: HttpClient, claims: Iterable[Object]) -> list
     """One warning for each of these claims whose data a full disk would push out of the bin at once."""
     by_volume = {name: each for each in claims if (name := at(each, "spec", "volumeName"))}
     problems = await bin_problems(client, by_volume)
-    return [text for name, problem in problems.items() if (text := loss_warning(by_volume[name], problem))]
+    return [loss_warning(by_volume[name], problem) for name, problem in problems.items() if problem.cause == "low-disk"]
 
 
-def loss_warning(claim: Object, problem: BinProblem | None) -> str:
-    """The warning for a claim whose deletion has this problem; "" unless a full disk is its cause."""
-    return f"claim {namespaced_name(claim)}: {problem}" if problem and problem.cause == "low-disk" else ""
+def loss_warning(claim: Object, problem: BinProblem) -> str:
+    return f"claim {namespaced_name(claim)}: {problem}"
 
 
 def is_loss_warning(text: str) -> bool:
     """Whether a server's warning is from `loss_warning`."""
-    return text.startswith("claim ") and _LOST in text
+    return text.startswith("claim ") and (_LOST in text or _UNSURE in text)
