@@ -63,8 +63,8 @@ class Host:
             lines = path.read_text(errors="replace").splitlines()[-LOG_LINES:]
             print(f"--- {self.name}: {path.name}", *lines, sep="\n", file=sys.stderr)
 
-    def connect(self) -> Connection:
-        return Connection(self.address, self.port, self.data_dir / "pki", timeout=5)
+    def connect(self, timeout: float = 5) -> Connection:
+        return Connection(self.address, self.port, self.data_dir / "pki", timeout=timeout)
 
     def status(self) -> Any:
         with self.connect() as connection:

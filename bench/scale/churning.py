@@ -1,10 +1,12 @@
 """Nodes of the agent's profile and their pods, a quiet time, and then pods that come and go while the leader is killed.
 
 A scenario for `knarr load`. bench/scale/failover.py runs it, and learns from files when the last two steps begin.
+It ends the quiet time with a file of its own.
 """
 
 from __future__ import annotations
 
+import asyncio
 import os
 import time
 from pathlib import Path
@@ -16,7 +18,6 @@ from bench.scale.steady import POD, TIMEOUT
 CALM_SECONDS = 15  # of churn before the kill
 CHURN_PER_SECOND = 50
 LIFETIME_SECONDS = 10  # longer than the service level of a start, so that a late pod is counted
-QUIET_SECONDS = 50
 
 nodes = int(os.environ.get("SCALE_NODES", "1000"))
 pods = nodes * int(os.environ.get("SCALE_PODS", "10"))
@@ -26,8 +27,12 @@ place_all_pods = False
 rate = 10_000  # as fast as the servers respond
 
 
+def step_file(step: str) -> Path:
+    return Path(os.environ["SCALE_NOTES"], step)
+
+
 def record_step(step: str) -> None:
-    file = Path(os.environ["SCALE_NOTES"], step)
+    file = step_file(step)
     file.with_suffix(".new").write_text(str(time.monotonic()))
     file.with_suffix(".new").rename(file)
 
@@ -36,7 +41,8 @@ async def steps(load: Load) -> None:
     await load.step("create", object=POD, count=pods)
     await load.step("wait", of="pod", timeout=TIMEOUT)
     record_step("quiet")
-    await load.step("pause", duration=QUIET_SECONDS)
+    while not step_file("measured").exists():  # noqa: ASYNC110 - another process writes it
+        await asyncio.sleep(1)
     record_step("churn")
     churned = POD | {"metadata": {"name": "churned"}}
     seconds = float(os.environ["SCALE_SECONDS"])

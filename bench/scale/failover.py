@@ -28,7 +28,7 @@ from knarr.load.host import PORT_RANGE
 
 from bench.masters import COMMAND, Group, Host, three
 from bench.scale import usage
-from bench.scale.churning import CALM_SECONDS, QUIET_SECONDS
+from bench.scale.churning import CALM_SECONDS
 from bench.scale.runs import Row, load
 from tests.support.etcds import etcd
 from tests.support.http2 import Connection
@@ -42,7 +42,7 @@ ETCD_FLAGS = ("--memory-mlock",)
 # The last node returns to a master 90 s after that serves again. Before a restart, the hand-over takes up to a minute.
 KILL_SECONDS, RESTART_SECONDS = 105, 155
 PODS_LOADED_PER_SECOND = 4_000  # by a master and its controllers that start on the busy cores
-MEASURED_SECONDS = 30  # the end of the quiet time
+SETTLING_SECONDS, MEASURED_SECONDS = 20, 30  # the two parts of the quiet time
 WRITE_SECONDS = 0.05
 CHECK_SECONDS = 120  # for a page of the last checks, if the masters have not recovered
 PROBE = "/api/v1/namespaces/default/configmaps"
@@ -191,9 +191,10 @@ def measure(
         pool = ThreadPoolExecutor(1)
         stack.callback(pool.shutdown, wait=False)  # after an error, the run ends with its cluster
         run = pool.submit(load, kubeconfig, [str(SCENARIO)], environment)
-        sleep_until(wait_for_step(directory / "quiet", run) + QUIET_SECONDS - MEASURED_SECONDS - 1)
+        sleep_until(wait_for_step(directory / "quiet", run) + SETTLING_SECONDS)
         used = usage.measure(group, MEASURED_SECONDS, on_etcd)
         print(f"before the faults: {used}", file=sys.stderr)  # in case they end the run
+        (directory / "measured").touch()
         began = wait_for_step(directory / "churn", run)
         connect = partial(Connection, "127.0.0.1", port, first.data_dir / "pki")
         rows = cause_faults(group, restarted, connect, began, due, run)

@@ -6,11 +6,13 @@ import json
 import re
 import time
 from collections.abc import Sequence
+from contextlib import suppress
 from pathlib import Path
 
 from bench.masters import Group, Host
 from bench.scale.runs import Row
 from tests.support import processes
+from tests.support.polling import DEADLINE_SECONDS, eventually
 
 MIB = 1 << 20
 
@@ -30,15 +32,22 @@ def _control_plane(host: Host) -> Sequence[int]:
 
 def _stored_bytes(host: Host) -> float:
     """The size of all objects. The store's files would not tell: its log grows and is cut in turns."""
-    with host.connect() as connection:
+    with host.connect(DEADLINE_SECONDS) as connection:
         metrics = connection.request("GET", "/metrics")[1]
     [size] = re.findall(rb'^knarr_store_live_bytes{space="cluster"} (\S+)', metrics, re.MULTILINE)
     return float(size)
 
 
+def _find_leader(group: Group) -> Host | None:
+    """`Group.leader` would wait for a moment without lag, which is rare while nodes renew their Leases."""
+    with suppress(OSError):
+        return next((host for host in group.masters if host.status()["standing"]["leads"]), None)
+    return None
+
+
 def measure(group: Group, seconds: float, on_etcd: bool) -> list[Row]:
     """Of servers and controllers; etcd's processes are not counted."""
-    leader = group.leader()
+    leader = eventually(lambda: _find_leader(group))
     pids = {host: _control_plane(host) for host in group.masters}
     used, sent = {host: processes.cpu_seconds(each) for host, each in pids.items()}, _loopback_bytes()
     time.sleep(seconds)
