@@ -38,6 +38,7 @@ SECTIONS = (
     "scale/1000 --peer",
     "restart",
     "largest",
+    "node-cost",
     "failover/10000",
     "failover/20000",
     "failover/3000 --etcd",
