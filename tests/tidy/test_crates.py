@@ -1,6 +1,7 @@
 """The crates switch off cargo's discovery of tests to build faster. No test may get lost that way."""
 
 import re
+import subprocess
 import tomllib
 from pathlib import Path
 
@@ -22,6 +23,17 @@ def test_every_rust_test_is_compiled(crate: Path) -> None:
         assert len(files) <= 1, "several test files share one binary, main.rs"
     else:
         assert files <= {"main", *re.findall(r"^mod (\w+);", (crate / "tests/main.rs").read_text(), re.MULTILINE)}
+
+
+def crates_with_features(*selection):
+    command = ["cargo", "tree", "--locked", "--prefix=none", "--format={p} {f}", *selection]
+    lines = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True).stdout.splitlines()
+    return {line.removesuffix(" (*)") for line in lines}
+
+
+def test_the_tests_can_use_the_crates_that_were_compiled_for_the_wheel():
+    for_wheel = crates_with_features("--package=knarr-py", "--edges=normal")
+    assert for_wheel - crates_with_features("--workspace", "--edges=normal,dev") == set()
 
 
 def test_an_update_of_dependencies_has_not_added_icu() -> None:
