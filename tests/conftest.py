@@ -57,8 +57,12 @@ def real_time() -> Iterator[None]:
 
 
 @pytest.fixture(scope="session")
-def fork_server() -> Iterator[forked_commands.ForkServer]:
-    with closing(forked_commands.ForkServer()) as server:
+def fork_server(tmp_path_factory: pytest.TempPathFactory, worker_id: str) -> Iterator[forked_commands.ForkServer]:
+    used_verbs = None
+    if worker_id != "master":  # The workers' directories are side by side.
+        used_verbs = tmp_path_factory.getbasetemp().with_name("used-verbs")
+        used_verbs.mkdir(exist_ok=True)
+    with closing(forked_commands.ForkServer(used_verbs)) as server:
         yield server
 
 

@@ -12,7 +12,8 @@ import re
 import shutil
 import subprocess
 
-from tests.support.clusters import COMMAND_SECONDS, KUBECTL
+from tests.support import forked_commands
+from tests.support.clusters import COMMAND_SECONDS, KNARR, KUBECTL
 from tests.support.targets import Target
 
 EVENTUALLY = """#!/bin/sh
@@ -55,7 +56,11 @@ class Shell:
         commands.mkdir(parents=True)
         real = shutil.which(kubectl)
         assert real, f"no kubectl at {kubectl}"
-        (commands / "kubectl").symlink_to(real)
+        self._inherited: list[int] = []
+        if forked_commands.server and real == str(KNARR):
+            self._inherited.append(forked_commands.server.write_program(commands / "kubectl"))
+        else:
+            (commands / "kubectl").symlink_to(real)
         kustomize = f'#!/bin/sh\nshift\nexec {shutil.which(KUBECTL)} kustomize "$@"\n'  # kubectl has it built in
         for name, script in (("eventually", EVENTUALLY), ("watching", WATCHING), ("kustomize", kustomize)):
             (commands / name).write_text(script)
@@ -82,6 +87,7 @@ class Shell:
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
+            pass_fds=self._inherited,
             timeout=COMMAND_SECONDS,
             check=False,
         )

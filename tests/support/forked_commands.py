@@ -5,7 +5,7 @@ The caller starts the real program whenever a fork could differ from it, and for
 
 from __future__ import annotations
 
-import json
+import marshal
 import os
 import signal
 import socket
@@ -13,6 +13,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import zlib
 from collections.abc import Mapping, Sequence
 from contextlib import ExitStack, suppress
 from pathlib import Path
@@ -31,19 +32,23 @@ class HostCommand(NamedTuple):
     words: Sequence[str]
     network: str  # the file of a namespace
     hostname: str
+    directory: str
 
 
 def split_prefix(words: Sequence[str]) -> HostCommand:
-    """Understands the `prefix` of a HostCluster, unless that enters a mount namespace."""
-    network = "/proc/thread-self/ns/net"
+    """Understands the `prefix` of a HostCluster, unless that enters a mount namespace, and `env --chdir`."""
+    network, hostname, directory = "/proc/thread-self/ns/net", "", os.getcwd()
     match words:
         case ["nsenter", flag, *rest] if flag.startswith("--net="):
             network = flag.removeprefix("--net=")
             words = rest
     match words:
-        case ["unshare", "--uts", "sh", "-c", script, hostname, *rest] if script == SET_HOSTNAME:
-            return HostCommand(rest, network, hostname)
-    return HostCommand(words, network, "")
+        case ["unshare", "--uts", "sh", "-c", script, name, *rest] if script == SET_HOSTNAME:
+            hostname, words = name, rest
+    match words:
+        case ["env", flag, *rest] if flag.startswith("--chdir="):
+            directory, words = os.path.abspath(flag.removeprefix("--chdir=")), rest
+    return HostCommand(words, network, hostname, directory)
 
 
 class ForkedCommand:
@@ -69,11 +74,15 @@ class ForkedCommand:
 
 
 class ForkServer:
-    """Several threads may use it at once."""
+    """Several threads may use it at once.
 
-    def __init__(self) -> None:
+    used_verbs: a directory in which the servers of one run note the commands that have run as the real program.
+    """
+
+    def __init__(self, used_verbs: Path | None = None) -> None:
         self._environment = dict(os.environ)
-        self._used_verbs: set[str] = set()
+        self._cleanup = ExitStack()
+        self._used_verbs = used_verbs or Path(self._cleanup.enter_context(tempfile.TemporaryDirectory()))
         self._requests, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with theirs:
             self._process = subprocess.Popen(
@@ -84,18 +93,30 @@ class ForkServer:
             )
 
     def close(self) -> None:
+        self._requests.shutdown(socket.SHUT_WR)  # A script's process may still have a copy.
         self._requests.close()
         self._process.wait()
+        self._cleanup.close()
+
+    def write_program(self, path: Path) -> int:
+        """Write a stand-in for `knarr`. Returns a descriptor that its callers must inherit."""
+        server = self._requests.fileno()
+        path.write_text(
+            f"#!{sys.executable} -IS\n"
+            "import sys\n"
+            f"sys.path.append({os.path.dirname(__file__)!r})\n"
+            "import fork_client\n"
+            f"fork_client.main({server})\n"
+        )
+        path.chmod(0o755)
+        return server
 
     def run(
         self, words: Sequence[str], stdin: str | None, timeout: float, environment: Mapping[str, str]
     ) -> subprocess.CompletedProcess[str] | None:
         """Like `subprocess.run`. Returns None if the caller must start the program itself."""
         command = split_prefix(words)
-        if not self._can_fork(command, environment):
-            return None
-        if command.words[1] not in self._used_verbs:
-            self._used_verbs.add(command.words[1])
+        if not self._can_fork(command, environment) or self._is_first_use(command.words[1]):
             return None
         time.sleep(START_SECONDS)
         with ExitStack() as stack:
@@ -118,6 +139,13 @@ class ForkServer:
         with open(command.network, "rb") as network:
             return self._send(command, environment, [network.fileno(), *files])
 
+    def _is_first_use(self, verb: str) -> bool:
+        try:
+            (self._used_verbs / f"{zlib.crc32(verb.encode()):x}").touch(exist_ok=False)
+        except FileExistsError:
+            return False
+        return True
+
     def _can_fork(self, command: HostCommand, environment: Mapping[str, str]) -> bool:
         changed = {name for name, _ in environment.items() ^ self._environment.items()}
         return (
@@ -126,6 +154,7 @@ class ForkServer:
             and sum(map(len, command.words)) <= ARGUMENTS_LENGTH_MAX
             and changed <= FREE_VARIABLES
             and os.path.exists(command.network)
+            and os.path.isdir(command.directory)
         )
 
     def _fork(
@@ -142,10 +171,10 @@ class ForkServer:
 
     def _send(self, command: HostCommand, environment: Mapping[str, str], descriptors: list[int]) -> ForkedCommand:
         variables = {name: os.fspath(value) for name, value in environment.items()}
-        request = command._asdict() | {"environment": variables, "directory": os.getcwd()}
+        request = command._asdict() | {"words": [*command.words], "environment": variables}
         replies, theirs = socket.socketpair(type=socket.SOCK_SEQPACKET)
         with theirs:
-            socket.send_fds(self._requests, [json.dumps(request).encode()], [theirs.fileno(), *descriptors])
+            socket.send_fds(self._requests, [marshal.dumps(request)], [theirs.fileno(), *descriptors])
         return ForkedCommand(command.words, replies)
 
 

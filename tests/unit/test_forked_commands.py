@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import signal
 import subprocess
 from collections.abc import Iterator
 from contextlib import closing
@@ -45,6 +46,37 @@ def test_output_and_exit_code_are_the_same(
     assert vars(server.run(words, MANIFEST, DEADLINE_SECONDS, os.environ)) == vars(real)
 
 
+@pytest.mark.parametrize("arguments", ["label --local a=b -o yaml -f -", "status --no-such-flag"])
+def test_a_script_gets_the_same_from_the_stand_in(server, tmp_path, arguments):
+    inherited = [server.write_program(tmp_path / "knarr")]
+
+    def run(program):
+        script = f"{{ cat | {program} {arguments}; echo $?; }} | cat"
+        done = subprocess.run(
+            ["sh", "-c", script], input=MANIFEST, capture_output=True, text=True, pass_fds=inherited, check=True
+        )
+        return done.stdout, done.stderr
+
+    assert run(tmp_path / "knarr") == run(KNARR)
+
+
+def test_the_stand_in_passes_a_signal_on(server, tmp_path):
+    inherited = [server.write_program(tmp_path / "knarr")]
+    os.mkfifo(tmp_path / "fifo")
+    with (
+        subprocess.Popen([tmp_path / "knarr", *LABEL[1:], tmp_path / "fifo"], pass_fds=inherited) as stand_in,
+        (tmp_path / "fifo").open("w"),  # This waits until the command has opened it.
+    ):
+        stand_in.terminate()
+        assert stand_in.wait(DEADLINE_SECONDS) == 128 + signal.SIGTERM
+
+
+def test_only_one_server_of_a_run_leaves_a_command_to_the_real_program(tmp_path):
+    with closing(ForkServer(tmp_path)) as first, closing(ForkServer(tmp_path)) as second:
+        assert first.run([*LABEL, "-"], MANIFEST, DEADLINE_SECONDS, os.environ) is None
+        assert second.run([*LABEL, "-"], MANIFEST, DEADLINE_SECONDS, os.environ).returncode == 0
+
+
 def test_a_command_that_hangs_is_killed(server: ForkServer, tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "fifo")
     with pytest.raises(subprocess.TimeoutExpired):
@@ -58,6 +90,7 @@ def test_another_environment_or_program_is_left_to_the_caller(server: ForkServer
 
 def test_the_prefix_of_a_host_is_understood(tmp_path: Path) -> None:
     host = HostCluster(tmp_path, "127.0.0.1", 6443, "cri", namespace="one", hostname="node-1")
-    assert split_prefix([*host.prefix, *LABEL]) == (LABEL, "/run/netns/one", "node-1")
+    assert split_prefix([*host.prefix, *LABEL]) == (LABEL, "/run/netns/one", "node-1", os.getcwd())
+    assert split_prefix([*host.prefix, "env", "--chdir=/srv", *LABEL]) == (LABEL, "/run/netns/one", "node-1", "/srv")
     host.mounts = "/proc/self/ns/mnt"
     assert split_prefix([*host.prefix, *LABEL]).words[0] != str(KNARR)
