@@ -34,7 +34,7 @@ cores=$(nproc)
 [ "$cores" -le 7 ] || cores=7 # tests/support/clusters.py has ports for 16 processes
 CARGO_TEST='cargo test --config build.rustc-wrapper="tests/support/rustc.sh" --release --locked -q'
 CRATES=--workspace # knarr-py has no tests, but without its features cargo would build much of the core again.
-CLIPPY='cargo clippy --release --locked --workspace --all-targets --features sonic-rs -q -- -D warnings'
+CLIPPY='cargo clippy --release --locked --workspace --all-targets -q -- -D warnings'
 # These modules have the golden objects, and the sources of the generated tables.
 kubernetes=$(kubernetes_version)
 GO_MODULES="$(printf "k8s.io/%s@v0.${kubernetes#1.} " api apimachinery apiextensions-apiserver kube-aggregator metrics)k8s.io/kubernetes@v$kubernetes"

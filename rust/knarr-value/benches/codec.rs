@@ -1,8 +1,8 @@
 //! Measures reading and writing a Pod of 2 kB, the same with its field owners, and one of 30 kB: with this crate, with
 //! serde_json and sonic-rs into their own value types, as protobuf and as YAML.
 //!
-//! `cargo bench -p knarr-value --features sonic-rs`; best of 15 rounds, in microseconds. The Pods are generated here: one
-//! with a single container, and one with forty.
+//! `cargo bench -p knarr-value`; best of 15 rounds, in microseconds. The Pods are generated here: one with a single
+//! container, and one with forty.
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "a bench reads the clock, and may fail loudly")]
 
 use knarr_value::{TypeTable, Value, json, protobuf, stored, value, yaml};
