@@ -1,7 +1,7 @@
 """Warns any client when a full disk would push the data of what it deletes out of the bin at once.
 
-The hook asks the nodes, as `knarr delete` does. All hooks share one thread, so it waits only briefly. If a node is slower,
-the warning says that the state of its disk is not known.
+The hook asks the nodes, as `knarr delete` does. All hooks share one thread, so it waits only briefly. If a node is
+slower, the warning says that the state of its disk is not known.
 """
 
 from __future__ import annotations
