@@ -41,6 +41,7 @@ SECTIONS = (
     "node-cost",
     "failover/10000",
     "failover/20000",
+    "failover/50000 --pods 1",
     "failover/3000 --etcd",
     "wheel",
     "build",

@@ -72,7 +72,8 @@ def run_series(
 
 def title(side: str, nodes: int, pods: int, light: bool) -> str:
     """The heading of a run's column."""
-    variants = [f"{pods} pods each"] * (pods != PODS_PER_NODE) + ["light"] * light + [side] * (side != results.KNARR)
+    each = "1 pod each" if pods == 1 else f"{pods} pods each"
+    variants = [each] * (pods != PODS_PER_NODE) + ["light"] * light + [side] * (side != results.KNARR)
     return ", ".join([f"{nodes:,} nodes", *variants])
 
 
