@@ -1,7 +1,7 @@
 """Nodes of the agent's profile and their pods, a quiet time, and then pods that come and go while the leader is killed.
 
 A scenario for `knarr load`. bench/scale/failover.py runs it, and learns from files when the last two steps begin.
-It ends the quiet time with a file of its own.
+It ends the quiet time by removing the first of them. After an error, they go with their directory.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ async def steps(load: Load) -> None:
     await load.step("create", object=POD, count=pods)
     await load.step("wait", of="pod", timeout=TIMEOUT)
     record_step("quiet")
-    while not step_file("measured").exists():  # noqa: ASYNC110 - another process writes it
+    while step_file("quiet").exists():  # noqa: ASYNC110 - another process removes it
         await asyncio.sleep(1)
     record_step("churn")
     churned = POD | {"metadata": {"name": "churned"}}

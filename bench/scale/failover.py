@@ -194,7 +194,7 @@ def measure(
         sleep_until(wait_for_step(directory / "quiet", run) + SETTLING_SECONDS)
         used = usage.measure(group, MEASURED_SECONDS, on_etcd)
         print(f"before the faults: {used}", file=sys.stderr)  # in case they end the run
-        (directory / "measured").touch()
+        (directory / "quiet").unlink()
         began = wait_for_step(directory / "churn", run)
         connect = partial(Connection, "127.0.0.1", port, first.data_dir / "pki")
         rows = cause_faults(group, restarted, connect, began, due, run)
