@@ -1,7 +1,7 @@
 """Nodes of the agent's profile and their pods, a quiet time, and then pods that come and go while the leader is killed.
 
 A scenario for `knarr load`. bench/scale/failover.py runs it, and learns from files when the last two steps begin.
-It ends the quiet time by removing the first of them. After an error, they go with their directory.
+The quiet time lasts until the file `quiet` is removed, which also happens if the benchmark fails.
 """
 
 from __future__ import annotations
