@@ -16,7 +16,7 @@ from knarr import _core
 from knarr.kits import clock
 
 from tests.cluster.agent.dockerd import shared
-from tests.support import forked_commands, stages
+from tests.support import forked_commands, forked_plans, stages
 from tests.support.clusters import ROOT, WORKER, Cluster, cluster, free_port, logs
 from tests.support.hosts import HostCluster, hosts
 from tests.support.targets import Target, given
@@ -68,10 +68,12 @@ def fork_server(tmp_path_factory: pytest.TempPathFactory, worker_id: str) -> Ite
 
 @pytest.fixture(scope="module", autouse=True)
 def fork_commands(request: pytest.FixtureRequest) -> Iterator[None]:
-    if os.environ.get("FORK_COMMANDS") == "1" and stages.may_fork(request.node.nodeid):
-        forked_commands.server = request.getfixturevalue("fork_server")
-    yield
-    forked_commands.server = None
+    with pytest.MonkeyPatch.context() as patch:
+        if os.environ.get("FORK_COMMANDS") == "1" and stages.may_fork(request.node.nodeid):
+            server = request.getfixturevalue("fork_server")
+            patch.setattr(forked_commands, "server", server)
+            forked_plans.fork_engines(server, patch)
+        yield
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@
 #   sim       only the simulation of store and Raft, which `rust` includes
 #   long      the slowest cluster tests (tests/long.txt); needs root
 # SEED=N: the seed of property tests (1). WORKERS=N: processes of pytest. KEEP_GOING=1: continue after a failed stage.
-# FORK_COMMANDS=0: the stage `cluster` starts a new interpreter for every knarr command, as `long` does.
+# FORK_COMMANDS=0: start a new interpreter for every knarr command and every plan, as `long` does.
 # KUBECTL=FILE, ETCD=FILE, KUBE_SCHEDULER=FILE: test with these programs.
 set -eu
 cd "$(dirname "$0")/.."
@@ -153,7 +153,10 @@ prepare_sim() { $CARGO_TEST -p knarr-sim --no-run; }
 run_sim() { cargo_test -p knarr-sim; }
 
 prepare_python() { compile_in_advance; }
-run_python() { pytest tests/unit tests/tidy -n "${WORKERS:-$((cores + 1))}" "$@"; }
+run_python() (
+    export FORK_COMMANDS="${FORK_COMMANDS:-1}"
+    pytest tests/unit tests/tidy -n "${WORKERS:-$((cores + 1))}" "$@"
+)
 
 prepare_cluster() {
     compile_in_advance

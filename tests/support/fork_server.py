@@ -13,6 +13,7 @@ import importlib
 import marshal
 import os
 import pkgutil
+import runpy
 import select
 import socket
 import sys
@@ -30,7 +31,7 @@ from knarr.kits.system.process import SYS_PIDFD_OPEN
 # These must not read the environment, the time or the pid while they are imported.
 PACKAGES = (
     "admission", "agent", "api", "apiserver", "cli", "client", "cluster", "compose", "controllers", "diagnosis",
-    "kubectl", "logs", "network", "planning", "releasing", "undo",
+    "kubectl", "logs", "network", "plan_engine", "planning", "releasing", "undo",
 )  # fmt: skip
 REQUEST_BYTES_MAX = 100_000
 CLONE_NEWUTS = 0x04000000
@@ -150,7 +151,7 @@ def become_command(requests: socket.socket) -> None:
     os.environ.update(request["environment"])
     sys.argv = request["words"]
     if not relaunch._set_command_line([sys.executable, *sys.argv]):  # knarr finds its processes by that.
-        os.execv(sys.argv[0], sys.argv)
+        os.execv(sys.executable, [sys.executable, *sys.argv])
 
 
 def wait_until_single_threaded() -> None:
@@ -177,7 +178,11 @@ def main() -> None:
     except Exception:  # noqa: BLE001 - the exit code must differ from that of a command which fails
         traceback.print_exc()
         os._exit(os.EX_SOFTWARE)
-    cli.main()
+    match sys.argv:
+        case ["-P", "-m", module]:
+            runpy.run_module(module, run_name="__main__")
+        case _:
+            cli.main()
 
 
 if __name__ == "__main__":

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import marshal
 import os
+import select
 import signal
 import socket
 import subprocess
@@ -21,7 +22,7 @@ from typing import NamedTuple
 
 KNARR = Path(sys.executable).with_name("knarr")
 SET_HOSTNAME = 'echo "$0" >/proc/sys/kernel/hostname && exec "$@"'
-# Neither the interpreter's start nor an import depends on these.
+# Neither the interpreter's start nor an import depends on these, or on those of proxies.
 FREE_VARIABLES = {"HOME", "KUBECONFIG", "PATH", "PYTEST_CURRENT_TEST"}
 # The real program takes about this long to start on a fast machine. Tests should have the same pace with both.
 START_SECONDS = 0.2
@@ -52,7 +53,7 @@ def split_prefix(words: Sequence[str]) -> HostCommand:
 
 
 class ForkedCommand:
-    """A running command, with `pid` and `wait` like those of `subprocess.Popen`."""
+    """A running command, with `pid`, `wait` and `send_signal` like those of `subprocess.Popen`."""
 
     def __init__(self, words: Sequence[str], replies: socket.socket) -> None:
         self._words = words
@@ -71,6 +72,12 @@ class ForkedCommand:
                 raise subprocess.TimeoutExpired(self._words, timeout or 0) from None
             self._replies.close()
         return self._code
+
+    def send_signal(self, number: int) -> None:
+        """Does nothing once the command has ended."""
+        if self._code is None and not select.select([self._replies], [], [], 0)[0]:
+            with suppress(ProcessLookupError):
+                os.kill(self.pid, number)
 
 
 class ForkServer:
@@ -139,6 +146,14 @@ class ForkServer:
         with open(command.network, "rb") as network:
             return self._send(command, environment, [network.fileno(), *files])
 
+    def start_module(self, module: str, environment: Mapping[str, str], files: list[int]) -> ForkedCommand | None:
+        """Like `start`, for `python -P -m MODULE`. Returns None for the module's first use, too."""
+        if not self._has_same_variables(environment) or self._is_first_use(module):
+            return None
+        command = split_prefix(["-P", "-m", module])
+        with open(command.network, "rb") as network:
+            return self._send(command, environment, [network.fileno(), *files])
+
     def _is_first_use(self, verb: str) -> bool:
         try:
             (self._used_verbs / f"{zlib.crc32(verb.encode()):x}").touch(exist_ok=False)
@@ -146,13 +161,16 @@ class ForkServer:
             return False
         return True
 
-    def _can_fork(self, command: HostCommand, environment: Mapping[str, str]) -> bool:
+    def _has_same_variables(self, environment: Mapping[str, str]) -> bool:
         changed = {name for name, _ in environment.items() ^ self._environment.items()}
+        return all(name in FREE_VARIABLES or name.lower().endswith("_proxy") for name in changed)
+
+    def _can_fork(self, command: HostCommand, environment: Mapping[str, str]) -> bool:
         return (
             len(command.words) > 1
             and command.words[0] == str(KNARR)
             and sum(map(len, command.words)) <= ARGUMENTS_LENGTH_MAX
-            and changed <= FREE_VARIABLES
+            and self._has_same_variables(environment)
             and os.path.exists(command.network)
             and os.path.isdir(command.directory)
         )
@@ -164,8 +182,7 @@ class ForkServer:
         forked = self._send(command, environment, descriptors)
         with suppress(subprocess.TimeoutExpired):
             return forked.wait(timeout)
-        with suppress(ProcessLookupError):
-            os.kill(forked.pid, signal.SIGKILL)
+        forked.send_signal(signal.SIGKILL)
         forked.wait(None)
         return None
 

@@ -14,7 +14,7 @@ import sys
 import tempfile
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, Final
+from typing import IO, Any, Final
 
 from knarr.client.protocol import Object, Resource
 from knarr.planning.errors import PlanError
@@ -28,6 +28,17 @@ def resource_fields(resource: Resource) -> list[Any]:
     return [resource.group, resource.version, resource.plural, resource.kind, resource.namespaced]
 
 
+def _start_engine(errors: IO[bytes], environment: dict[str, str]) -> subprocess.Popen[bytes]:
+    return subprocess.Popen(
+        [sys.executable, "-P", "-m", _MODULE],
+        stdin=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=errors,
+        env=environment,
+        start_new_session=True,  # Ctrl-C reaches only this process, which then closes the child.
+    )
+
+
 class Child:
     """The child ends, and removes its files, as soon as its input is closed. So it never outlives this process."""
 
@@ -37,14 +48,7 @@ class Child:
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115 - `close` closes the file
         # The child talks only to itself, and must not do so through a proxy.
         environment = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
-        self._process = subprocess.Popen(
-            [sys.executable, "-P", "-m", _MODULE],
-            stdin=subprocess.PIPE,
-            stdout=subprocess.PIPE,
-            stderr=self._errors,
-            env=environment,
-            start_new_session=True,  # Ctrl-C reaches only this process, which then closes the child.
-        )
+        self._process = _start_engine(self._errors, environment)
         assert self._process.stdin is not None
         assert self._process.stdout is not None
         self._input = self._process.stdin
