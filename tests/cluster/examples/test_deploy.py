@@ -382,6 +382,17 @@ def test_who_is_not_root_is_told_what_works_without(bare: Path) -> None:
     assert done.code == 0 and done.err.splitlines()[-1].endswith("built: .venv/bin/knarr"), done
 
 
+@pytest.mark.parametrize("kept", ["config.json", "volumes"])
+def test_down_leaves_the_confirmation_to_the_user(bare, tmp_path, kept):
+    (bare / ".venv" / "bin").mkdir(parents=True)
+    program(bare, "knarr", 'echo "$@"')
+    (bare / "bin" / "knarr").rename(bare / ".venv" / "bin" / "knarr")
+    (tmp_path / "data").mkdir()
+    (tmp_path / "data" / kept).touch()
+    done = script(bare, "down.sh", DATA_DIR=str(tmp_path / "data"))
+    assert (done.code, done.out) == (0, f"down --purge --data-dir {tmp_path / 'data'}\n")
+
+
 def test_down_where_nothing_was_built_or_runs(bare: Path, tmp_path: Path) -> None:
     two_lines(script(bare, "down.sh"), "nothing was built here", "sh deploy/up.sh builds and starts")
     (bare / ".venv" / "bin").mkdir(parents=True)
@@ -389,7 +400,7 @@ def test_down_where_nothing_was_built_or_runs(bare: Path, tmp_path: Path) -> Non
     (bare / "bin" / "knarr").rename(bare / ".venv" / "bin" / "knarr")
     done = script(bare, "down.sh", DATA_DIR=str(tmp_path / "none"))
     assert done.code == 0 and f"no cluster in {tmp_path / 'none'}" in done.err
-    program(bare, "knarr", 'echo "error: $5 cannot be read by this user" >&2; exit 1')
+    program(bare, "knarr", 'echo "error: $4 cannot be read by this user" >&2; exit 1')
     (bare / "bin" / "knarr").rename(bare / ".venv" / "bin" / "knarr")
     done = script(bare, "down.sh", DATA_DIR=str(tmp_path / "none"))
     assert done.code == 1 and done.err == f"error: {tmp_path / 'none'} cannot be read by this user\n"
