@@ -172,7 +172,7 @@ def load(data_dir: str | None) -> Config:
     directory = resolve_data_dir(data_dir)
     if not saved_settings(directory):
         data_disk.refuse_absent(directory)
-        if data_dir is None and belongs_to_root():
+        if data_dir in (None, default_data_dir()) and belongs_to_root():
             raise Refusal(f"{directory} holds no cluster", "the cluster on this host belongs to root: use sudo")
         raise Refusal(
             f"{directory} holds no cluster", "start one with `knarr up`, or name another directory with --data-dir"

@@ -99,6 +99,11 @@ class Container:
         return f"{logs} --previous" if previous else logs
 
 
+def with_stored_logs(hint: str) -> str:
+    """The hint for a pod that is gone: each command of `Container.logs_command` searches the stored logs instead."""
+    return re.sub(r"(knarr logs \S+ -n \S+ -c \S+)( --previous)?", r"\1 --history", hint)
+
+
 async def check_container(container: Container) -> list[Cause]:
     """The container's problems. There are none if it is healthy or waits for another part of the pod."""
     state, last = container.status.get("state") or {}, at(container.status, "lastState", "terminated")

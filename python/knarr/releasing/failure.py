@@ -15,6 +15,7 @@ from knarr.client.resources import SECRETS
 from knarr.client.wire import finish
 from knarr.conventions.faults import ObjectRef, ref_of
 from knarr.diagnosis import Diagnosis, diagnose
+from knarr.diagnosis.containers import with_stored_logs
 from knarr.kits.objects import Object, at, is_ready, uid_of
 from knarr.kits.text.wording import format_names
 from knarr.planning.writes import Write
@@ -76,7 +77,6 @@ class Failure:
         if isinstance(error, ConnectionFailed):
             return ReleaseFailed(f"the connection was lost: {error.message}", retry_hint(entry), "left", entry)
         found = self._diagnosis(ref)
-        details = [str(found)] if found else []
         if probe := next((each for each in (found.findings if found else ()) if each.reason == "ProbeFailed"), None):
             message += f"\n  {probe.message}"
         try:
@@ -85,7 +85,10 @@ class Failure:
             state, sequel = "left", f"It could not be taken back: {second.message}"
             hint = f"take it back with `{undo_command(entry)}`"
         hints = filter(None, (hint, getattr(error, "hint", "")))
-        return ReleaseFailed(f"{message}\n{sequel}", "; ".join(hints), state, entry, details)
+        if found and state == "taken-back":
+            findings = (replace(each, hint=with_stored_logs(each.hint)) for each in found.findings)
+            found = replace(found, findings=tuple(findings))
+        return ReleaseFailed(f"{message}\n{sequel}", "; ".join(hints), state, entry, [str(found)] if found else [])
 
     def _diagnosis(self, ref: ObjectRef | None) -> Diagnosis | None:
         """The diagnosis of an object, without two kinds of hint from `why`.

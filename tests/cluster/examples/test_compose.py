@@ -64,6 +64,21 @@ def test_a_project_runs_fails_with_its_cause_and_keeps_its_volume(real, tmp_path
         assert done.code == 1 and "the volume files: it would start empty" in done.err, done.err
 
 
+def test_the_log_that_a_failed_release_names_outlasts_its_pod(real, tmp_path):
+    project = "services: {web: {image: 'knarr.dev/busybox:1', stop_grace_period: 0s, command: [sh, -c, '${SCRIPT}']}}"
+    directory = write_files(tmp_path / "blog", {"compose.yaml": project})
+
+    def up(script):
+        return knarr_compose(directory, "up", "--data-dir", str(real.data_dir), prefix=real.prefix, SCRIPT=script)
+
+    assert up("exec sleep 1000").code == 0
+    done = up("echo no flask; exit 3")
+    assert "It was taken back" in done.err, done.err
+    arguments = re.search(r"see the whole log: knarr (logs .*)", done.err)[1].split()
+    eventually(lambda: arguments[1] not in real.ok("get", "pods", "-n", "blog"))
+    assert "no flask" in run(*real.prefix, KNARR, *arguments, KUBECONFIG=str(real.kubeconfig)).out
+
+
 def test_the_manuals_example_converts_and_keeps_its_password_in_secrets(tmp_path):
     example = re.search(r"```yaml\n(.*?)```", (ROOT / "docs/start/compose.md").read_text(), re.S)[1]
     done = knarr_compose(write_files(tmp_path, {"compose.yaml": example, ".env": 'PASSWORD="two words"'}), "convert")

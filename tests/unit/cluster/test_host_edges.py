@@ -203,3 +203,5 @@ def test_a_user_is_told_that_the_cluster_belongs_to_root(tmp_path, monkeypatch):
         monkeypatch.setattr(config, "belongs_to_root", lambda answer=is_roots: answer)
         with refused("holds no cluster", hint):
             config.load(given)
+    with refused("holds no cluster", "use sudo"):
+        config.load(config.default_data_dir())  # `knarr down` resolves the directory first.

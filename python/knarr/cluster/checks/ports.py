@@ -12,6 +12,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from knarr.agent import AgentConfig
+from knarr.client.local_cluster import belongs_to_root
 from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, fatal, ok, warning
 from knarr.cluster.config import Config, bracket_ipv6
@@ -59,6 +60,8 @@ def bind_error(address: str, port: int, fix: str) -> Result | None:
         except OSError as cause:
             where = f"{bracket_ipv6(address)}:{port}"
             if cause.errno == errno.EADDRINUSE:
+                if belongs_to_root():
+                    fix = f"root has a cluster on this host; use sudo if you mean that one. Otherwise {fix}"
                 return fatal(f"{where} is in use{describe_listener(address, port)}", fix)
             if cause.errno == errno.EADDRNOTAVAIL:
                 fix = "name one of this host's addresses with --node-ip, or use --node-ip auto"

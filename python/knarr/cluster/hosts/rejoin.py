@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import dataclasses
 import os
+import shlex
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
@@ -66,6 +67,7 @@ def rejoin(known: Config, cluster: JoinTarget, master: bool, given: Mapping[str,
             "add --master" if known.master else "leave out --master; see docs/operating/cluster.md to change its role"
         )
         raise Refusal(f"this host has already joined as a {known.role}", hint)
+    say(f"this host is already the {known.role} {known.node_name} of that cluster, so the token is not checked")
     with lock_directory(known.paths.data_dir):  # A start would repair ca.crt, but this host may be running.
         keyring.apply_local_state(known.paths.pki, master)
     if not master:
@@ -83,7 +85,10 @@ def require_same_cluster(known: Config, cluster: JoinTarget, authority: str) -> 
     """Raises Refusal if this host belongs to another cluster."""
     if is_same_cluster(known, cluster, authority):
         return
-    hint = "check that this is the right host and command, or name another directory with --data-dir"
+    hint = (
+        "check that this is the right host and command. To give up the cluster that is here, with its data, first run"
+        f" `knarr down --purge --data-dir {shlex.quote(known.data_dir)}`. To keep it, join with another --data-dir"
+    )
     if not saved_ca_bundle(known):
         hint = f"if it is this host's cluster after all, copy pki/ca.crt from a master. Otherwise {hint}"
     elif rotation_state.read_local(known.paths.pki) is not None:

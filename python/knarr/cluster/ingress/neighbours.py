@@ -29,7 +29,10 @@ async def choose_scope(client: Client, config: Config, settings: IngressSettings
     has_ports = service and addresses_of(service) and NODE_ADDRESSES in service["metadata"].get("annotations", {})
     conflict = "" if has_ports or "load-balancer" in config.disable else await _port_conflict(client)
     if conflict and not config.load_balancer_pool:
-        raise Refusal(conflict, "free the port, or set load-balancer-pool, so that Traefik gets an address of its own")
+        hint = (
+            "move what uses it to another port, or remove that. With load-balancer-pool, Traefik gets its own address"
+        )
+        raise Refusal(conflict, hint)
     if conflict:
         say(f"{conflict}, so Traefik serves only on its virtual address")
     if rival := await _other_controller(client):

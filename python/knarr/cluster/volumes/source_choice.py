@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from contextlib import suppress
 from typing import Final, NamedTuple
 
+from knarr.client.kubeconfig import did_you_mean
 from knarr.client.protocol import Object
 from knarr.cluster import identity
 from knarr.cluster.refusal import Refusal
@@ -154,4 +155,8 @@ class SourceChoice:
             message, hint = f"{claim} has only {'; '.join(map(str, others))}", "take that with --from ID"
         elif not self._context.config.volume_backup_dir:
             hint = "`knarr volume list` shows the bin. To use backups, set volume-backup-dir on a master and restart it"
+        known = {each.claim for each in available} | set(map(objects.claim_of, self._inventory.volumes))
+        if claim not in known:
+            namesakes = [each for each in known if each.partition("/")[2] == claim.partition("/")[2]]
+            message += f"; did you mean {min(namesakes)!r}?" if namesakes else did_you_mean(claim, sorted(known))
         return Refusal(f"{message} ({self._silent_nodes})" if self._silent_nodes else message, hint)

@@ -239,6 +239,11 @@ def test_the_process_that_has_a_port_is_named(machine, command, name):
     assert ports.listener_inodes(IP, 6444) == {"socket:[4]"}
 
 
+def test_a_user_is_told_that_roots_cluster_may_have_the_port(machine):
+    machine.patch(ports, "belongs_to_root", lambda: True)
+    machine.expect("error ports: .* is in use.*root has a cluster on this host; use sudo", bind_errors={6444: 98})
+
+
 @pytest.mark.parametrize(
     ("settings", "healthz", "port"),
     [

@@ -311,6 +311,7 @@ def test_a_node_joins_anew_and_keeps_its_old_keys(cluster, world, said, monkeypa
         monkeypatch.setattr(rejoin, "duplicate_host_address", lambda _config: "192.0.2.7")
         cluster.join()
         assert world.steps.pop() == "up" and not cluster.requests
+        assert said.pop() == "this host is already the node n of that cluster, so the token is not checked"
         given = {"node_name": "copy"}
     config = cluster.join(**given)
     assert world.steps == ["stop", JOIN, "up"] and credentials.certificate_problem(config) is None

@@ -292,6 +292,15 @@ async def test_a_refusal_that_the_user_saw_is_no_lasting_alarm(world, masters, h
         assert await reasons(world) == []
 
 
+@pytest.mark.parametrize("typed", ["shop/dta", "default/data"])
+@on_jumping_clock
+async def test_the_restore_of_a_mistyped_claim_suggests_the_right_one(world, masters, typed):
+    world.add_claim()
+    async with masters():
+        with pytest.raises(Refusal, match=f"did you mean '{CLAIM}'"):
+            await commands.run(world.api, Request("restore", [typed], RESTORE.options | {"of": typed}))
+
+
 @pytest.mark.parametrize("text", ["[", "[]", '{"pvc-data": 1}', '{"pvc-data": {"state": "present", "written": NaN}}'])
 @on_jumping_clock
 async def test_an_invalid_report_is_ignored(world, text):
