@@ -245,7 +245,7 @@ class LocalVolumes:
             path = self._find_unique_directory(name)
             if path is None and not is_recorded and is_dir(provisioned):
                 path = provisioned  # Use the original path: the host has rejoined with different directories.
-            if path is None and self.newest_entry(name) is not None:
+            if path is None and self._newest_entry(name) is not None:
                 was_created = True
             if path is None and (is_recorded or was_created):
                 raise self._missing_error(name, provisioned)
@@ -374,8 +374,14 @@ class LocalVolumes:
         saved: dict[Any, str] = asdict(self.record(path.name) or Record())
         self.bin.add(path, entry_id, reason, {**saved, "volume": path.name})
 
-    def newest_entry(self, name: str) -> BinEntry | None:
-        """The last state of this volume that the bin has."""
+    def last_state_in_bin(self, name: str) -> BinEntry | None:
+        """The entry with a volume's last directory. None if a restore or a move has installed another one since."""
+        entry, record = self._newest_entry(name), self.record(name) or Record()
+        if entry is not None and record.installed_by not in ("", entry.record.get("installed_by")):
+            return None
+        return entry
+
+    def _newest_entry(self, name: str) -> BinEntry | None:
         entries = reversed(self.bin.entries())
         return next((entry for entry in entries if entry.is_whole and entry.record.get("volume") == name), None)
 
@@ -392,7 +398,7 @@ class LocalVolumes:
     def _missing_error(self, name: str, provisioned: Path) -> VolumeUnavailable:
         path = self.expected(name)
         origin = "" if path == provisioned else f" (it was provisioned as {provisioned})"
-        if (entry := self.newest_entry(name)) is not None:
+        if (entry := self.last_state_in_bin(name)) is not None:
             return _in_bin_error(name, entry)
         return VolumeUnavailable(
             name,

@@ -131,7 +131,7 @@ class VolumeWatch:
                 is_mounted = record.mounted_inode in ("", inode_of(path))
                 since = seconds_or_zero(record.mounted_since) if is_mounted else math.inf
                 return _Directory("present", path, record.claim, inode_number, since)
-            if self._volumes.newest_entry(name) is not None:
+            if self._volumes.last_state_in_bin(name) is not None:
                 return _Directory("binned", path, record.claim)
         return _Directory("absent", path, record.claim)
 

@@ -55,6 +55,19 @@ def test_a_deleted_volume_is_kept_with_its_claim(local: LocalVolumes, claim: str
     assert local.purge(entry_id) and not any(entry.path.parent.iterdir())
 
 
+def test_what_a_restore_replaced_is_not_offered_as_the_missing_directory(local, tmp_path):
+    backup = discard(local)
+    directory = create(local, "pvc-1", content=b"nearly empty")
+    local.install(backup, "pvc-1", Record(claim="ns/data", installed_by="task"), "0000abcd")
+    directory.rename(tmp_path / "moved")
+    with pytest.raises(VolumeUnavailable, match=r"is missing.*move the directory back"):
+        local.open(directory, Record(claim="ns/data"), was_created=True)
+    (tmp_path / "moved").rename(directory)
+    local.retire("pvc-1", "0000abce", "replaced")
+    with pytest.raises(VolumeUnavailable, match="is in the bin as 0000abce"):
+        local.open(directory, Record(claim="ns/data"), was_created=True)
+
+
 def test_an_entry_without_its_record_is_still_known_by_its_name(local: LocalVolumes) -> None:
     entry_id = discard(local)
     (local.default / ".bin" / f"{entry_id}.json").write_text("[damaged")
