@@ -1,15 +1,17 @@
-"""Rejects a new Service range that overlaps a range of pods. The service proxy would take those pods' addresses.
+"""Rejects a new Service range that overlaps a range of pods, or contains a node's address.
 
-Kubernetes cannot check this, because its API server does not know the pods' ranges.
+The service proxy would take those addresses. Kubernetes checks neither: its API server does not know the pods' ranges.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
-from ipaddress import ip_network
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import suppress
+from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
 
 from knarr.apiserver.encoded_kinds import EncodedKind
 from knarr.apiserver.local import ANY_REVISION, Local
+from knarr.conventions.node_address import node_addresses
 from knarr.errors import NotFound
 from knarr.kits.objects import Object, name_of
 
@@ -32,18 +34,22 @@ class OverlapCheck:
         # The default range is checked with the settings.
         if not added or self.local is None or name_of(new) == "kubernetes":
             return []
+        return [
+            {"field": f"spec.cidrs[{index}]", "reason": "Invalid", "value": text, "detail": conflict}
+            for index, text in added
+            if (conflict := next(self._conflicts(self.local, ip_network(text, strict=False)), ""))
+        ]
+
+    def _conflicts(self, local: Local, network: IPv4Network | IPv6Network) -> Iterator[str]:
         try:
-            system = self.local.request("get", "", "v1", "namespaces", name="kube-system", query=ANY_REVISION)
+            system = local.request("get", "", "v1", "namespaces", name="kube-system", query=ANY_REVISION)
         except NotFound:
             system = {"metadata": {}}
-        return [
-            {
-                "field": f"spec.cidrs[{index}]",
-                "reason": "Invalid",
-                "value": text,
-                "detail": f"overlaps the pod range {pods}",
-            }
-            for index, text in added
-            for pods in self._pod_ranges(system)
-            if ip_network(text, strict=False).overlaps(ip_network(pods, strict=False))
-        ]
+        for pods in self._pod_ranges(system):
+            if network.overlaps(ip_network(pods, strict=False)):
+                yield f"overlaps the pod range {pods}"
+        for node in local.request("list", "", "v1", "nodes", query=ANY_REVISION)["items"]:
+            for address in node_addresses(node):
+                with suppress(ValueError):  # A Node may list any text.
+                    if ip_address(address) in network:
+                        yield f"contains {address}, the address of node {name_of(node)}"

@@ -243,6 +243,14 @@ def test_a_node_name_cannot_stand_for_something_else(master: Cluster, name: str)
     assert request_certificates(master, name, "127.77.3.10")[0] in (409, 422)
 
 
+def test_a_new_host_must_not_be_in_an_added_service_range(master):
+    added = {"metadata": {"name": "added"}, "spec": {"cidrs": ["127.77.4.0/24"]}}
+    assert master.http("POST", "/apis/networking.k8s.io/v1/servicecidrs", added)[0] == 201
+    code, status = request_certificates(master, "inside", "127.77.4.10")
+    master.ok("delete", "servicecidr", "added")
+    assert (code, status["message"]) == (422, "127.77.4.10 is in the range 127.77.4.0/24 of the ServiceCIDR added")
+
+
 def test_a_node_renews_only_for_its_own_address_while_it_exists(master: Cluster) -> None:
     own = "127.77.3.11"
     assert request_certificates(master, "renewer", own, renewal=True)[0] == 403

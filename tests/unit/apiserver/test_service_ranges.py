@@ -1,5 +1,5 @@
-"""Goal: a master rejects a new Service range that overlaps any range of pods, and leaves stored ones alone.
-Method: a server in this process, with a master's hook."""
+"""Goal: a master rejects a new Service range that overlaps any range of pods or contains a node, and leaves stored
+ones alone. Method: a server in this process, with a master's hook."""
 
 import dataclasses
 from functools import partial
@@ -43,6 +43,13 @@ def ranges(*cidrs):
 def test_a_new_range_must_not_overlap_the_pods(local, cidrs, pods):
     with pytest.raises(StatusError, match=f"overlaps the pod range {pods}"):
         local.create(ranges(*cidrs))
+
+
+def test_a_new_range_must_not_contain_a_node(local):
+    addresses = [{"type": "Hostname", "address": "a"}, {"type": "InternalIP", "address": "192.168.1.10"}]
+    local.create({"apiVersion": "v1", "kind": "Node", "metadata": {"name": "a"}, "status": {"addresses": addresses}})
+    with pytest.raises(StatusError, match=r"contains 192\.168\.1\.10, the address of node a"):
+        local.create(ranges("192.168.1.0/24"))
 
 
 def test_an_update_is_judged_only_by_the_range_that_it_adds(local):

@@ -89,6 +89,8 @@ def join(context: RouteContext, request: Request) -> Response:
         return answer(request, {"settings": dict(context.settings), "ipv6": _describe_ipv6(context), **for_masters})
     name, address = required_string(body, "name"), validate_host_address(context, required_string(body, "address"))
     check_name(context, name, address)
+    if get_node(context, name) is None:
+        _require_outside_service_ranges(context, address)
     member = body.get("member")
     if member is not None and MASTER_TOKEN_GROUP not in request.user.groups:
         raise StatusError.forbidden("", "", "", "this token is for nodes; create one for a master with --master")
@@ -261,6 +263,14 @@ def validate_host_address(context: RouteContext, given: str) -> str:
     if holder := next((each for each in (*ipv6.pods, *ipv6.services) if address in each), None):
         raise invalid_error(f"{address} is in the cluster's own range {holder}")
     return str(address)
+
+
+def _require_outside_service_ranges(context: RouteContext, address: str) -> None:
+    """Raises StatusError if a Service could get the address of this new host."""
+    for item in context.local.list("networking.k8s.io", "v1", "servicecidrs"):
+        for text in item["spec"]["cidrs"]:
+            if ipaddress.ip_address(address) in ipaddress.ip_network(text, strict=False):
+                raise invalid_error(f"{address} is in the range {text} of the ServiceCIDR {item['metadata']['name']}")
 
 
 def check_name(context: RouteContext, name: str, address: str) -> None:
