@@ -197,6 +197,8 @@ def _failure_finding(failure: Failure, keys: list[Key], impact: Impact, *, is_la
     if failure.type != CLOSED:
         return _harm(failure.type, subject, f"requests to {_names(keys)} reach {failure.cause}", impact)
     origin = f" from {format_names(sorted(map(str, failure.clients)))}" if failure.clients else ""
+    if failure.clients and failure.code == "Removed":  # The port was open to all, so these need not be its clients.
+        origin = " from other namespaces"
     cause = failure.cause.replace(f"the {subject.kind} {subject.name} ", "it ")
     requests = f"requests{origin} to {_names(keys)}"
     if failure.is_partial:

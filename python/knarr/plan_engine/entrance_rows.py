@@ -154,6 +154,8 @@ class Comparison:
         lost = self._before.table.clients(old) - self._now.table.clients(new) - servers - {OUTSIDE}
         own = {each.namespace for each in servers}
         is_unpublished = bool(lost) and self._is_unpublished(old)
+        if is_unpublished and self._is_moved(old, servers):
+            lost = frozenset(each for each in lost if each.namespace in own)
         by_cause: defaultdict[tuple[Ref, str, str], set[Client]] = defaultdict(set)
         for client in (each for each in lost if each.namespace not in _SYSTEM_NAMESPACES):
             if end := self._now.table.policies.refusal(client, new.way.targets):
@@ -172,6 +174,15 @@ class Comparison:
         """
         before, now = self._public_ports
         return _ports_behind(old) <= before - now and OUTSIDE in self._before.table.clients(old)
+
+    def _is_moved(self, old: Entrance, servers: Set[Client]) -> bool:
+        """Whether an entrance is only a port behind its pods' name, and another of their ports has become public.
+
+        Other namespaces then get the new port, as outside clients do. The public row says whether that port works.
+        """
+        before, now = self._public_ports
+        is_by_name = all(each.port is None for each in old.backends)
+        return is_by_name and any(server in servers for server, _, _ in now - before)
 
     @cached_property
     def _public_ports(self) -> list[set[tuple[Client, str, int]]]:

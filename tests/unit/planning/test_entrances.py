@@ -278,4 +278,19 @@ def test_other_namespaces_lose_a_port_together_with_the_outside(namespace, stays
     course.observe(after := state_of([*common, policy("web", "Ingress", FROM_API), *[public] * stays_public]))
     coverage = Coverage([], [each.group_resource for each in COPIED])
     found = judge_entrances(course, after, Sockets(course.before, lambda *_: {}, ()), coverage)
-    assert [each.is_removal for each in found if f"from StatefulSet {namespace}/job" in each.message] == [is_removal]
+    origin = "other namespaces" if is_removal else f"StatefulSet {namespace}/job"
+    assert [each.is_removal for each in found if f"from {origin}" in each.message] == [is_removal]
+
+
+def test_a_public_port_that_moves_is_no_harm_to_other_namespaces():
+    """As in a Compose project, whose policy opens only the public port, and whose names lead to any port."""
+
+    def site(port):
+        name = item("Service", "name", {"selector": {"app": "web"}, "clusterIP": "None"})
+        guard = policy(
+            "web", "Ingress", {"from": [{"podSelector": {}}]}, {"ports": [{"port": port, "protocol": "TCP"}]}
+        )
+        return [*SHOP, service(target=port), name, guard, pod("job-1", namespace="other")]
+
+    [line] = findings(site(8000), site(8001))
+    assert line.endswith(f"requests to {SITE}, web.n:80 fail: the pods do not listen on port 8001")
