@@ -20,6 +20,7 @@ from knarr.client.http import HttpClient
 from knarr.conventions.faults import ObjectRef, ref_of
 from knarr.conventions.release_gate import Check, describe_status
 from knarr.diagnosis.entrances.objects import ROUTE_KINDS, client_of
+from knarr.diagnosis.entrances.routes import BUILT_IN
 from knarr.diagnosis.entrances.rows import Entrance, Key, obstacle
 from knarr.kits.objects import Object, at, namespace_of
 from knarr.kits.text.wording import format_names
@@ -46,6 +47,7 @@ class Verification:
     erring, still_erring: the public entrances that give an error. Before the release, the first did not answer, and the
     second gave an error too.
     removed: the entrances that answered before, and that the release has removed.
+    unserved: the routes that lead to working pods, while their controller has no ready pod.
     """
 
     failures: list[Problem] = field(default_factory=list)
@@ -56,6 +58,7 @@ class Verification:
     erring: list[Problem] = field(default_factory=list)
     still_erring: list[Problem] = field(default_factory=list)
     removed: list[Key] = field(default_factory=list)
+    unserved: list[Trial] = field(default_factory=list)
 
 
 class Probes:
@@ -257,9 +260,11 @@ class Probes:
                 text = f"{key} gives the status {new.outside.status or new.inside.status}"
                 result.bad_gateways.append(Problem(self._items.get(new.source) or survey.items[new.source], text))
         self._add_errors(result, survey, after)
+        result.unserved = self._unserved_routes(after)
         untried = defaultdict(list)
         for key, trial in after.items():
-            if trial.target and trial.is_open and (reason := judging.why_untried(trial)):
+            is_served = trial.target and trial.is_open and trial not in result.unserved
+            if is_served and (reason := judging.why_untried(trial)):
                 untried[reason].append(str(key))
         result.untried = [f"{format_names(names)} could not be tried {reason}" for reason, names in untried.items()]
         if unread := sorted(survey.unread & {"Pod", "Service", "Ingress"}):
@@ -267,6 +272,20 @@ class Probes:
         if others := sorted({ref.kind for ref in self._items if ref.kind in ROUTE_KINDS} - {*_SOURCES}):
             result.untried.append(f"routes of the kind {format_names(others)} were tried only at their Services")
         return result
+
+    def _unserved_routes(self, after: dict[Key, Trial]) -> list[Trial]:
+        """The silent routes whose controller is down.
+
+        The other surveys leave out the controller's namespace, because going back would not cure its fault.
+        """
+        silent = [each for each in after.values() if each.key.kind == "route" and not each.outside.status]
+        if not silent:
+            return []
+        survey = Survey(self._http, {*self._namespaces, BUILT_IN[0]})
+        sources = [survey.items[ref] for ref in {each.source for each in silent} & survey.items.keys()]
+        rows = survey.table.rows_among(sources, has_host_ports=False).values()
+        down = {row.key for row in rows if row.way.end and row.way.end.code == "ControllerDown"}
+        return [each for each in silent if each.is_open and each.key in down]
 
     def _add_errors(self, result: Verification, survey: Survey, after: dict[Key, Trial]) -> None:
         for new in (

@@ -153,9 +153,14 @@ class Verifier:
         return self._last.untried
 
     def unknowns(self) -> list[Unknown]:
-        """The unknowns for entrances that answer with an error.
+        """The unknowns for entrances that answer with an error, or whose controller is down.
 
-        Such an error fails the release only if the entrance answered better before, because other paths may work.
+        An error fails the release only if the entrance answered better before, because other paths may work.
         """
         erring = [*self._last.erring, *(self._last.still_erring if self._change.is_strict else ())]
-        return [unknown("entrance", ref_of(each.item), f"whether any path works: {each.text}") for each in erring]
+        found = [unknown("entrance", ref_of(each.item), f"whether any path works: {each.text}") for each in erring]
+        if unserved := self._last.unserved:
+            names = format_names([str(each.key) for each in unserved])
+            question = f"whether requests reach {names}: the ingress controller has no ready pod"
+            found.append(unknown("entrance", unserved[0].source, question))
+        return found

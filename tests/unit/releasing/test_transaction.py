@@ -415,3 +415,20 @@ def test_flags_that_cannot_work_are_refused(
     assert run(cluster, client, tmp_path, [settings(1)], "--watch=0", flag) == 1
     assert flag.partition("=")[0] in capsys.readouterr().err
     assert "settings" not in names(client, "configmaps")
+
+
+def test_a_route_is_not_known_to_work_while_the_built_in_ingress_has_no_pod(client: SyncClient) -> None:
+    site = [web(1), service("web"), ingress("down.example")]
+    site[-1]["spec"]["ingressClassName"] = "built-in"
+    metadata = {"name": "built-in", "labels": {"app.kubernetes.io/managed-by": "knarr-ingress"}}
+    spec = {"controller": "a.example/b"}
+    client.apply({"apiVersion": "networking.k8s.io/v1", "kind": "IngressClass", "metadata": metadata, "spec": spec})
+    client.apply(plans.core("Namespace", "knarr-ingress"))
+    client.apply(service("traefik"), namespace="knarr-ingress")
+    for _ in ("new", "unchanged"):
+        assert unknowns_of(client, *site) == [
+            "entrance: whether requests reach http://down.example/: the ingress controller has no ready pod"
+        ]
+    client.apply(web(1, "traefik"), namespace="knarr-ingress")
+    client.wait("deployment/traefik", namespace="knarr-ingress", timeout=120)
+    release(client, *site)
