@@ -2,33 +2,57 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
-from typing import Final
+from collections.abc import Callable, Collection, Sequence
+from typing import Final, NamedTuple
 
 from knarr.client.errors import ApiError, Forbidden
 from knarr.client.http import HttpClient
 from knarr.client.wire import finish
+from knarr.kits.objects import Object
 from knarr.kits.text.wording import format_names
 from knarr.undo.bin import Bins
 
 SEARCH_SECONDS: Final = 10.0
 NAMESPACE_DELETED: Final = "it would start empty, because its namespace was deleted. `knarr undo` brings its data back"
-"""The warning after a namespace was deleted.
-
-There is none after `down --volumes`, which keeps the namespace, because then the user wants an empty volume.
-"""
 
 
-def find(client: HttpClient, namespace: str, new_claims: Sequence[str], warn: Callable[[str], object]) -> list[str]:
-    """The new claims that have a deleted volume in a node's bin. The client must be a blocking one.
+class Binned(NamedTuple):
+    """The names of one namespace's claims whose data is in a bin.
+
+    discarded: those whose volume went there without a deletion of the claim, as with `knarr down --purge`.
+    """
+
+    deleted: frozenset[str] = frozenset()
+    discarded: frozenset[str] = frozenset()
+
+    @property
+    def names(self) -> frozenset[str]:
+        return self.deleted | self.discarded
+
+
+class _Bins(Bins):
+    """Also collects the discarded volumes, which `deleted_claims` leaves out."""
+
+    def __init__(self, client: HttpClient) -> None:
+        super().__init__(client)
+        self.discarded_claims: set[str] = set()
+
+    async def _read(self, node: Object, seconds: float = SEARCH_SECONDS) -> list[Object] | str:
+        entries = await super()._read(node, seconds)
+        if not isinstance(entries, str):
+            self.discarded_claims.update(each["claim"] for each in entries if each["reason"] == "discarded")
+        return entries
+
+
+def find(client: HttpClient, namespace: str, new_claims: Sequence[str], warn: Callable[[str], object]) -> Binned:
+    """What the bins have of a namespace, if it gets new claims. The client must be a blocking one.
 
     A bin that cannot be read gets a warning and no refusal, which would stop a tenant's every new volume.
     """
     if not new_claims:
-        return []
-    deleted, obstacle = _read_bins(client)
-    found = [name for name in new_claims if f"{namespace}/{name}" in deleted]
-    unchecked = [name for name in new_claims if name not in found]
+        return Binned()
+    found, obstacle = _read_bins(client, namespace)
+    unchecked = [name for name in new_claims if name not in found.names]
     if obstacle and unchecked:
         volumes = f"volume {unchecked[0]}" if len(unchecked) == 1 else f"volumes {', '.join(unchecked)}"
         warn(
@@ -38,15 +62,42 @@ def find(client: HttpClient, namespace: str, new_claims: Sequence[str], warn: Ca
     return found
 
 
-def _read_bins(client: HttpClient) -> tuple[set[str], str]:
-    """The full names of the deleted claims, and why there may be more, or ""."""
+def _read_bins(client: HttpClient, namespace: str) -> tuple[Binned, str]:
+    """What the bins have, and why there may be more, or ""."""
+
+    def own(full_names: Collection[str]) -> frozenset[str]:
+        return frozenset(each.partition("/")[2] for each in full_names if each.startswith(f"{namespace}/"))
+
+    bins = _Bins(client)
     try:
-        names, unread_nodes = finish(Bins(client).deleted_claims(SEARCH_SECONDS))
+        deleted, unread_nodes = finish(bins.deleted_claims(SEARCH_SECONDS))
     except Forbidden:
-        return set(), "you may not ask the nodes"
+        return Binned(), "you may not ask the nodes"
     except ApiError as error:
-        return set(), f"the nodes cannot be listed: {error.message}"
-    return names, f"the bin of {format_names(unread_nodes)} cannot be read" if unread_nodes else ""
+        return Binned(), f"the nodes cannot be listed: {error.message}"
+    found = Binned(own(deleted), own(bins.discarded_claims) - own(deleted))
+    return found, f"the bin of {format_names(unread_nodes)} cannot be read" if unread_nodes else ""
+
+
+def objections(
+    binned: Binned, namespace: str, new_claims: Sequence[str], used: Collection[str], *, has_namespace: bool
+) -> dict[str, str]:
+    """Why each of the new claims should not start empty. used: the claims of all services.
+
+    There is no objection after `down --volumes`, which keeps the namespace: the user wants an empty volume then.
+    """
+    unmeant = binned.discarded if has_namespace else binned.names
+    abandoned = sorted(unmeant.difference(used))
+    texts = {}
+    for name in new_claims:
+        if name in binned.discarded:
+            restore = f"knarr volume restore {namespace}/{name} --from bin"
+            texts[name] = f"it would start empty, although the bin has its data. `{restore}` brings that back"
+        elif name in unmeant:
+            texts[name] = NAMESPACE_DELETED
+        elif abandoned:
+            texts[name] = f"it would start empty, and no service uses the volume {abandoned[0]}, which is in the bin"
+    return texts
 
 
 def warning_for(namespace: str, name: str) -> str:

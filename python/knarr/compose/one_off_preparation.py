@@ -108,11 +108,12 @@ def prepare(stored: Stored, project: Project, title: str, request: Request) -> t
             request.warn(text)
     _detach_anonymous_volumes(component, project)
     _set_built_image(stored, application.components, component, request)
+    used = {name for each in (*application.components, *application.inactive) for name in each.claims}
     if not checks.has_namespace(stored):
         claims = list(map(name_of, application.claims))
         # The search below warns about unread bins, for the claims that this command creates.
-        if names := deleted_volumes.find(stored.client, stored.namespace, claims, warn=lambda _: None):
-            raise Refusal(f"the volume {names[0]}: {deleted_volumes.NAMESPACE_DELETED}", _START_EMPTY)
+        binned = deleted_volumes.find(stored.client, stored.namespace, claims, warn=lambda _: None)
+        _refuse_empty_volumes(deleted_volumes.objections(binned, stored.namespace, claims, used, has_namespace=False))
         checks.create_namespace(stored)
     placements = place(stored, application)
     if obstacle := placements.of[title].obstacle:
@@ -126,16 +127,22 @@ def prepare(stored: Stored, project: Project, title: str, request: Request) -> t
         external_claims=[each for each in application.external_claims if each in component.claims],
     )
     new_claims = checks.missing_claims(stored, own)
-    in_bin = deleted_volumes.find(stored.client, stored.namespace, list(map(name_of, new_claims)), request.warn)
-    if in_docker := docker_volumes.find(project, set(map(name_of, new_claims)) - set(in_bin), request.warn):
-        name = min(in_docker)
-        raise Refusal(f"the volume {name}: {in_docker[name]}", _START_EMPTY)
-    for name in in_bin:
+    names = list(map(name_of, new_claims))
+    binned = deleted_volumes.find(stored.client, stored.namespace, names, request.warn)
+    _refuse_empty_volumes(deleted_volumes.objections(binned, stored.namespace, names, used, has_namespace=True))
+    _refuse_empty_volumes(docker_volumes.find(project, set(names) - binned.names, request.warn))
+    for name in sorted(binned.names.intersection(names)):
         request.warn(deleted_volumes.warning_for(stored.namespace, name))
     placements.record(stored)
     for claim in new_claims:
         stored.create(claim)
     return component, known.config
+
+
+def _refuse_empty_volumes(objections: dict[str, str]) -> None:
+    if objections:
+        name = min(objections)
+        raise Refusal(f"the volume {name}: {objections[name]}", _START_EMPTY)
 
 
 def _set_built_image(stored: Stored, components: list[Component], wanted: Component, request: Request) -> None:

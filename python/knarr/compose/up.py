@@ -116,14 +116,15 @@ class Up(Change):
     def note_earlier_data(self, real: HttpClient) -> None:
         """Look for the data of the new volumes. real: reaches the nodes, which a plan's copy does not have."""
         differences = self.differences
-        names = deleted_volumes.find(real, self.namespace, differences.new_claims(), self._output.warn)
-        for name in names:
+        application = differences.application
+        new = differences.new_claims()
+        binned = deleted_volumes.find(real, self.namespace, new, self._output.warn)
+        for name in (each for each in new if each in binned.names):
             self._output.warn(deleted_volumes.warning_for(self.namespace, name))
-        not_in_bin = set(differences.new_claims()) - set(names)
-        texts = docker_volumes.find(self._request.project, not_in_bin, self._output.warn)
-        if not differences.has_namespace:
-            texts |= dict.fromkeys(names, deleted_volumes.NAMESPACE_DELETED)
-        emptied = [(each, texts[name_of(each)]) for each in differences.application.claims if name_of(each) in texts]
+        used = {name for each in (*application.components, *application.inactive) for name in each.claims}
+        texts = deleted_volumes.objections(binned, self.namespace, new, used, has_namespace=differences.has_namespace)
+        texts |= docker_volumes.find(self._request.project, set(new) - binned.names, self._output.warn)
+        emptied = [(each, texts[name_of(each)]) for each in application.claims if name_of(each) in texts]
         self._project.hidden_data = [*differences.hidden_data, *emptied]
 
     def rehearse(self, rehearsal: Rehearsal) -> None:

@@ -2,12 +2,13 @@
 Method: a control plane in this process, with hollow nodes."""
 
 import itertools
+from contextlib import suppress
 from unittest.mock import AsyncMock
 
 import pytest
 from knarr import Cluster
 from knarr.client import resources
-from knarr.client.errors import Forbidden
+from knarr.client.errors import AlreadyExists, Forbidden
 from knarr.client.wire import finish
 from knarr.cluster.refusal import Refusal
 from knarr.compose import checks, progress, removal, waiting
@@ -21,6 +22,7 @@ from knarr.conventions.faults import ObjectRef
 from knarr.kits.objects import annotations_of, name_of
 from knarr.planning.errors import PlanError
 from knarr.planning.rehearsal import rehearse
+from knarr.planning.report import PlanReport
 from knarr.releasing import preparing
 from knarr.releasing.errors import ReleaseFailed
 from knarr.undo.bin import Bins, DeletedClaims
@@ -176,6 +178,45 @@ def test_a_bin_that_cannot_be_read_is_named_when_a_volume_is_created(planning_se
     assert session.up(services) == ["db unchanged"] and session.warnings == [warning]
 
 
+def fill_bin(monkeypatch, session, **reasons):
+    """reasons: why the bin has each volume."""
+    entries = [{"claim": f"{session.stored.namespace}/{name}", "reason": reason} for name, reason in reasons.items()]
+    monkeypatch.setattr("knarr.undo.bin._may_hold_data", lambda *_: True)
+    monkeypatch.setattr(Bins, "_read", AsyncMock(return_value=entries))
+
+
+@pytest.mark.parametrize("has_namespace", [False, True])
+def test_data_that_an_earlier_cluster_has_left_in_the_bin_stops_the_release(
+    planning_session, monkeypatch, has_namespace
+):
+    """As after `knarr down --purge` without a terminal."""
+    session = planning_session
+    fill_bin(monkeypatch, session, data="discarded")
+    if has_namespace:
+        checks.create_namespace(session.stored)
+    with pytest.raises(ReleaseFailed, match=r"^the volume data: it would start empty.*`knarr volume restore shop-"):
+        session.up({"db": {"scale": 0, "volumes": [volume("data")]}})
+
+
+@pytest.mark.parametrize(
+    ("reason", "has_namespace", "is_hidden"),
+    [("deleted", False, True), ("discarded", False, True), ("deleted", True, False), ("replaced", False, False)],
+)
+def test_a_volume_that_is_renamed_after_the_deletion_of_its_namespace_hides_data(
+    session, monkeypatch, reason, has_namespace, is_hidden
+):
+    fill_bin(monkeypatch, session, data=reason)
+    if has_namespace:  # as after `down --volumes`
+        checks.create_namespace(session.stored)
+    services = {"db": {"scale": 0, "volumes": [volume("renamed")]}}
+    change = Up(session.stored, Prepared(application(services)), Request(project=project(services)), Output())
+    change.note_earlier_data(session.stored.client)
+    report = PlanReport(change="compose up", objects=(), workloads=(), harms=(), assumptions=(), unread=())
+    harms = [f"{each.type} {each.name}: {each.message}" for each in change.review(report).harms]
+    assert len(harms) == is_hidden
+    assert all(each.startswith("data-hidden renamed: ") and "the volume data" in each for each in harms)
+
+
 def test_a_refusal_for_hidden_data_names_the_service_once(planning_session):
     planning_session.up({"db": {"scale": 0, "volumes": [volume("data", "/var/db")]}})
     with pytest.raises(ReleaseFailed, match=f"^db: {GONE}"):
@@ -302,16 +343,17 @@ def test_a_named_task_runs_again(session):
     assert session.up(shop(), ["migrate"]) == ["db unchanged", "migrate running again"]
 
 
+def add_ingress_class(session):
+    with suppress(AlreadyExists):
+        ingress_class = {"metadata": {"name": "traefik"}, "spec": {"controller": "a.example/b"}}
+        finish(session.stored.client.create(resources.INGRESS_CLASSES, ingress_class))
+
+
 def test_a_port_keeps_its_name_when_a_site_is_added(session):
     published = SERVER | {"ports": [port(80, 18082)]}
     session.up({"web": published})
     with_site = {"web": published | {"x-knarr": {"host": "named.example"}}}
-    metadata = {"name": "traefik"}
-    finish(
-        session.stored.client.create(
-            resources.INGRESS_CLASSES, {"metadata": metadata, "spec": {"controller": "a.example/b"}}
-        )
-    )
+    add_ingress_class(session)
     for _ in range(2):
         assert session.up(with_site) == ["web unchanged"]
     assert session.stored.find("Service", "web-http")["spec"]["ports"][0]["targetPort"] == "tcp-18082"
