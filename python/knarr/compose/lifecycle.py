@@ -17,6 +17,7 @@ from knarr.compose.image_records import recorded_image
 from knarr.compose.mounts import TEMPORARY_PATH
 from knarr.compose.names import reference_to
 from knarr.compose.progress import RESTARTS_MAX, current_replica_set, owned_by
+from knarr.compose.removal import require_no_last_copies
 from knarr.compose.restarts import COMPLETED, HEALTHY
 from knarr.compose.stored import STOPPED_REPLICAS
 from knarr.compose.waiting import Show
@@ -73,9 +74,12 @@ class Lifecycle:
         self._deadline = Deadline(seconds)
         self._grace_seconds = grace_seconds
 
-    def stop(self, workloads: Sequence[Object]) -> None:
-        """Stop the services, each before the services that it depends on."""
-        self._check_may_stop(workloads)
+    def stop(self, workloads: Sequence[Object], *, is_confirmed: bool = False) -> None:
+        """Stop the services, each before the services that it depends on.
+
+        is_confirmed: whether to stop even a pod that may hold the last copy of a volume.
+        """
+        self._check_may_stop(workloads, is_confirmed)
         for group in dependents_first(workloads):
             for each in group:
                 self._ask_to_stop(each)
@@ -92,8 +96,8 @@ class Lifecycle:
         wanted = [each for each in workloads if not is_condition_true(each, "Complete")]
         self._bring_up(wanted, replaces=False, until_healthy=False, also_waiting=dependent)
 
-    def restart(self, workloads: Sequence[Object]) -> None:
-        self._check_may_stop(workloads)
+    def restart(self, workloads: Sequence[Object], *, is_confirmed: bool = False) -> None:
+        self._check_may_stop(workloads, is_confirmed)
         self._bring_up(workloads, replaces=True, until_healthy=False)
 
     def require_replicas(self, workloads: Sequence[Object]) -> None:
@@ -104,7 +108,9 @@ class Lifecycle:
     def _title(self, workload: Object) -> str:
         return self._deployed.title(name_of(workload))
 
-    def _check_may_stop(self, workloads: Sequence[Object]) -> None:
+    def _check_may_stop(self, workloads: Sequence[Object], is_confirmed: bool) -> None:
+        if not is_confirmed:
+            require_no_last_copies(self._stored, workloads)
         for each in workloads:
             allowed = each["spec"]["template"]["spec"]["terminationGracePeriodSeconds"]
             if (self._grace_seconds or 0) > allowed:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from typing import Final
 
+from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import wait_until
 from knarr.compose.deployed import DEPENDS_ON as DEPENDS_ON
 from knarr.compose.deployed import dependents_first
@@ -13,8 +14,16 @@ from knarr.compose.stored import DATA, ONE_OFF, ROUTES, WORKLOADS, Stored, servi
 from knarr.compose.waiting import Show
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import Object, labels_of, name_of
+from knarr.releasing.missing_data import find_missing_data
 
 CLAIM: Final = "PersistentVolumeClaim"
+
+
+def require_no_last_copies(stored: Stored, workloads: Sequence[Object]) -> None:
+    """Raises Refusal if a pod of these workloads runs with a volume whose directory is gone. Raises ApiError."""
+    for each in find_missing_data(stored.client, workloads):
+        if each.last_copy:
+            raise Refusal(each.last_copy, f"{each.rescue_hint}. To stop it anyway, add --yes")
 
 
 def stop_workloads(stored: Stored, workloads: Sequence[Object], show: Show, seconds: float) -> None:
@@ -56,11 +65,14 @@ def down(
     show: Show,
     seconds: float,
     inactive: Collection[str] = (),
+    *,
+    is_confirmed: bool = False,
 ) -> list[str] | None:
     """Remove a project, and return the claims that stay; None if it has nothing. Raises Refusal, ApiError.
 
     confirm: None keeps the claims. Otherwise it is called with the claims first, and may raise.
     inactive: the services of other profiles. They stay, and so does each claim that may be theirs.
+    is_confirmed: whether to stop even a pod that may hold the last copy of a volume.
     """
     names = set(map(object_name, inactive))
     claims = stored.own(CLAIM)
@@ -75,6 +87,9 @@ def down(
     deleted = claims if confirm else []
     if names:
         deleted = [each for each in deleted if name_of(each) in _claims_of(workloads) - _claims_of(staying)]
+    if not is_confirmed:
+        one_offs = [each for each in stored.one_offs() if labels_of(each)[ONE_OFF] not in names]
+        require_no_last_copies(stored, [*workloads, *one_offs])
     if confirm and deleted:
         confirm(deleted)
     _stop_one_offs(stored, names, seconds)

@@ -23,11 +23,13 @@ from knarr.releasing.change import Change, Options
 from knarr.releasing.errors import ReleaseFailed
 from knarr.releasing.free_ports import taken_ports
 from knarr.releasing.images import Waiting, prepare_images
+from knarr.releasing.missing_data import find_missing_data
 from knarr.releasing.moved_data import MovedData
 from knarr.releasing.obstacles import cautions, obstacles
+from knarr.releasing.readers import readers
 from knarr.releasing.switching import Switching
 from knarr.releasing.trial_pods import try_commands
-from knarr.releasing.writes import has_new_template, is_new, pod_spec_of, ref_of_write, stops_first
+from knarr.releasing.writes import has_new_template, is_new, pod_spec_of, ref_of_write, stops_first, stops_pods
 
 _POLL_SECONDS: Final = 0.1
 _HOPELESS_BYTES: Final = 1 << 20  # A smaller limit is a typo, such as 512m, which is half a byte.
@@ -66,6 +68,7 @@ class Preparation:
 
         others: more work to do meanwhile. Raises ReleaseFailed, ApiError.
         """
+        self._judge(self._check_last_copies())
         checks = [self._check_limits, self._check_plan, self._check_images, self._check_ports, *others]
         results: SimpleQueue[object] = SimpleQueue()
 
@@ -151,6 +154,16 @@ class Preparation:
             names = format_names(map(self._change.title, untried))
             unchecked.append(f"whether the image of {names} has its command, before the old pods stopped")
         return self._result_of(problems) if problems else _Result(unchecked=unchecked)
+
+    def _check_last_copies(self) -> _Result:
+        if {"data-lost", "data"} & set(self._options.accept):
+            return _Result()
+        stopping = [*filter(stops_pods, self._writes), *readers(self._writes, are_restarted=True)]
+        missing = find_missing_data(self._http, [each.before for each in stopping if each.before])
+        if not (held := [each for each in missing if each.last_copy]):
+            return _Result()
+        lines = [f"{self._change.title(each.workload)} would stop, but {each.last_copy}" for each in held]
+        return _Result(lines, f"{held[0].rescue_hint}. To stop it anyway, add --accept data-lost")
 
     def _check_limits(self) -> _Result:
         problems = [

@@ -27,6 +27,7 @@ from knarr.releasing import going_back
 from knarr.releasing.change import Change, Options
 from knarr.releasing.errors import ReleaseFailed, ReleaseUnverified, Superseded
 from knarr.releasing.failure import Failure, retry_hint
+from knarr.releasing.missing_data import find_missing_data
 from knarr.releasing.obstacles import unpublished_services
 from knarr.releasing.preparing import Preparation
 from knarr.releasing.probes import Probes
@@ -47,6 +48,7 @@ from knarr.releasing.writes import (
     is_routing,
     ref_of_write,
     runs_now,
+    stops_pods,
 )
 
 #: A release that was interrupted in its final watch counts as successful after this time.
@@ -179,6 +181,7 @@ class _Transaction:
         failure = Failure(self._http, self._change, self._options, self._turn, self._writes, self._raise_if_superseded)
         verifier = Verifier(self._http, self._change, self._options, switching, probes)
         starting = self._starting_workloads(present)
+        data_unknowns = list(self._unknowns_of_data())
         is_needed = record.stage != "preparing" or bool(starting) or any(map(is_changed, self._writes))
         if is_needed:
             if record.started and not record.hold:
@@ -203,7 +206,7 @@ class _Transaction:
             raise failure.handle(error, self._entry, switching.rollouts) from error
         record.stage = "preparing"
         self._unchecked += verifier.conclude()
-        unknowns = [*verifier.unknowns(), *self._unknowns()]
+        unknowns = [*verifier.unknowns(), *self._unknowns(), *data_unknowns]
         self._unchecked += [each.message for each in unknowns if each.type in self._options.accept]
         self._report(present)
         unaccepted = tuple(each for each in unknowns if each.type not in self._options.accept)
@@ -320,6 +323,13 @@ class _Transaction:
             yield unknown("ungated", ref, f"whether {title(ref)} can start with the new configuration")
         for ref in (ref_of_write(x) for x in self._writes if x.after and is_changed(x) and is_for_operator(x)):
             yield unknown("operator", ref, f"what an operator does with {title(ref)}")
+
+    def _unknowns_of_data(self) -> Iterator[Unknown]:
+        """The workloads that keep their pods while their data is missing. Such a pod may well answer."""
+        staying = [each.before for each in self._writes if each.before and not stops_pods(each)]
+        for ref, finding in find_missing_data(self._http, filter(runs_now, staying)):
+            question = f"whether {self._change.title(ref)} keeps its data: {finding.message}\n  {finding.hint}"
+            yield unknown("data-at-risk", ref, question)
 
     def _report(self, present: dict[ObjectRef, Rollout]) -> None:
         switching, title = self._switching, self._change.title

@@ -68,6 +68,16 @@ def has_new_template(write: Write) -> bool:
     return bool(write.before["spec"]["template"] != write.after["spec"]["template"])
 
 
+def stops_pods(write: Write) -> bool:
+    """Whether a write replaces, removes or scales down a workload that exists."""
+    if write.before is None or not runs_now(write.before):
+        return False
+    if write.after is None or is_new(write) or has_new_template(write):
+        return True
+    old, new = (at(each, "spec", "replicas") or 0 for each in (write.before, write.after))
+    return bool(new < old)
+
+
 def is_mere_restart(write: Write) -> bool:
     """Whether a write's new template differs only in the time of its restart."""
     if not (write.before and write.after and has_new_template(write)):

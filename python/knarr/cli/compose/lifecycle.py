@@ -28,20 +28,24 @@ _WAIT_TIMEOUT: Final = click.option(
     show_default=True,
     help="How long to wait.",
 )
+_YES: Final = click.option("--yes", is_flag=True, help="Go on even if a volume's directory is gone.")
 
 
 @click.command()
 @SERVICES
 @_GRACE
 @_WAIT_TIMEOUT
+@_YES
 @click.pass_obj
-def stop(given: tuple[Selection, str], services: tuple[str, ...], grace_seconds: int | None, seconds: int) -> None:
+def stop(
+    given: tuple[Selection, str], services: tuple[str, ...], grace_seconds: int | None, seconds: int, yes: bool
+) -> None:
     """Stop services until `start` or `up`."""
     from knarr.compose.lifecycle import Lifecycle
 
     with deployed_project(given) as deployed:
         workloads = deployed.select(services, may_be_absent=True)
-        Lifecycle(deployed, show, say, seconds, grace_seconds).stop(workloads)
+        Lifecycle(deployed, show, say, seconds, grace_seconds).stop(workloads, is_confirmed=yes)
 
 
 @click.command()
@@ -67,9 +71,15 @@ def start(given: tuple[Selection, str], services: tuple[str, ...], wait: bool, s
 @click.option("--no-deps", is_flag=True, help="Leave out the services that depend on these with `restart: true`.")
 @_GRACE
 @_WAIT_TIMEOUT
+@_YES
 @click.pass_obj
 def restart(
-    given: tuple[Selection, str], services: tuple[str, ...], no_deps: bool, grace_seconds: int | None, seconds: int
+    given: tuple[Selection, str],
+    services: tuple[str, ...],
+    no_deps: bool,
+    grace_seconds: int | None,
+    seconds: int,
+    yes: bool,
 ) -> None:
     """Replace the containers of services. Changes of the file need `up`."""
     from knarr.compose.lifecycle import Lifecycle
@@ -78,4 +88,4 @@ def restart(
         workloads = deployed.select(services)
         lifecycle = Lifecycle(deployed, show, say, seconds, grace_seconds)
         lifecycle.require_replicas(workloads if services else ())
-        lifecycle.restart(workloads if no_deps else deployed.with_restarting_dependents(workloads))
+        lifecycle.restart(workloads if no_deps else deployed.with_restarting_dependents(workloads), is_confirmed=yes)

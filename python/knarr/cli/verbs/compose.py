@@ -86,7 +86,7 @@ for _each in (up, ps, logs, exec_, run, pull, restart, stop, start):
 
 @command.command()
 @click.option("-v", "--volumes", is_flag=True, help="Also delete the project's volumes.")
-@click.option("--yes", is_flag=True, help="Do not ask before deleting volumes.")
+@click.option("--yes", is_flag=True, help="Do not ask before deleting volumes, and go on even if one is gone.")
 @TIMEOUT
 @always("--remove-orphans")
 @click.pass_obj
@@ -116,7 +116,7 @@ def down(given: tuple[Selection, str], volumes: bool, yes: bool, timeout: int) -
     inactive = project.inactive if project else ()
     with project_in_cluster(name, namespace) as stored:
         check_directory(stored, selection.naming_directory())
-        kept = removal.down(stored, confirm if volumes else None, show, timeout, inactive)
+        kept = removal.down(stored, confirm if volumes else None, show, timeout, inactive, is_confirmed=yes)
         staying = sorted(map(name_of, stored.own(*WORKLOADS)))
     if kept is None:
         warn(f"the project {name} has nothing in the namespace {stored.namespace}")
