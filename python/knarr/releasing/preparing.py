@@ -25,7 +25,9 @@ from knarr.releasing.free_ports import taken_ports
 from knarr.releasing.images import Waiting, prepare_images
 from knarr.releasing.missing_data import find_missing_data
 from knarr.releasing.moved_data import MovedData
+from knarr.releasing.moved_ports import unexplained_port
 from knarr.releasing.obstacles import cautions, obstacles
+from knarr.releasing.probes import Probes
 from knarr.releasing.readers import readers
 from knarr.releasing.switching import Switching
 from knarr.releasing.trial_pods import try_commands
@@ -93,6 +95,20 @@ class Preparation:
             for child in self._children:
                 child.interrupt()
         return unchecked
+
+    def check_moved_ports(self, probes: Probes) -> None:
+        """Refuse a doubtful port of a workload that would not go back. Call this after `run`. Raises ReleaseFailed."""
+        if self._options.accepts_other_answers or self._options.rollback == "always":
+            return
+        hint = "correct the port, or if the program will listen there, say so with --accept entrance"
+        problems = [
+            (write.after, f"{self._change.title(ref_of_write(write))} {text}", hint)
+            for write in self._writes
+            if write.after
+            and (text := unexplained_port(write, self._writes, probes))
+            and not self._change.may_go_back(write.after)
+        ]
+        self._judge(self._result_of(problems))
 
     def _await_result(self, results: SimpleQueue[object]) -> object:
         while True:

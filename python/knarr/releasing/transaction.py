@@ -243,6 +243,7 @@ class _Transaction:
         preparation = Preparation(self._http, self._change, self._writes, self._options, switching)
         self._unchecked += preparation.run(try_entrances, note_old_ports)
         if is_first_run:
+            preparation.check_moved_ports(probes)
             record.answers = probes.save()
             record.working = [str(ref) for ref, each in present.items() if each.is_done or each.is_served_by_old_pods]
             record.claims = self._list_claims()

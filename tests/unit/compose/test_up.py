@@ -19,12 +19,15 @@ from knarr.compose.request import Output, Request
 from knarr.compose.stored import RESOURCES
 from knarr.compose.up import Up
 from knarr.conventions.faults import ObjectRef
+from knarr.diagnosis.pod_facts import Listener
 from knarr.kits.objects import annotations_of, name_of
 from knarr.planning.errors import PlanError
 from knarr.planning.rehearsal import rehearse
 from knarr.planning.report import PlanReport
 from knarr.releasing import preparing
 from knarr.releasing.errors import ReleaseFailed
+from knarr.releasing.survey import Survey
+from knarr.releasing.trials import Trials
 from knarr.undo.bin import Bins, DeletedClaims
 
 from tests.support.polling import eventually
@@ -573,3 +576,18 @@ def test_a_plan_does_not_wait_for_a_pod_that_is_still_starting(planning_session)
     eventually(lambda: session.stored.find("Deployment", "web")["status"].get("unavailableReplicas"))
     change = Up(session.stored, Prepared(application(services)), Request(project=project(services)), Output())
     assert rehearse(session.stored.client, change.namespace, change.command, change.rehearse).harms == ()
+
+
+def test_a_wrong_port_beside_a_new_variable_does_not_stop_a_service_with_data(session, monkeypatch):
+    def services(number, **variables):
+        site = {"host": "moved.example", "port": number}
+        return {"db": SERVER | {"volumes": [volume("data")], "x-knarr": site, "environment": variables}}
+
+    monkeypatch.setattr(Survey, "is_reachable", lambda *_: True)
+    monkeypatch.setattr(Survey, "listeners", lambda *_: [Listener("TCP", "0.0.0.0", 8000, False)])
+    monkeypatch.setattr(Trials, "_portforward_refusal", lambda *_: "this test sends nothing")
+    add_ingress_class(session)
+    session.up(services(8000))
+    with pytest.raises(ReleaseFailed, match=r"^db listens on 0\.0\.0\.0:8000, .* port 8001") as refusal:
+        session.up(services(8001, A="b"))
+    assert refusal.value.state == "unchanged"
