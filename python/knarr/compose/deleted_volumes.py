@@ -8,7 +8,6 @@ from typing import Final, NamedTuple
 from knarr.client.errors import ApiError, Forbidden
 from knarr.client.http import HttpClient
 from knarr.client.wire import finish
-from knarr.kits.objects import Object
 from knarr.kits.text.wording import format_names
 from knarr.undo.bin import Bins
 
@@ -28,20 +27,6 @@ class Binned(NamedTuple):
     @property
     def names(self) -> frozenset[str]:
         return self.deleted | self.discarded
-
-
-class _Bins(Bins):
-    """Also collects the discarded volumes, which `deleted_claims` leaves out."""
-
-    def __init__(self, client: HttpClient) -> None:
-        super().__init__(client)
-        self.discarded_claims: set[str] = set()
-
-    async def _read(self, node: Object, seconds: float = SEARCH_SECONDS) -> list[Object] | str:
-        entries = await super()._read(node, seconds)
-        if not isinstance(entries, str):
-            self.discarded_claims.update(each["claim"] for each in entries if each["reason"] == "discarded")
-        return entries
 
 
 def find(client: HttpClient, namespace: str, new_claims: Sequence[str], warn: Callable[[str], object]) -> Binned:
@@ -68,14 +53,13 @@ def _read_bins(client: HttpClient, namespace: str) -> tuple[Binned, str]:
     def own(full_names: Collection[str]) -> frozenset[str]:
         return frozenset(each.partition("/")[2] for each in full_names if each.startswith(f"{namespace}/"))
 
-    bins = _Bins(client)
     try:
-        deleted, unread_nodes = finish(bins.deleted_claims(SEARCH_SECONDS))
+        deleted, discarded, unread_nodes = finish(Bins(client).deleted_claims(SEARCH_SECONDS))
     except Forbidden:
         return Binned(), "you may not ask the nodes"
     except ApiError as error:
         return Binned(), f"the nodes cannot be listed: {error.message}"
-    found = Binned(own(deleted), own(bins.discarded_claims) - own(deleted))
+    found = Binned(own(deleted), own(discarded) - own(deleted))
     return found, f"the bin of {format_names(unread_nodes)} cannot be read" if unread_nodes else ""
 
 

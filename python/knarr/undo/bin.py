@@ -68,7 +68,8 @@ def restored_source(task: Object, volume: str, since: float) -> Object:
 
 
 class DeletedClaims(NamedTuple):
-    names: set[str]  # the full names of the claims whose data is in a bin
+    names: set[str]  # the full names of the deleted claims whose data is in a bin
+    discarded: set[str]  # the claims whose volume went there without their deletion, as with `knarr down --purge`
     unread_nodes: list[str]  # the nodes that have entries in their bins, but have not listed them
 
 
@@ -111,7 +112,7 @@ class Bins:
         """Ask the nodes for at most this long. Raises ApiError."""
         nodes = (await self._client.list(NODES))["items"]
         deadline = time.monotonic() + seconds
-        found = DeletedClaims(set(), [])
+        found = DeletedClaims(set(), set(), [])
         for node in (each for each in nodes if _may_hold_data(each, None)):
             seconds_left = deadline - time.monotonic()
             entries = await self._read(node, seconds_left) if seconds_left > 0 else "the time is over"
@@ -119,6 +120,7 @@ class Bins:
                 found.unread_nodes.append(node["metadata"]["name"])
             else:
                 found.names.update(each["claim"] for each in entries if each["reason"] == "deleted")
+                found.discarded.update(each["claim"] for each in entries if each["reason"] == "discarded")
         return found
 
     async def _read(self, node: Object, seconds: float = _NODE_SECONDS_MAX) -> list[Object] | str:

@@ -148,7 +148,7 @@ def test_data_in_the_bin_stops_the_release_only_after_the_deletion_of_its_namesp
     planning_session, monkeypatch, has_namespace
 ):
     async def deleted_claims(_bins, _seconds):
-        return DeletedClaims({f"{session.stored.namespace}/data", "other/logs"}, [])
+        return DeletedClaims({f"{session.stored.namespace}/data", "other/logs"}, set(), [])
 
     session = planning_session
     monkeypatch.setattr(Bins, "deleted_claims", deleted_claims)
@@ -168,7 +168,7 @@ def test_data_in_the_bin_stops_the_release_only_after_the_deletion_of_its_namesp
     ("answer", "reason"),
     [
         (Forbidden(403, "Forbidden", "nodes is forbidden"), "you may not ask the nodes"),
-        (DeletedClaims(set(), ["n2"]), "the bin of n2 cannot be read"),
+        (DeletedClaims(set(), set(), ["n2"]), "the bin of n2 cannot be read"),
     ],
 )
 def test_a_bin_that_cannot_be_read_is_named_when_a_volume_is_created(planning_session, monkeypatch, answer, reason):

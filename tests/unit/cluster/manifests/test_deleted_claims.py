@@ -26,8 +26,8 @@ def master(tmp_path, monkeypatch):
     os.umask(before)
 
 
-def fill_bin(master, *claims):
-    master.api.responses[BIN] = {"bin": [{"claim": each, "reason": "deleted"} for each in claims]}
+def fill_bin(master, *claims, reason="deleted"):
+    master.api.responses[BIN] = {"bin": [{"claim": each, "reason": reason} for each in claims]}
 
 
 @pytest.mark.parametrize(
@@ -35,8 +35,9 @@ def fill_bin(master, *claims):
     [(CLAIM, PERSISTENT_VOLUME_CLAIMS, "data", "data"), (DATABASE, STATEFUL_SETS, "db", "data-db-1")],
     ids=["claim", "StatefulSet"],
 )
-def test_an_object_waits_until_the_data_of_its_claim_is_back(master, document, resource, name, claim):
-    fill_bin(master, f"default/{claim}")
+@pytest.mark.parametrize("reason", ["deleted", "discarded"])
+def test_an_object_waits_until_the_data_of_its_claim_is_back(master, document, resource, name, claim, reason):
+    fill_bin(master, f"default/{claim}", reason=reason)
     master.write("a.yaml", document, item("other"))
     (error,) = master.poll()
     assert f"`knarr volume restore {claim} -n default --from bin`" in error
