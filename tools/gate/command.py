@@ -8,6 +8,7 @@ import subprocess
 import sys
 import time
 from collections.abc import Sequence
+from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from pathlib import Path
 
@@ -90,25 +91,32 @@ class Gate:
         say(f"commit {self.commit[:COMMIT_DIGITS]}; to run: {', '.join(part.name for part in due) or 'nothing'}")
         # A named part's old pass must not count any more, even if the gate is interrupted before its turn.
         self.journal.add(*(Run(part.name, self.commit, Result.REQUESTED) for part in due if part.name in self.named))
-        for part in due:
-            if runner.is_interrupted:
-                return
-            if part.needs and not self.has_passed_here(part.needs):
-                say(f"{part.name}: skipped, because {part.needs} has not passed")
-                self.journal.add(Run(part.name, self.commit, Result.SKIPPED))
-            elif self.run_part(part, runner) is Result.CHECKOUT_CHANGED:
-                raise Refused(f"the checkout changed while {part.name} ran", "see `git status`, and run the gate again")
+        with ThreadPoolExecutor() as threads:
+            background = []
+            for part in due:
+                if runner.is_interrupted:
+                    break
+                if part.needs and not self.has_passed_here(part.needs):
+                    say(f"{part.name}: skipped, because {part.needs} has not passed")
+                    self.journal.add(Run(part.name, self.commit, Result.SKIPPED))
+                elif part.is_in_background:
+                    background.append(threads.submit(self.run_part, part, runner))
+                else:
+                    self.run_part(part, runner)
+            for each in background:
+                each.result()
 
-    def run_part(self, part: Part, runner: Runner) -> Result:
+    def run_part(self, part: Part, runner: Runner) -> None:
+        """Raises Refused if the checkout changes meanwhile."""
         number = 1 + sum(bool(run.log) for run in self.journal.runs_of(part.name))
-        run = Run(part.name, self.commit, Result.UNFINISHED, log=f"{part.name}-{number}.log")
+        run = Run(part.name, self.commit, Result.UNFINISHED, log=f"{part.name}-{number}.log", began=time.time())
         self.journal.add(run)
         self.write_report()
         say(f"{part.name}: running; its log is {DIRECTORY}/{run.log}")
         began = time.monotonic()
         code = runner.run(part.command, self.directory / run.log)
         if runner.is_interrupted:  # A command may exit with 0 on a signal.
-            return run.result
+            return
         seconds = time.monotonic() - began
         log = (self.directory / run.log).read_text(errors="replace")
         if clean_commit(self.checkout) != self.commit:
@@ -120,9 +128,10 @@ class Gate:
         else:
             result = Result.PASSED
         skipped_test_count = count_skipped_tests(log)
-        self.journal.replace_last(replace(run, result=result, seconds=seconds, skipped_test_count=skipped_test_count))
+        self.journal.replace(run, replace(run, result=result, seconds=seconds, skipped_test_count=skipped_test_count))
         say(f"{part.name}: {result} after {seconds / 60:.1f} minutes" + (f": {reason}" if reason else ""))
-        return result
+        if result is Result.CHECKOUT_CHANGED:
+            raise Refused(f"the checkout changed while {part.name} ran", "see `git status`, and run the gate again")
 
     def missing(self) -> list[str]:
         return [part.name for part in self.parts if not self.is_accepted(part.name)]

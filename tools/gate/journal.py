@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import threading
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass
 from enum import StrEnum
@@ -24,7 +25,9 @@ class Result(StrEnum):
 
 @dataclass(frozen=True)
 class Run:
-    """seconds: None if the part has not run to an end. log: a path in the gate's directory, or ""."""
+    """seconds: None if the part has not run to an end. log: a path in the gate's directory, or "".
+    began: a Unix time.
+    """
 
     part: str
     commit: str
@@ -32,6 +35,17 @@ class Run:
     seconds: float | None = None
     log: str = ""
     skipped_test_count: int = 0
+    began: float = 0.0
+
+
+def elapsed_seconds(runs: Sequence[Run]) -> float:
+    """The time during which at least one of the runs was under way."""
+    total = covered_until = 0.0
+    for run in sorted(runs, key=lambda run: run.began):
+        end = max(covered_until, run.began + (run.seconds or 0))
+        total += end - max(covered_until, run.began)
+        covered_until = end
+    return total
 
 
 class Journal:
@@ -39,6 +53,7 @@ class Journal:
 
     def __init__(self, path: Path) -> None:
         self._path = path
+        self._lock = threading.Lock()  # A part in the background has its own thread.
         stored = json.loads(path.read_bytes()) if path.exists() else []
         self._runs = [Run(**each | {"result": Result(each["result"])}) for each in stored]
 
@@ -54,12 +69,14 @@ class Journal:
         return run.commit if run and run.result is Result.PASSED else ""
 
     def add(self, *runs: Run) -> None:
-        self._runs += runs
-        self._save()
+        with self._lock:
+            self._runs += runs
+            self._save()
 
-    def replace_last(self, run: Run) -> None:
-        self._runs[-1] = run
-        self._save()
+    def replace(self, old: Run, new: Run) -> None:
+        with self._lock:
+            self._runs[self._runs.index(old)] = new
+            self._save()
 
     def _save(self) -> None:
         temporary = self._path.with_suffix(".new")
@@ -72,14 +89,13 @@ class Journal:
     def table(self, parts: Sequence[str], commit: str) -> str:
         """In Markdown. commit: the one that is judged."""
         rows = [["part", "result", "commit", "minutes"], ["---", "---", "---", "---:"]]
-        total_seconds = 0.0
         for part in parts:
             if (run := self.latest(part)) is None:
                 rows.append([part, "not run", "", ""])
                 continue
             minutes = "" if run.seconds is None else f"{run.seconds / 60:.1f}"
             rows.append([part, self._describe(run, commit), run.commit[:COMMIT_DIGITS], minutes])
-            total_seconds += run.seconds or 0
+        total_seconds = elapsed_seconds([run for part in parts if (run := self.latest(part))])
         rows.append(["together", "", "", f"{total_seconds / 60:.1f}"])
         return "\n".join(f"| {' | '.join(row)} |" for row in rows)
 

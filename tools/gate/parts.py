@@ -19,12 +19,14 @@ class Part:
     """command: for `sh`, in the checkout.
     evidence: patterns that the log must match. Exit code 0 alone is no pass.
     needs: a part whose files this one uses. It must have passed on the same commit.
+    is_in_background: the following parts run beside this one.
     """
 
     name: str
     command: str
     evidence: tuple[str, ...]
     needs: str = ""
+    is_in_background: bool = False
 
     def lacks_evidence(self, log: str) -> str:
         """Why this log shows no pass; "" if it does."""
@@ -63,7 +65,8 @@ FAULT_SCENARIOS: Final = (
 #: Causes of tests/chaos/releases that end in different ways, on the server and on the database.
 RELEASE_CAUSES: Final = ("crash", "wrong-password", "memory-limit", "unwritable-volume", "renamed-volume", "slow-start")
 
-#: The suite builds knarr. Short parts come before long ones, so that a failure shows early.
+#: The suite builds knarr. The parts up to `build` keep two cores busy. The guest has one processor, and the parts after
+#: it mostly wait.
 PARTS: Final = (
     Part(
         SUITE,
@@ -88,21 +91,27 @@ PARTS: Final = (
         f"sh tests/manual.sh faults -k '{' or '.join(FAULT_SCENARIOS)}'",
         (rf"^{len(FAULT_SCENARIOS)} passed\b",),
     ),
-    Part("why", "sh tests/manual.sh why knarr", (PYTEST_PASSED,)),
     Part("long", "sh tests/run.sh long", (PYTEST_PASSED, *_stages_passed("long"))),
-    Part("upgrade", "sh tests/manual.sh upgrade", (r" s  passed: \d+ acknowledged writes are on all masters",)),
-    Part("build", f"rm -rf {DIST} && sh deploy/package.sh --out {DIST}", ("==> the packages are in ",)),
     Part(
-        "packages",
-        f"DIST={DIST} sh tests/manual.sh packages pythons install arm64",
-        _stages_passed("pythons", "install", "arm64"),
-        needs="build",
+        "build",
+        # The guest is prepared here, because two parts cannot install system packages at once.
+        f"rm -rf {DIST} && sh deploy/package.sh --out {DIST} && sh tests/manual.sh vm --prepare",
+        ("==> the packages are in ",),
     ),
     Part(
         "guest",
         # `-k own` would also select any test whose name has "down" or "known".
         f"DEB=$(ls \"$PWD\"/{DIST}/knarr_*_amd64.deb) sh tests/manual.sh vm -k '[own]'",
         (PYTEST_PASSED,),
+        needs="build",
+        is_in_background=True,
+    ),
+    Part("why", "sh tests/manual.sh why knarr", (PYTEST_PASSED,)),
+    Part("upgrade", "sh tests/manual.sh upgrade", (r" s  passed: \d+ acknowledged writes are on all masters",)),
+    Part(
+        "packages",
+        f"DIST={DIST} sh tests/manual.sh packages pythons install arm64",
+        _stages_passed("pythons", "install", "arm64"),
         needs="build",
     ),
     Part("conformance", "sh tests/manual.sh conformance", (r"^[1-9]\d* passed, 0 failed",)),

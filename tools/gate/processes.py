@@ -6,6 +6,7 @@ import fcntl
 import os
 import signal
 import subprocess
+import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -28,10 +29,11 @@ class Runner:
         self.is_interrupted = False
         self._checkout = checkout
         self._lock = lock
-        self._group: int | None = None
+        self._groups: list[int] = []
+        self._groups_lock = threading.Lock()
 
     def run(self, command: str, log: Path) -> int:
-        """Returns the exit code."""
+        """Returns the exit code. Several threads may call this at once."""
         environment = {name: value for name, value in os.environ.items() if name not in DROPPED_VARIABLES}
         with log.open("wb") as output:
             process = subprocess.Popen(
@@ -44,21 +46,39 @@ class Runner:
                 pass_fds=[self._lock.fileno()],
                 start_new_session=True,
             )
-        self._group = process.pid
-        if self.is_interrupted:  # The signal came before the group was known.
-            self.interrupt()
+        with self._listing(process.pid):
+            if self.is_interrupted:  # The signal came before the group was known.
+                _interrupt_group(process.pid)
+            return process.wait()
+
+    @contextmanager
+    def _listing(self, group: int) -> Iterator[None]:
+        """List a running part's process group, also in the lock's file."""
+        with self._groups_lock:
+            self._groups.append(group)
+            self._write_groups()
+        try:
+            yield
+        finally:
+            with self._groups_lock:
+                self._groups.remove(group)
+                if not self.is_interrupted:  # The rest of an interrupted group may still hold the lock.
+                    self._write_groups()
+
+    def _write_groups(self) -> None:
         self._lock.truncate(0)
-        print(process.pid, file=self._lock, flush=True)
-        code = process.wait()
-        self._group = None
-        return code
+        print(*self._groups, file=self._lock, flush=True)
 
     def interrupt(self, *_: object) -> None:
         """Sends SIGINT, whatever the gate got: on SIGTERM, pytest would leave its clusters running."""
         self.is_interrupted = True
-        if self._group is not None:
-            with suppress(ProcessLookupError):
-                os.killpg(self._group, signal.SIGINT)
+        for group in self._groups.copy():
+            _interrupt_group(group)
+
+
+def _interrupt_group(group: int) -> None:
+    with suppress(ProcessLookupError):
+        os.killpg(group, signal.SIGINT)
 
 
 @contextmanager
@@ -68,8 +88,8 @@ def exclusive_runner(checkout: Path, lock_path: Path) -> Iterator[Runner]:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
-            group = lock_path.read_text().strip()
-            hint = f"wait for it, or interrupt its part with `kill -s INT -- -{group}`" if group else "wait for it"
+            groups = " ".join(f"-{group}" for group in lock_path.read_text().split())
+            hint = f"wait for it, or interrupt its parts with `kill -s INT -- {groups}`" if groups else "wait for it"
             raise Refused("another gate, or a part that it started, is still running", hint) from None
         lock.truncate(0)
         runner = Runner(checkout, lock)

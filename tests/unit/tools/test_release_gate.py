@@ -8,12 +8,14 @@ import os
 import signal
 import subprocess
 import sys
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from tests.support.polling import eventually
 from tools.gate.command import main
+from tools.gate.journal import Result, Run, elapsed_seconds
 from tools.gate.parts import DIRECTORY, FAULT_SCENARIOS, PARTS, PYTEST_PASSED, RELEASE_CAUSES, Part
 
 ROOT = Path(__file__).parents[3]
@@ -212,6 +214,21 @@ def test_a_killed_gate_continues_once_its_part_has_ended(
         os.killpg(group, signal.SIGINT)
     eventually(checkout.is_unlocked)
     assert checkout.gate("--after-fix") == (0, ["build", "upgrade"])
+
+
+def test_later_parts_run_beside_one_in_the_background_whose_failure_counts(checkout):
+    parts = [replace(part, is_in_background=part.name == "guest") for part in FAKE_PARTS]
+    wait = "for _ in $(seq 1200); do [ -e .cache/{} ] && break; sleep 0.1; done; ls .cache/{} || exit 0"
+    checkout.script("guest", f"touch .cache/booted; {wait.format('upgraded', 'upgraded')}; exit 1")
+    checkout.script("upgrade", f"{wait.format('booted', 'booted')}; touch .cache/upgraded; echo 3 passed in 0.1s")
+    assert main([], parts, checkout.path) == 1
+    assert checkout.results() == ["passed", "passed", "FAILED", "passed"]
+
+
+def test_the_time_of_parts_that_ran_side_by_side_counts_once():
+    times = [(100, 50), (110, 10), (140, 20), (1000, 5), (2000, None)]
+    runs = [Run("a", "", Result.PASSED, seconds, began=began) for began, seconds in times]
+    assert elapsed_seconds(runs) == 65
 
 
 def test_each_real_part_needs_evidence_and_follows_what_it_needs() -> None:
