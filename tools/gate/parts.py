@@ -65,8 +65,8 @@ FAULT_SCENARIOS: Final = (
 #: Causes of tests/chaos/releases that end in different ways, on the server and on the database.
 RELEASE_CAUSES: Final = ("crash", "wrong-password", "memory-limit", "unwritable-volume", "renamed-volume", "slow-start")
 
-#: The suite builds knarr. The parts up to `build` keep two cores busy. The guest has one processor, and the parts after
-#: it mostly wait.
+#: The suite builds knarr. The verdicts' testers have time limits, so they run alone. Conformance mostly waits, and the
+#: guest has one processor, so other parts run beside these two.
 PARTS: Final = (
     Part(
         SUITE,
@@ -91,6 +91,7 @@ PARTS: Final = (
         f"sh tests/manual.sh faults -k '{' or '.join(FAULT_SCENARIOS)}'",
         (rf"^{len(FAULT_SCENARIOS)} passed\b",),
     ),
+    Part("conformance", "sh tests/manual.sh conformance", (r"^[1-9]\d* passed, 0 failed",), is_in_background=True),
     Part("long", "sh tests/run.sh long", (PYTEST_PASSED, *_stages_passed("long"))),
     Part(
         "build",
@@ -114,5 +115,4 @@ PARTS: Final = (
         _stages_passed("pythons", "install", "arm64"),
         needs="build",
     ),
-    Part("conformance", "sh tests/manual.sh conformance", (r"^[1-9]\d* passed, 0 failed",)),
 )

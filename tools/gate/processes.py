@@ -14,6 +14,8 @@ from typing import Final, TextIO
 
 #: With these variables, a part would select other tests, or test something other than this checkout's build.
 DROPPED_VARIABLES: Final = ("PYTEST_ADDOPTS", "PYTHONOPTIMIZE", "PYTHONPATH", "TARGET_KUBECONFIG", "UNOPTIMIZED")
+#: Nothing is measured, so all parts share the quickly built Go programs of the suite.
+ADDED_VARIABLES: Final = {"PYTHONUNBUFFERED": "1", "QUICK_BUILD": "1"}
 
 
 class Refused(Exception):
@@ -39,7 +41,7 @@ class Runner:
             process = subprocess.Popen(
                 ["sh", "-c", command],
                 cwd=self._checkout,
-                env=environment | {"PYTHONUNBUFFERED": "1"},
+                env=environment | ADDED_VARIABLES,
                 stdin=subprocess.DEVNULL,
                 stdout=output,
                 stderr=output,
