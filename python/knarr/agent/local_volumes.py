@@ -377,7 +377,7 @@ class LocalVolumes:
     def last_state_in_bin(self, name: str) -> BinEntry | None:
         """The entry with a volume's last directory. None if a restore or a move has installed another one since."""
         entry, record = self._newest_entry(name), self.record(name) or Record()
-        if entry is not None and record.installed_by not in ("", entry.record.get("installed_by")):
+        if entry is not None and record.installed_by not in ("", Record.parse(entry.record).installed_by):
             return None
         return entry
 
