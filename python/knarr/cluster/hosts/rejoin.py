@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import dataclasses
 import os
-import shlex
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
@@ -85,10 +84,7 @@ def require_same_cluster(known: Config, cluster: JoinTarget, authority: str) -> 
     """Raises Refusal if this host belongs to another cluster."""
     if is_same_cluster(known, cluster, authority):
         return
-    hint = (
-        "check that this is the right host and command. To give up the cluster that is here, with its data, first run"
-        f" `knarr down --purge --data-dir {shlex.quote(known.data_dir)}`. To keep it, join with another --data-dir"
-    )
+    hint = "check that this is the right host and command, or name another directory with --data-dir"
     if not saved_ca_bundle(known):
         hint = f"if it is this host's cluster after all, copy pki/ca.crt from a master. Otherwise {hint}"
     elif rotation_state.read_local(known.paths.pki) is not None:
