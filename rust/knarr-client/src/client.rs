@@ -185,9 +185,9 @@ impl Client {
         self.inner.pool.opened.subscribe()
     }
 
-    /// Closes idle connections. The client can still be used.
+    /// Closes each connection as soon as it is idle. The client can still be used.
     pub fn close(&self) {
-        self.inner.pool.clear_connections();
+        self.inner.pool.close();
     }
 
     /// Sends a request and reads the whole response. Errors: there was no response; [`Error`] says whether the request

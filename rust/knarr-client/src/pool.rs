@@ -1,7 +1,7 @@
 //! The connections of a client: a few that carry many requests each (HTTP/2), or one per concurrent request (HTTP/1.1).
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 
 use hyper::client::conn::{http1, http2};
 use parking_lot::Mutex;
@@ -19,6 +19,8 @@ pub struct Pool {
     current: Arc<AtomicUsize>,
     shared: Mutex<Vec<SharedConnection>>,
     idle: Mutex<Vec<(http1::SendRequest<Body>, Origin)>>,
+    /// How often `close` was called.
+    close_count: AtomicU64,
     /// Held while a connection is opened, so that concurrent requests share it.
     opening: tokio::sync::Mutex<()>,
     /// The servers use HTTP/1.1, so connections cannot be shared.
@@ -35,6 +37,7 @@ pub struct Origin {
     /// The index of its server.
     pub server: usize,
     certificate_generation: u64,
+    close_count: u64,
 }
 
 struct SharedConnection {
@@ -67,6 +70,7 @@ impl Pool {
             current: Arc::default(),
             shared: Mutex::default(),
             idle: Mutex::default(),
+            close_count: AtomicU64::new(0),
             opening: tokio::sync::Mutex::default(),
             is_http1: AtomicBool::new(false),
             is_server_leaving: AtomicBool::new(false),
@@ -97,12 +101,21 @@ impl Pool {
     /// Returns an HTTP/1.1 connection to the pool after its response was read.
     pub async fn release(self: Arc<Self>, mut sender: http1::SendRequest<Body>, origin: Origin) {
         if sender.ready().await.is_ok() {
-            self.idle.lock().push((sender, origin));
+            let mut idle = self.idle.lock();
+            if origin == self.current_origin() {
+                idle.push((sender, origin));
+            }
         }
     }
 
+    /// Closes the idle connections now, and the others when their requests end.
+    pub fn close(&self) {
+        self.close_count.fetch_add(1, Ordering::Relaxed);
+        self.clear_connections();
+    }
+
     /// Forgets all connections. Running requests continue.
-    pub fn clear_connections(&self) {
+    fn clear_connections(&self) {
         self.shared.lock().clear();
         self.idle.lock().clear();
     }
@@ -127,7 +140,11 @@ impl Pool {
     }
 
     fn current_origin(&self) -> Origin {
-        Origin { server: self.current_server(), certificate_generation: self.dialer.certificate.generation() }
+        Origin {
+            server: self.current_server(),
+            certificate_generation: self.dialer.certificate.generation(),
+            close_count: self.close_count.load(Ordering::Relaxed),
+        }
     }
 
     fn acquire_existing(&self) -> Option<PooledConnection> {
@@ -170,12 +187,11 @@ impl Pool {
                 }
                 Ok(Sender::Http2(sender, streams_max)) => {
                     let active = Arc::new(AtomicUsize::new(1));
-                    self.shared.lock().push(SharedConnection {
-                        sender: sender.clone(),
-                        active: active.clone(),
-                        streams_max,
-                        origin,
-                    });
+                    let mut shared = self.shared.lock();
+                    if origin == self.current_origin() {
+                        let (sender, active) = (sender.clone(), active.clone());
+                        shared.push(SharedConnection { sender, active, streams_max, origin });
+                    }
                     return Ok(PooledConnection::Http2 { sender, slot: StreamSlot(active), server });
                 }
                 Err(error) => {

@@ -369,6 +369,19 @@ async def test_many_requests_at_once_and_one_given_up(tmp_path: Path) -> None:
         slow.set()
 
 
+async def test_a_connection_that_was_in_use_at_the_close_is_not_kept():
+    transports = []
+
+    async def handler(request):
+        transports.append(request.transport)
+        await client.close()
+        return web.json_response({})
+
+    async with serving(handler) as url, HttpClient(Connection((url,))) as client:
+        assert await client.get(PODS, "a", "n") == {}
+        await until(transports[0].is_closing)
+
+
 def test_without_a_loop_the_core_waits(tmp_path: Path) -> None:
     from knarr.client.wire import Blocking, finish
 
