@@ -87,7 +87,6 @@ def _mistyped_host(version: Version) -> None:
 
 #: The slow ones come first, so that the others run meanwhile.
 CAUSES = (
-    Cause("late-crash", "after its start", _web(tag="crashing-later"), Expected.BACK_SOON, watch_seconds=120),
     Cause("wrong-check", "fails its readiness probe", _web(tag=NEXT, check=8001), timeout_seconds=90),
     Cause("loopback", "127.0.0.1:8000", _web(tag="loopback"), timeout_seconds=90),
     Cause("loopback/no-check", "127.0.0.1:8000", _web(tag="loopback"), has_check=False),
@@ -102,6 +101,7 @@ CAUSES = (
     Cause("wrong-port", "port 8001", _web(port=8001)),
     Cause("wrong-port/program", "nothing listens on port 8000", _program_on_other_port),
     Cause("memory-limit", "out of memory|code 137", _web(memory_limit_mib=16)),
+    Cause("late-crash", "after its start", _web(tag="crashing-later"), Expected.BACK_SOON, watch_seconds=120),
     Cause("memory-limit/db", "out of memory|code 137", _db(memory_limit_mib=16), Expected.DATABASE_BACK_SOON),
     Cause("wrong-command", r"/ap\b", _web(program="/ap")),
     Cause("wrong-command/db", "no command /ap", _db(program="/ap")),

@@ -16,6 +16,8 @@ from tests.chaos.releases.judge import Result
 from tests.chaos.releases.trial import RunningShop
 from tests.chaos.verdicts.site import Site
 
+#: These outcomes limit the seconds of failed requests. Trials side by side would measure the wait for a processor.
+TIMED = (Expected.BACK_SOON, Expected.DATABASE_BACK_SOON)
 _numbers = itertools.count(1)
 
 
@@ -26,13 +28,16 @@ def new_shop(site: Site, way: str, *, has_traefik: bool = True) -> RunningShop:
 def run_causes(
     site: Site, causes: Sequence[Cause], ways: Sequence[str], jobs: int, *, has_traefik: bool = True
 ) -> Iterator[Result]:
-    """Yields each result as its trial ends."""
+    """Yields each result as its trial ends. The timed trials run last, one at a time."""
     idle: dict[str, SimpleQueue[RunningShop]] = defaultdict(SimpleQueue)
     pool = ThreadPoolExecutor(jobs)
     try:
         makers = {way: partial(new_shop, site, way, has_traefik=has_traefik) for way in ways}
-        futures = [pool.submit(_run_cause, cause, idle[way], makers[way]) for cause in causes for way in ways]
+        untimed = [each for each in causes if each.expected not in TIMED]
+        futures = [pool.submit(_run_cause, cause, idle[way], makers[way]) for cause in untimed for way in ways]
         yield from (each.result() for each in as_completed(futures))
+        timed = [each for each in causes if each.expected in TIMED]
+        yield from (_run_cause(cause, idle[way], makers[way]) for cause in timed for way in ways)
     finally:
         pool.shutdown(cancel_futures=True)
     for shops in idle.values():
