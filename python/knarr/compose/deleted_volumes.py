@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Sequence
 from typing import Final, NamedTuple
 
-from knarr.client.errors import ApiError, Forbidden
+from knarr.client.errors import ApiError, Forbidden, NotFound
 from knarr.client.http import HttpClient
+from knarr.client.resources import NAMESPACES
 from knarr.client.wire import finish
+from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.kits.text.wording import format_names
 from knarr.undo.bin import Bins
 
@@ -19,10 +21,12 @@ class Binned(NamedTuple):
     """The names of one namespace's claims whose data is in a bin.
 
     discarded: those whose volume went there without a deletion of the claim, as with `knarr down --purge`.
+    inherited: those of `deleted` that belonged to an earlier namespace with the present one's name.
     """
 
     deleted: frozenset[str] = frozenset()
     discarded: frozenset[str] = frozenset()
+    inherited: frozenset[str] = frozenset()
 
     @property
     def names(self) -> frozenset[str]:
@@ -33,6 +37,7 @@ def find(client: HttpClient, namespace: str, new_claims: Sequence[str], warn: Ca
     """What the bins have of a namespace, if it gets new claims. The client must be a blocking one.
 
     A bin that cannot be read gets a warning and no refusal, which would stop a tenant's every new volume.
+    Raises ApiError.
     """
     if not new_claims:
         return Binned()
@@ -59,8 +64,18 @@ def _read_bins(client: HttpClient, namespace: str) -> tuple[Binned, str]:
         return Binned(), "you may not ask the nodes"
     except ApiError as error:
         return Binned(), f"the nodes cannot be listed: {error.message}"
-    found = Binned(own(deleted), own(discarded) - own(deleted))
+    created = _creation_time(client, namespace) if own(deleted) else 0.0
+    inherited = [name for name, binned_at in deleted.items() if binned_at < created]
+    found = Binned(own(deleted), own(discarded) - own(deleted), own(inherited))
     return found, f"the bin of {format_names(unread_nodes)} cannot be read" if unread_nodes else ""
+
+
+def _creation_time(client: HttpClient, namespace: str) -> float:
+    """0 if the namespace does not exist, or the user may not read it. Raises ApiError."""
+    try:
+        return seconds_or_zero(finish(client.get(NAMESPACES, namespace))["metadata"]["creationTimestamp"])
+    except Forbidden, NotFound:
+        return 0.0
 
 
 def objections(
@@ -74,7 +89,7 @@ def objections(
     abandoned = sorted(unmeant.difference(used))
     texts = {}
     for name in new_claims:
-        if name in binned.discarded:
+        if name in binned.discarded | binned.inherited:
             restore = f"knarr volume restore {namespace}/{name} --from bin"
             texts[name] = f"it would start empty, although the bin has its data. `{restore}` brings that back"
         elif name in unmeant:

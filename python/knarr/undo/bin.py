@@ -68,7 +68,7 @@ def restored_source(task: Object, volume: str, since: float) -> Object:
 
 
 class DeletedClaims(NamedTuple):
-    names: set[str]  # the full names of the deleted claims whose data is in a bin
+    times: dict[str, float]  # when a bin last got the data of each deleted claim, by the claim's full name
     discarded: set[str]  # the claims whose volume went there without their deletion, as with `knarr down --purge`
     unread_nodes: list[str]  # the nodes that have entries in their bins, but have not listed them
 
@@ -112,14 +112,15 @@ class Bins:
         """Ask the nodes for at most this long. Raises ApiError."""
         nodes = (await self._client.list(NODES))["items"]
         deadline = time.monotonic() + seconds
-        found = DeletedClaims(set(), set(), [])
+        found = DeletedClaims({}, set(), [])
         for node in (each for each in nodes if _may_hold_data(each, None)):
             seconds_left = deadline - time.monotonic()
             entries = await self._read(node, seconds_left) if seconds_left > 0 else "the time is over"
             if isinstance(entries, str):
                 found.unread_nodes.append(node["metadata"]["name"])
             else:
-                found.names.update(each["claim"] for each in entries if each["reason"] == "deleted")
+                for entry in (each for each in entries if each["reason"] == "deleted"):
+                    found.times[entry["claim"]] = max(entry["time"], found.times.get(entry["claim"], 0))
                 found.discarded.update(each["claim"] for each in entries if each["reason"] == "discarded")
         return found
 

@@ -2,6 +2,7 @@
 Method: a control plane in this process, with hollow nodes."""
 
 import itertools
+import time
 from contextlib import suppress
 from unittest.mock import AsyncMock
 
@@ -148,7 +149,7 @@ def test_data_in_the_bin_stops_the_release_only_after_the_deletion_of_its_namesp
     planning_session, monkeypatch, has_namespace
 ):
     async def deleted_claims(_bins, _seconds):
-        return DeletedClaims({f"{session.stored.namespace}/data", "other/logs"}, set(), [])
+        return DeletedClaims(dict.fromkeys((f"{session.stored.namespace}/data", "other/logs"), time.time()), set(), [])
 
     session = planning_session
     monkeypatch.setattr(Bins, "deleted_claims", deleted_claims)
@@ -168,7 +169,7 @@ def test_data_in_the_bin_stops_the_release_only_after_the_deletion_of_its_namesp
     ("answer", "reason"),
     [
         (Forbidden(403, "Forbidden", "nodes is forbidden"), "you may not ask the nodes"),
-        (DeletedClaims(set(), set(), ["n2"]), "the bin of n2 cannot be read"),
+        (DeletedClaims({}, set(), ["n2"]), "the bin of n2 cannot be read"),
     ],
 )
 def test_a_bin_that_cannot_be_read_is_named_when_a_volume_is_created(planning_session, monkeypatch, answer, reason):
@@ -181,9 +182,10 @@ def test_a_bin_that_cannot_be_read_is_named_when_a_volume_is_created(planning_se
     assert session.up(services) == ["db unchanged"] and session.warnings == [warning]
 
 
-def fill_bin(monkeypatch, session, **reasons):
-    """reasons: why the bin has each volume."""
-    entries = [{"claim": f"{session.stored.namespace}/{name}", "reason": reason} for name, reason in reasons.items()]
+def fill_bin(monkeypatch, session, reason, ages_seconds=(0,)):
+    """Gives the bin entries of the volume `data`."""
+    claim = f"{session.stored.namespace}/data"
+    entries = [{"claim": claim, "reason": reason, "time": time.time() - age} for age in ages_seconds]
     monkeypatch.setattr("knarr.undo.bin._may_hold_data", lambda *_: True)
     monkeypatch.setattr(Bins, "_read", AsyncMock(return_value=entries))
 
@@ -194,11 +196,34 @@ def test_data_that_an_earlier_cluster_has_left_in_the_bin_stops_the_release(
 ):
     """As after `knarr down --purge` without a terminal."""
     session = planning_session
-    fill_bin(monkeypatch, session, data="discarded")
     if has_namespace:
         checks.create_namespace(session.stored)
+    fill_bin(monkeypatch, session, "discarded")
     with pytest.raises(ReleaseFailed, match=r"^the volume data: it would start empty.*`knarr volume restore shop-"):
         session.up({"db": {"scale": 0, "volumes": [volume("data")]}})
+
+
+def test_data_of_a_deleted_namespace_stops_the_release_after_the_namespace_was_made_again(
+    planning_session, monkeypatch
+):
+    """As after `up` of a service without volumes."""
+    session = planning_session
+    fill_bin(monkeypatch, session, "deleted", [60])
+    checks.create_namespace(session.stored)
+    services = {"db": {"scale": 0, "volumes": [volume("data")]}}
+    with pytest.raises(ReleaseFailed, match=r"^the volume data: it would start empty.*`knarr volume restore shop-"):
+        session.up(services)
+    assert session.up(services, accept=["data-hidden"]) == ["db creating"]
+
+
+@pytest.mark.parametrize(("name", "ages_seconds"), [("data", [0, 60]), ("logs", [60])])
+def test_data_of_a_deleted_namespace_stops_no_volume_that_is_new_or_was_removed_since(
+    planning_session, monkeypatch, name, ages_seconds
+):
+    session = planning_session
+    checks.create_namespace(session.stored)
+    fill_bin(monkeypatch, session, "deleted", ages_seconds)
+    assert session.up({"db": {"scale": 0, "volumes": [volume(name)]}}) == ["db creating"]
 
 
 @pytest.mark.parametrize(
@@ -208,9 +233,9 @@ def test_data_that_an_earlier_cluster_has_left_in_the_bin_stops_the_release(
 def test_a_volume_that_is_renamed_after_the_deletion_of_its_namespace_hides_data(
     session, monkeypatch, reason, has_namespace, is_hidden
 ):
-    fill_bin(monkeypatch, session, data=reason)
     if has_namespace:  # as after `down --volumes`
         checks.create_namespace(session.stored)
+    fill_bin(monkeypatch, session, reason)
     services = {"db": {"scale": 0, "volumes": [volume("renamed")]}}
     change = Up(session.stored, Prepared(application(services)), Request(project=project(services)), Output())
     change.note_earlier_data(session.stored.client)

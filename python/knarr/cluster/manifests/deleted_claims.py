@@ -34,7 +34,7 @@ async def hold_back(client: HttpClient, manifests: Iterable[Manifest]) -> dict[M
     errors = {}
     for manifest, claims in new.items():
         for name in claims:
-            if f"{manifest.namespace}/{name}" in deleted.names | deleted.discarded:
+            if f"{manifest.namespace}/{name}" in deleted.times.keys() | deleted.discarded:
                 restore = command("knarr volume restore {} -n {} --from bin", name, manifest.namespace)
                 problem = f"the data of the claim {name} is in the bin. `{restore}` brings it back"
             elif deleted.unread_nodes:

@@ -27,7 +27,7 @@ def master(tmp_path, monkeypatch):
 
 
 def fill_bin(master, *claims, reason="deleted"):
-    master.api.responses[BIN] = {"bin": [{"claim": each, "reason": reason} for each in claims]}
+    master.api.responses[BIN] = {"bin": [{"claim": each, "reason": reason, "time": 1} for each in claims]}
 
 
 @pytest.mark.parametrize(
