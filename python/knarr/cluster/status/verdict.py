@@ -9,15 +9,17 @@ from functools import partial
 
 from knarr.client.resources import NODES
 from knarr.cluster.config import Config
+from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.cluster.status.findings import CLUSTER
 from knarr.cluster.status.master_status import is_joining
-from knarr.cluster.status.reads import find
+from knarr.cluster.status.reads import find, list_all
 from knarr.cluster.status.sources import SOURCES, Scope, Source
 from knarr.cluster.status.survey import Survey
 from knarr.conventions import planned_stops
-from knarr.conventions.faults import SEVERITIES, Finding, ObjectRef, count_by_severity, is_lasting
+from knarr.conventions.faults import SEVERITIES, Finding, ObjectRef, count_by_severity, host_ref, is_lasting
 from knarr.conventions.node_faults import on_own_host
 from knarr.diagnosis.report import Diagnosis, Status
+from knarr.kits.objects import is_ready, name_of
 
 
 def whole_verdict(config: Config) -> Diagnosis:
@@ -26,11 +28,12 @@ def whole_verdict(config: Config) -> Diagnosis:
 
 
 def judge(survey: Survey, scope: Scope) -> Diagnosis:
+    stopped_masters = _stopped_masters(survey) if scope is Scope.ALL else set()
     findings = _without_consequences(_gather(survey, scope))
     agent_log = str(survey.config.paths.log("agent"))
     findings = [on_own_host(each, agent_log) if each.object == survey.host else each for each in findings]
     if scope is Scope.ALL:
-        findings = excuse_planned_stops(findings, _stopped_hosts(survey, findings))
+        findings = excuse_planned_stops(findings, stopped_masters | _stopped_hosts(survey, findings))
     findings.sort(key=lambda each: SEVERITIES.index(each.severity))
     unchecked = tuple(dict.fromkeys(survey.unchecked))
     summary = count_by_severity(each.severity for each in findings)
@@ -78,15 +81,28 @@ def _without_consequences(findings: Sequence[Finding]) -> list[Finding]:
     return [each for each in findings if not is_explained(each)]
 
 
+def _stopped_masters(survey: Survey) -> set[ObjectRef]:
+    """The masters that were stopped on purpose a moment ago.
+
+    Call this before the masters are probed: one that comes back during the verdict loses its annotation.
+    """
+    if not survey.is_ready_master:
+        return set()
+    list_masters = partial(list_all, survey.config, NODES.path(), labelSelector=CONTROL_PLANE)
+    nodes = survey.attempt("the masters' Nodes", list_masters, [])
+    return {host_ref(name_of(each)) for each in nodes if planned_stops.is_recent(each, time.time())}
+
+
 def _stopped_hosts(survey: Survey, findings: Sequence[Finding]) -> set[ObjectRef]:
-    """The absent hosts that were stopped on purpose a moment ago, or are masters that are just joining."""
+    """The absent hosts that were stopped on purpose, masters that are just joining, and nodes that are back by now."""
 
     def is_planned(host: ObjectRef) -> bool:
         node = find(survey.config, NODES.path("", host.name))
         if planned_stops.is_recent(node, time.time()):
             return True
-        is_master = any(each["name"] == host.name for each in survey.masters)
-        return is_master and is_joining(survey.config, host.name, node, time.time())
+        if any(each["name"] == host.name for each in survey.masters):
+            return is_joining(survey.config, host.name, node, time.time())
+        return host.kind == "Node" and is_ready(node)
 
     absent = {each.object for each in findings if each.reason in planned_stops.ABSENCES and is_lasting(each)}
     if not survey.is_ready or len(absent) > planned_stops.HOSTS_MAX:

@@ -13,6 +13,7 @@ from knarr.cli.verbs import down
 from knarr.client.errors import ConnectionFailed
 from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PODS, SECRETS
 from knarr.cluster import encryption
+from knarr.cluster.settings.registration import CONTROL_PLANE
 from knarr.cluster.status import history_status
 from knarr.conventions import node_reports, planned_stops
 from knarr.conventions.faults import VERDICT_PATH, FaultType, ObjectRef, host_ref
@@ -259,6 +260,25 @@ def test_a_new_container_has_time_to_boot(host, monkeypatch, running_seconds, un
         metadata = {"ownerReferences": [owner]}
         host.api.put(PODS, f"web-{number}", "shop", metadata=metadata, spec=spec, status=status)
     assert whole(host) == (int(severity == "error"), [f"{severity} ProbeFailed web"], [])
+
+
+@pytest.mark.parametrize(
+    ("name", "expected"),
+    [("m3", ["progressing MasterDown m3", "progressing NodeNotReady m3"]), ("n1", ["progressing NodeNotReady n1"])],
+)
+def test_a_stopped_host_that_comes_back_during_the_verdict_is_excused(host, name, expected):
+    def come_back():
+        host.api.put(NODES, name, metadata={"annotations": {planned_stops.STOPPED_AT: None}})
+        host.api.put(NODES, name, status={"conditions": [condition("Ready")]})
+        return NO_FAULTS
+
+    add_master(host, "m2").responses[VERDICT_PATH] = come_back  # The other masters are asked last.
+    add_master(host, "m3", labels={CONTROL_PLANE: ""})
+    host.api.put(NODES, name, metadata={"annotations": {planned_stops.STOPPED_AT: format_time(time.time())}})
+    host.api.put(NODES, name, status={"conditions": [condition("Ready", "Unknown")]})
+    if name == "m3":
+        del host.servers["192.0.2.3:6443"]
+    assert whole(host) == (0, expected, [])
 
 
 def test_a_planned_stop_does_not_excuse_another_host(host):
