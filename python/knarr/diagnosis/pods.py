@@ -203,7 +203,10 @@ async def _readiness_causes(inquiry: Inquiry, pod: Object, containers: list[Cont
         if any(each.reason == "NodeNotReady" for each in events[:1]):
             text, hint = f"node {pod['spec']['nodeName']} was not ready", "check that node's agent or kubelet"
             evidence = f"{inquiry.ago(events[0].time)}, the node controller marked pod {name} as not ready"
-            return [inquiry.cause("error", "NodeNotReady", text, where, evidence, hint=hint, identity=text)]
+            node = await inquiry.reader.get(NODES, pod["spec"]["nodeName"], optional=True)
+            back_since = condition(node or {}, "Ready").get("lastTransitionTime") or ready.get("lastTransitionTime")
+            severity = inquiry.severity(back_since, REACTION_SECONDS, "error")
+            return [inquiry.cause(severity, "NodeNotReady", text, where, evidence, hint=hint, identity=text)]
     if causes := await _pull_causes(inquiry, pod, containers):
         return causes
     since = ready.get("lastTransitionTime") or pod["metadata"]["creationTimestamp"]

@@ -12,6 +12,7 @@ from tests.unit.diagnosis.fake_api import (
     api_group,
     container,
     event,
+    node,
     owned_by,
     pod,
     service,
@@ -207,3 +208,15 @@ def test_an_init_container_waits_in_vain_for_a_host_without_a_service(log, age, 
     init = {"name": "wait", "state": {"running": {"startedAt": ago(age)}}, "restartCount": 0}
     made["status"] |= {"phase": "Pending", "initContainerStatuses": [init]}
     assert verdicts(Cluster([made], log).why()) == [f"{severity} Initializing"]
+
+
+@pytest.mark.parametrize(("ready_seconds", "severity"), [(5, "progressing"), (100, "error")])
+def test_a_node_that_is_back_has_time_to_report_its_pods(ready_seconds, severity):
+    back = node("n") | {"status": {"conditions": [READY[0] | {"lastTransitionTime": ago(ready_seconds)}]}}
+    marked = pod()
+    marked["status"]["conditions"] = [
+        {"type": "ContainersReady", "status": "True"},
+        {"type": "Ready", "status": "False", "lastTransitionTime": ago(200)},
+    ]
+    diagnosis = Cluster([back, marked, event("e", "NodeNotReady", "Node is not ready")]).why()
+    assert verdicts(diagnosis) == [f"{severity} NodeNotReady"]
