@@ -251,44 +251,29 @@ proptest! {
     }
 }
 
-/// The CPU time of this thread so far, in seconds.
-#[allow(clippy::disallowed_methods, reason = "a test measures its time")]
-fn clock() -> f64 {
-    let text = std::fs::read_to_string("/proc/thread-self/schedstat").expect("Linux counts it");
-    text.split(' ').next().and_then(|first| first.parse::<f64>().ok()).expect("a number") / 1e9
-}
-
 #[test]
-fn pods_that_fit_nowhere_do_not_slow_the_others() {
-    // Each second, some pods come and others end, so that those that fit nowhere are tried again and again.
-    let took = |hopeless: usize| {
-        let mut scheduler = Scheduler::new(Options::default(), Box::new(SeededRng::new(1)));
-        (0..1000).for_each(|number| scheduler.put_node(&node(&format!("n{number}"), 8)));
-        for number in 0..hopeless {
-            let pod = Pod { cpu: 9 + number as u64 % 50, priority: 0, node: None };
-            scheduler.put_pod(&pod.object(&format!("hopeless-{number}")));
+fn pods_that_fit_nowhere_keep_their_back_off_and_delay_no_other_pod() {
+    const HOPELESS_COUNT: u64 = 10_000;
+    // The waits between attempts are 1, 2, 4 and 8 seconds, and then 10 each.
+    const ATTEMPTS_IN_A_MINUTE: u64 = 8;
+    let mut scheduler = Scheduler::new(Options::default(), Box::new(SeededRng::new(1)));
+    (0..1000).for_each(|number| scheduler.put_node(&node(&format!("n{number}"), 8)));
+    for number in 0..HOPELESS_COUNT {
+        let pod = Pod { cpu: 9 + number % 50, priority: 0, node: None };
+        scheduler.put_pod(&pod.object(&format!("hopeless-{number}")));
+    }
+    scheduler.schedule(Instant(0), usize::MAX);
+    let mut failure_count = 0;
+    // Each second, some pods come and others end, which is a reason to try the hopeless ones again.
+    for second in 1..=60 {
+        for number in 0..100 {
+            scheduler.remove_pod("d", &format!("p{}-{number}", second - 1));
+            scheduler.put_pod(&Pod { cpu: 1, priority: 0, node: None }.object(&format!("p{second}-{number}")));
         }
-        while scheduler.schedule(Instant(0), 256).len() == 256 {}
-        let (mut spent, mut placed) = (0.0, 0);
-        for second in 1..=60 {
-            for number in 0..100 {
-                scheduler.remove_pod("d", &format!("p{}-{number}", second - 1));
-                scheduler.put_pod(&Pod { cpu: 1, priority: 0, node: None }.object(&format!("p{second}-{number}")));
-            }
-            let began = clock();
-            loop {
-                let outcomes = scheduler.schedule(Instant(second * SECOND), 256);
-                placed += outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Assigned(_))).count();
-                if outcomes.is_empty() {
-                    break;
-                }
-            }
-            spent += clock() - began;
-        }
-        assert_eq!(placed, 6000);
-        spent
-    };
-    let (alone, among) = (took(0), took(100_000));
-    println!("60 s of work: {alone:.3} s, with 100,000 pods that fit nowhere {among:.3} s");
-    assert!(among - alone < 6.0, "{alone:.3} s became {among:.3} s of a minute");
+        let outcomes = scheduler.schedule(Instant(second * SECOND), usize::MAX);
+        let placed_count = outcomes.iter().filter(|outcome| matches!(outcome, Outcome::Assigned(_))).count();
+        assert_eq!(placed_count, 100, "in second {second}");
+        failure_count += (outcomes.len() - placed_count) as u64;
+    }
+    assert_eq!(failure_count, ATTEMPTS_IN_A_MINUTE * HOPELESS_COUNT);
 }

@@ -363,3 +363,56 @@ fn feasible_nodes_to_find(nodes: usize, percent: usize) -> usize {
     let percent = if percent == 0 { by_size() } else { percent };
     (nodes * percent / 100).max(FEASIBLE_MIN)
 }
+
+#[cfg(test)]
+mod tests {
+    use knarr_base::{Instant, SeededRng};
+    use knarr_value::{Value, json};
+
+    use super::super::{Options, Outcome, Scheduler, pod_key};
+
+    fn value(text: &str) -> Value {
+        json::parse(text.as_bytes()).expect("JSON").value
+    }
+
+    fn add_small_node(scheduler: &mut Scheduler, name: &str) {
+        let status = r#"{"allocatable":{"cpu":"1","pods":"9"}}"#;
+        scheduler.put_node(&value(&format!(r#"{{"metadata":{{"name":"{name}"}},"status":{status}}}"#)));
+    }
+
+    /// Adds a pod that is too large for every node, and returns the reason that it gets.
+    fn reject_large_pod(scheduler: &mut Scheduler, name: &str) -> String {
+        scheduler.put_pod(&value(&format!(
+            r#"{{"metadata":{{"namespace":"d","name":"{name}","uid":"{name}"}},"spec":{{
+                "schedulerName":"default-scheduler",
+                "containers":[{{"name":"c","resources":{{"requests":{{"cpu":"2"}}}}}}]}}}}"#
+        )));
+        match &scheduler.schedule(Instant(0), 1)[..] {
+            [Outcome::Unschedulable(why)] => why.message.clone(),
+            outcomes => panic!("{outcomes:?}"),
+        }
+    }
+
+    #[test]
+    fn an_equal_pod_is_rejected_without_a_search_until_a_node_changes() {
+        let mut scheduler = Scheduler::new(Options::default(), Box::new(SeededRng::new(1)));
+        add_small_node(&mut scheduler, "n1");
+        reject_large_pod(&mut scheduler, "first");
+
+        // No search gives the reasons that are put into the caches here.
+        let pod = scheduler.pods[&pod_key("d", "first")].pod.clone();
+        let request = scheduler.build_request(&pod).expect("a request");
+        let version = scheduler.state_version(&request);
+        let class = scheduler.profiles[0].1.get(&scheduler.state.profile, &scheduler.state.nodes, &request.constraints);
+        assert!(class.filter_failures.get(version, i64::MAX).is_some());
+        assert!(class.preemption_failures.get(version, pod.priority).is_some());
+        class.filter_failures.put(version, i64::MAX, ("cached filter".into(), None));
+        class.preemption_failures.put(version, pod.priority, "cached preemption".into());
+
+        let reason = reject_large_pod(&mut scheduler, "second");
+        assert!(reason.contains("cached filter") && reason.contains("cached preemption"), "{reason}");
+        add_small_node(&mut scheduler, "n2");
+        let reason = reject_large_pod(&mut scheduler, "third");
+        assert!(reason.starts_with("0/2 nodes") && !reason.contains("cached"), "{reason}");
+    }
+}
