@@ -399,7 +399,7 @@ mod tests {
         add_small_node(&mut scheduler, "n1");
         reject_large_pod(&mut scheduler, "first");
 
-        // No search gives the reasons that are put into the caches here.
+        // Replace the cached reasons with markers. A new search would return the real reasons.
         let pod = scheduler.pods[&pod_key("d", "first")].pod.clone();
         let request = scheduler.build_request(&pod).expect("a request");
         let version = scheduler.state_version(&request);
