@@ -32,7 +32,7 @@ def warn_caller(message: str) -> None:
 
 
 def is_text(value: object) -> bool:
-    """Numbers and paths count, because they have an obvious text."""
+    """Whether a value can be used as a string. Numbers and paths can, because they have an obvious string form."""
     return value is not None and not isinstance(value, (bytes, _CONTAINERS))
 
 
@@ -91,7 +91,8 @@ def _check_name(name: str, value: object) -> None:
         check_text(name, value)
 
 
-#: By the start of an annotation; the first match counts. Evaluating the annotations would slow down every start.
+#: Maps prefixes of an annotation's text to the check for that type; the first match wins. The annotations are matched
+#: as text, because evaluating them would slow down startup.
 _CHECKS: Final[dict[tuple[str, ...], Check]] = {
     ("tuple[str,", "Sequence[str]", "frozenset[str]"): functools.partial(check_list, each=_check_name),
     ("tuple[tuple[",): functools.partial(check_list, each=check_list),

@@ -1,5 +1,5 @@
 """LimitRanger: containers without requests or limits get the defaults of the namespace's LimitRanges. Requests
-outside of their limits are refused."""
+outside the bounds of a LimitRange are refused."""
 
 from knarr.declare import Plugin
 

@@ -1,5 +1,5 @@
 """TaintNodesByCondition: a new node gets a taint, so that it takes no pods until it is ready. The node lifecycle
-controller removes it."""
+controller removes the taint."""
 
 from knarr.declare import Plugin
 

@@ -1,5 +1,5 @@
-"""TenantHosts: confines the routes and certificates of a namespace to the names in its annotation `knarr.dev/hosts`,
-and keeps it and other namespaces from taking each other's names."""
+"""TenantHosts: confines the routes and certificates of a namespace to the names in its annotation `knarr.dev/hosts`.
+That namespace cannot take the host names of other namespaces, and they cannot take its names."""
 
 from knarr.declare import Plugin
 

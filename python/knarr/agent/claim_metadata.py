@@ -1,6 +1,6 @@
 """The labels and annotations of a claim, in a backup's tag or a volume's record.
 
-Helm and `knarr compose` know their claims by them.
+Helm and `knarr compose` use these labels and annotations to recognize their claims.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Final
 from knarr.kits.objects import Object, annotations_of, labels_of
 
 TAG_CHARACTERS_MAX: Final = 4096  # Each listing of a repository reads the tags of all its backups.
-#: Other annotations may describe the former volume, or hold a whole manifest.
+#: Only annotations with known prefixes are stored. Others may describe the former volume, or hold a whole manifest.
 _HELM_PREFIXES: Final = ("meta.helm.sh/", "helm.sh/")
 _ANNOTATION_PREFIXES: Final = (*_HELM_PREFIXES, "knarr.dev/backup")
 VOLUME_KEY: Final = "knarrClaimMetadata"
@@ -20,12 +20,14 @@ VOLUME_KEY: Final = "knarrClaimMetadata"
 
 
 def encode(claim: Object) -> str:
-    """The tag's value, without a comma or a plus. It is empty if there is nothing to store, or too much."""
+    """Encode a claim's metadata as a tag value, which has no comma or plus sign. Returns "" if there is nothing to
+    store, or too much."""
     return _encode(_restorable(claim, _ANNOTATION_PREFIXES))
 
 
 def encode_for_record(claim: Object) -> str:
-    """The same without the settings of backups. A record is as old as the last mount, so it might turn them off."""
+    """Like `encode`, but without the backup settings. A record dates from the last mount, so restoring its stale
+    settings might turn backups off."""
     return _encode(_restorable(claim, _HELM_PREFIXES))
 
 
@@ -35,7 +37,8 @@ def _encode(metadata: Object) -> str:
 
 
 def decode(text: str) -> Object:
-    """The fields of a claim's metadata. A node writes the text, so nothing else is taken from it."""
+    """Decode a claim's labels and restorable annotations. Other fields are ignored, because the text comes from a
+    node, which is not trusted to set them."""
     try:
         return _restorable({"metadata": json.loads(base64.urlsafe_b64decode(text))}, _ANNOTATION_PREFIXES)
     except ValueError, TypeError, AttributeError:

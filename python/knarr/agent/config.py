@@ -41,7 +41,9 @@ class AgentConfig(CheckedFields):
     cni_bin_dirs: tuple[str, ...] = ("/opt/cni/bin", "/usr/lib/cni", "/usr/libexec/cni")
     port: int = 10250  # 0 starts no node server.
     bind: str = "0.0.0.0"
-    healthz_port: int = 0  # If set, 127.0.0.1 has /healthz there, and the node server at `port` whatever `bind` is.
+    # If set, /healthz is served on this port of 127.0.0.1. The node server then also listens on 127.0.0.1 at `port`,
+    # whatever `bind` is.
+    healthz_port: int = 0
     tls_cert: Path | None = None
     tls_key: Path | None = None
     client_ca: Path | None = None

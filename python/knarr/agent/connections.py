@@ -71,8 +71,8 @@ class Connections:
         return self._proxy or self.requests
 
     def notice_pod(self, pod: Object | None) -> None:
-        """Take an event of the pod watch. A new pod ends the pause of the other watches: it would wait for its
-        NetworkPolicies, and keep outdated ConfigMaps and Secrets in its environment."""
+        """Handle an event of the pod watch. A new pod resumes the other watches at once. Otherwise the pod would wait
+        for its NetworkPolicies, and keep outdated ConfigMaps and Secrets in its environment."""
         if pod is not None and not (pod.get("status") or {}).get("startTime"):
             self._pods_resumed.set()
 
@@ -132,7 +132,7 @@ class _PodWatchClient(_AgentClient):
         self._turn: asyncio.TimerHandle | None = None
 
     async def _wait_for_turn(self) -> None:
-        """The pod watch waits for no other."""
+        """Return at once, because the pod watch does not wait for any other watch."""
 
     def _on_response(self, seconds: float) -> None:
         if self._turn is None and not self._pods_resumed.is_set():

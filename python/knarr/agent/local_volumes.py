@@ -70,8 +70,8 @@ class Record:
     is_reused: str = ""  # "true" once a second claim has mounted the volume
     exceeded: str = ""  # the size that the volume has passed, which an Event has reported
     mounted_inode: str = ""  # the inode of the directory that the last container got
-    mounted_since: str = ""  # when that took the place of another one, in RFC 3339
-    # The UID of the last pod that mounted the volume. A pod with one claim does not replace a pod with several.
+    mounted_since: str = ""  # when that directory replaced an earlier directory, in RFC 3339
+    # The UID of the last pod that mounted the volume. A pod with only one claim does not overwrite an earlier pod here.
     pod_uid: str = ""
     pod_claims: str = ""  # the names of that pod's claims, separated by commas
     # A restore or a move sets the remaining fields. They are about the directory that has this `inode`.
@@ -89,7 +89,7 @@ class Record:
             return 0
 
     def with_history_of(self, earlier: Record) -> Record:
-        """Take over the fields that a PersistentVolume does not have."""
+        """Copy from `earlier` the fields that cannot be read from a PersistentVolume."""
         return replace(
             self if "," in self.pod_claims or not earlier.pod_claims else self.with_pod_of(earlier),
             is_reused=earlier.is_reused,
@@ -137,8 +137,8 @@ class Record:
 
 @dataclass(frozen=True, slots=True)
 class Lineage:
-    """Tells the data of a claim from other data that has had the same name. A directory that starts empty gets new
-    values for both, even at the path of an earlier one."""
+    """Distinguishes a claim's data from other data that has had the same name. A directory that starts empty gets a new
+    `origin` and `series`, even at the path of an earlier directory."""
 
     origin: str  # A move and a restore keep the origin.
     series: str  # Only a move keeps the series. A backup can push out only older backups of its own series.
@@ -304,8 +304,8 @@ class LocalVolumes:
         return entry.path if entry is not None and entry.reason != "purging" else self._find_unique_directory(source)
 
     def install(self, source: str, name: str, details: Record, replaced_id: str) -> None:
-        """Make an entry of the bin, or another volume's directory, the volume `name`. What that volume had goes into
-        the bin as `replaced_id`. It can be repeated after a crash at any point. Raises OSError."""
+        """Install `source` (an entry of the bin, or another volume) as the volume `name`. The previous directory of
+        `name` goes into the bin as `replaced_id`. Safe to repeat after a crash at any point. Raises OSError."""
         with self._lock:
             present, entry, path = self._find_unique_directory(name), self.bin.find(source), self.locate(source)
             if path is None:
@@ -462,7 +462,7 @@ class LocalVolumes:
 
 
 def _in_bin_error(name: str, entry: BinEntry) -> VolumeUnavailable:
-    """The error for a volume that the API still has, as after the restore of an older snapshot."""
+    """The error for a volume that is in the bin but still exists in the API, as after an older snapshot is restored."""
     namespace, _, claim = (entry.claim or "NAMESPACE/CLAIM").partition("/")
     cause = f"its directory is in the bin as {entry.id}"
     cure = f"bring it back with `knarr volume restore {claim} -n {namespace} --from {entry.id}`"

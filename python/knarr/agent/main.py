@@ -56,7 +56,7 @@ async def serve(
 
 async def _start(agent: Agent, on_ready: Callable[[], None] | None, companions: Sequence[CompanionTask]) -> None:
     await agent.serve(companions)
-    # Otherwise readiness waits for an add-on, which needs a running cluster.
+    # Without the built-in pod network, do not wait: Ready then depends on an add-on, which needs a running cluster.
     if "pod-network" not in agent.config.disabled:
         await agent.node.ready.wait()
     if on_ready is not None:

@@ -20,7 +20,7 @@ DIRECTORY: Final = ".records"
 
 
 def save(volume: Path, record: Mapping[str, str], original: Path) -> None:
-    """Does nothing on a full disk, where the volume must still be usable."""
+    """Save a copy of a volume's record. Errors are ignored, because the volume must stay usable on a full disk."""
     wanted = {**record, "original": str(original)}
     if read(volume) != wanted:
         with suppress(OSError):

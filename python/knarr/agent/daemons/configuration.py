@@ -1,4 +1,4 @@
-"""Keeps containerd running with the programs and drop-ins that are on disk, less the drop-ins that break it."""
+"""Keeps containerd running with the programs and drop-ins that are on disk, except drop-ins that break it."""
 
 from __future__ import annotations
 
@@ -63,7 +63,8 @@ class Configuration:
         return self._host_stamps(), self.plugin_directory(), drop_ins.installed_handlers(), stamps
 
     def _host_stamps(self) -> list[str]:
-        """Stamp what containerd reads only once. That includes the shim's path and runc's features."""
+        """Return the stamps of the programs and trust stores that containerd reads only once. These include the shim
+        and runc, because containerd remembers the shim's path and runc's features."""
         return [_stamp_of(name) for name in (self.binary, *RUNC_PROGRAMS, *TRUST_STORES)]
 
     async def apply(self, is_running: bool) -> None:
@@ -216,7 +217,8 @@ class Configuration:
 
 
 def _programs_with_containers(handlers: Iterable[Table]) -> list[str]:
-    """A starting containerd gives up the containers whose processes these programs cannot list."""
+    """The runtime programs, such as runc, that have containers. If such a program cannot list a container's processes
+    when containerd starts, containerd abandons the container."""
     return [
         drop_ins.programs(each)[-1]
         for each in handlers

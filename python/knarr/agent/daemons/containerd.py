@@ -118,7 +118,7 @@ class Containerd:
         if self._process is not None and self._process.alive() and read_or_empty(record) == identity:
             self._write_pid_file(self._process)
         else:
-            # Write first, so that a full or read-only disk does not cost the running containerd.
+            # Write before stopping containerd, so that it keeps running if the disk is full or read-only.
             write_atomic(record, b"", durable=False)
             write_atomic(self.config_file, text.encode(), 0o600)
             if self._process is not None:
@@ -223,7 +223,7 @@ class Containerd:
         return self.configuration.validate()
 
     def _choose_cgroup_driver(self) -> bool:
-        """Returns whether pods may be running. They keep their driver."""
+        """Choose the cgroup driver, and return whether pods may be running. If so, their driver is kept."""
         in_use = self._process is not None or bool(self.shims() or mount_points(self.dir / "state"))
         if in_use:
             self._systemd_cgroup = exists(self.config_file) and "SystemdCgroup = true" in self.config_file.read_text()
@@ -342,7 +342,7 @@ class Containerd:
             f"  address = {q(str(self.socket) + '.ttrpc')}",
             '[plugins."io.containerd.internal.v1.opt"]',
             f"  path = {q(str(self.dir / 'opt'))}",
-            # Disable NRI, the default since 2.0. It would take /run/nri/nri.sock from the machine's containerd.
+            # Disable NRI (on by default since 2.0). It would take /run/nri/nri.sock from the machine's containerd.
             '[plugins."io.containerd.nri.v1.nri"]',
             "  disable = true",
             f"[{cri}]",
@@ -377,7 +377,7 @@ class Containerd:
 
 
 def may_lower_oom_score() -> bool:
-    """The kernel asks for CAP_SYS_RESOURCE in the host's own user namespace."""
+    """Whether this process may lower OOM scores, which requires CAP_SYS_RESOURCE in the host's own user namespace."""
     if is_in_user_namespace():
         return False
     for line in Path("/proc/self/status").read_text().splitlines():

@@ -85,7 +85,8 @@ def with_cdi_devices(spec: ContainerSpec, names: Iterable[str]) -> ContainerSpec
 
 
 def with_devices(spec: ContainerSpec, allocations: Mapping[str, Allocation]) -> ContainerSpec:
-    """Add all but the variables of a container's allocations, given by resource. Its own settings have priority."""
+    """Apply a container's allocations (by resource) to its spec, except for their environment variables.
+    The container's own settings have priority."""
     if not allocations:
         return spec
     edits = [each.edits for each in allocations.values() if each.edits]

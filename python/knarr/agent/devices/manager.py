@@ -40,7 +40,8 @@ if TYPE_CHECKING:
 
 
 class DeviceManager:
-    """`wake` is called with the uid of each pod whose devices may have changed their health."""
+    """Allocates the plugins' devices to pods. `wake` is called with the uid of each pod whose devices may have changed
+    their health."""
 
     def __init__(
         self,
@@ -74,7 +75,8 @@ class DeviceManager:
         return {name: each[container] for name, each in self._pods.get(uid, {}).items() if container in each}
 
     async def prepare_pod(self, pod: v1.Pod, disk: DiskQueue) -> None:
-        """Allocate for all containers while none runs. CNI plugins look the devices up. Raises DeviceError, OSError."""
+        """Allocate the devices of all containers before any of them runs, because CNI plugins look up the pod's
+        devices. Raises DeviceError, OSError."""
         for resource, counts in self._requests(pod).items():
             await self._reserve(pod, resource, counts, replace_unhealthy=True)
             for container in counts:
@@ -121,7 +123,7 @@ class DeviceManager:
         if not (needed := count - len(reused)):
             return tuple(reused)
         plugin, others = self.plugins.get(resource), self._pods.keys() - {pod["metadata"]["uid"]}
-        if not plugin.devices:  # KubeVirt's first list is empty.
+        if not plugin.devices:  # Let the pod wait, because KubeVirt's plugin sends an empty list first.
             raise DeviceError(f"the device plugin of {resource} lists no devices")
         candidates = plugin.healthy_ids() - device_ids(chosen.values())
         free = candidates - self._held_by(others, resource)

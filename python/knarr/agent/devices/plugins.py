@@ -107,7 +107,8 @@ class DevicePlugins:
             await notify_plugin(socket)
             await watch
         finally:
-            asyncio.get_running_loop().call_soon(watch.cancel)  # The task must have started, in order to clean up.
+            # Defer the cancellation: a task that is cancelled before it starts does not run its cleanup.
+            asyncio.get_running_loop().call_soon(watch.cancel)
 
     async def _watch(self, resource: str, plugin: Plugin, connection: AsyncExitStack) -> None:
         async with connection:

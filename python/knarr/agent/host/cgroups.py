@@ -89,8 +89,11 @@ def pod_cgroup_path(instance: str, qos: str, uid: str, driver: CgroupDriver = "c
 
 
 def trial_path(instance: str, driver: CgroupDriver) -> str:
-    """The parent of the trial pod. It is outside the pods' group, whose limits they can exhaust. The runtime creates it
-    with the default CPU weight; a sandbox's own group has the least weight, and would starve beside other programs."""
+    """The parent cgroup of the trial pod. It is outside the pods' group, because pods can exhaust that group's limits.
+
+    The runtime creates this parent with the default CPU weight. Without a parent, the sandbox would starve beside other
+    programs, because its own group has the lowest weight.
+    """
     return root_path(f"{instance}-trial", driver)
 
 
@@ -153,8 +156,8 @@ class Cgroups:
         return uids
 
     def limit_pod_huge_pages(self, path: str, limits: Mapping[int, int]) -> None:
-        """Allow a pod these bytes by page size, and no pages of other sizes. systemd does not manage this controller,
-        so slices are written directly too. Raises OSError."""
+        """Limit a pod's huge pages to `limits` (bytes by page size), and forbid other sizes. The cgroup files are
+        written directly even for slices, because systemd does not manage this controller. Raises OSError."""
         pools = huge_pages.read_pools()
         is_needed = bool(limits) or any(pools.values())
         hierarchy = self._hugetlb_hierarchy() if is_needed or self.has("hugetlb") else None
@@ -170,8 +173,8 @@ class Cgroups:
         hierarchy._write_huge_page_limits(folder, dict.fromkeys(pools, 0) | dict(limits), required=bool(limits))
 
     def limit_container_huge_pages(self, path: str, limits: Mapping[int, int]) -> None:
-        """Limit the container at POD/ID, unless it has ended. Docker cannot do that, and by default containerd ignores
-        these limits."""
+        """Limit the huge pages of the container at POD/ID, unless it has ended. The agent does this itself, because
+        Docker cannot set these limits, and by default containerd ignores them."""
         if hierarchy := self._hugetlb_hierarchy():
             folder = hierarchy._directory("hugetlb", self._container_path(path))
             hierarchy._write_huge_page_limits(folder, limits, required=False)
@@ -179,7 +182,7 @@ class Cgroups:
     def _hugetlb_hierarchy(self) -> Cgroups | None:
         """The hierarchy with the hugetlb controller.
 
-        In the hybrid layout, a controller that is not mounted as v1 belongs to the v2 hierarchy beside them.
+        In the hybrid layout, a controller that is not mounted as v1 belongs to the v2 hierarchy in `unified`.
         """
         return next((each for each in (self, Cgroups.detect(self.root / "unified")) if each.has("hugetlb")), None)
 
@@ -333,7 +336,8 @@ class Cgroups:
         return sorted(self.members(self._container_path(path)))
 
     def reached_process_limit(self, path: str, margin: int) -> int:
-        """The group's limit of processes if it is used up, or else 0. After a refused fork, `margin` may be left."""
+        """The group's process limit if the group has reached it, or else 0. If a fork was refused, the limit counts as
+        reached even with up to `margin` processes to spare."""
         folder = self._directory("pids", path)
         limit = read_or_empty(folder / "pids.max").strip()
         if not limit.isdigit() or (left := int(limit) - self.processes(path)) > margin:

@@ -32,7 +32,8 @@ WRITE_SECONDS = 2.0
 
 
 def conf_dir(config: AgentConfig) -> Path:
-    """The runtime's directory of configurations. Without our network, it is the one that installers write to."""
+    """The runtime's CNI configuration directory. If the built-in network is off, this is the directory that network
+    add-ons install into."""
     own = config.cni_dir / "net.d"
     if config.host_paths and not config.builtin_network and is_dir(STANDARD_DIR):
         return own if exists(own) and own.samefile(STANDARD_DIR) else STANDARD_DIR
@@ -119,7 +120,8 @@ def withdraw(config: AgentConfig) -> None:
 
 
 def allow_teardown(config: AgentConfig, has_pods: bool) -> None:
-    """Provide a configuration with which containerd can stop pods, as long as there are some and it has no other."""
+    """Provide a fallback CNI configuration so that containerd can stop pods. The fallback is removed when no pods are
+    left, or when another configuration exists."""
     path = conf_dir(config) / TEARDOWN_FILE
     if not has_pods or list_files(path.parent):
         path.unlink(missing_ok=True)

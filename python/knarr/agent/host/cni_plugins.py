@@ -50,7 +50,7 @@ def refresh(config: AgentConfig) -> None:
     own.mkdir(parents=True, exist_ok=True)
     with suppress(AgentError):  # The package is being upgraded or is gone, and the copies still work.
         sources += Path(cni_bin_dir(config.cni_bin_dirs)).iterdir()
-    # The directory had files, so nothing is mounted there.
+    # Our directory is not mounted over STANDARD_DIR if that already had files. In that case, copy those plugins too.
     if is_dir(STANDARD_DIR) and not STANDARD_DIR.samefile(own):
         sources += STANDARD_DIR.iterdir()
     try:

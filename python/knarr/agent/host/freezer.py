@@ -41,7 +41,7 @@ class Freezer:
         if not is_dir(self.root):
             raise OSError("this kernel has no freezer for cgroups")
         files = [self.root / path.lstrip("/") / self.control for path in paths]
-        # If the agent is killed, this shell sees the end of its input.
+        # If the agent is killed, this shell reads EOF on its stdin and thaws the cgroups.
         guard = await asyncio.create_subprocess_exec(
             *("sh", "-c", _THAW_AT_END_OF_INPUT, "knarr-thaw", self.thawed, *map(str, files)),
             stdin=asyncio.subprocess.PIPE,

@@ -6,8 +6,8 @@
     /var/lib/kubelet/...      plugins, plugins_registry: CSI drivers and staged volumes; device-plugins, pod-resources
     /etc/cni/net.d, /opt/cni/bin    configuration and programs of the pod network (bind mounts)
 
-A machine has only one of each, so only the cluster in the default data directory provides them. The directories of a
-kubelet or of another pod network are not touched. `knarr down` removes them.
+A machine has only one of each, so only the cluster in the default data directory provides them. `knarr down` removes
+them. The directories of a kubelet or of another pod network are not touched.
 """
 
 from __future__ import annotations
@@ -167,7 +167,8 @@ def _is_foreign(target: Path, source: Path | None) -> bool:
 def _make_peers(source: Path, target: Path) -> None:
     """Make the volumes that the agent mounts below `source` appear below its shared bind mount `target`.
 
-    A private mount cannot join a peer group, so the target is mounted over it. Volumes of running pods move first.
+    A private mount cannot join a peer group, so `target` is mounted over `source`. Before that, the volumes of running
+    pods are moved to `target`.
     """
     if mounts.is_shared(source):
         return
@@ -183,7 +184,8 @@ def _make_peers(source: Path, target: Path) -> None:
 
 
 def _make_shared(target: Path) -> None:
-    """Make the mount shared, so that CSI drivers can mount from their containers. Only systemd does so by default."""
+    """Make the mount shared, so that CSI drivers can mount from their containers. Mounts are shared by default only on
+    hosts with systemd."""
     if mounts.is_shared(target):
         return
     if not mounts.is_mounted(target):

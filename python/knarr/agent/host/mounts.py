@@ -65,7 +65,8 @@ def mount_read_only(source: MountSource, target: Path) -> None:
 
 
 def make_read_only(point: Path, flags: int = 0) -> None:
-    """Remount a bind mount. It keeps its restrictions, which root of a user namespace may not lift. Raises OSError."""
+    """Remount a bind mount read-only. It keeps nosuid, nodev and noexec, because root in a user namespace may not clear
+    these flags. Raises OSError."""
     kept = os.statvfs(point).f_flag & (MS_NOSUID | MS_NODEV | MS_NOEXEC)  # statvfs uses the same bits.
     mount("none", str(point), flags=MS_BIND | MS_REMOUNT | MS_RDONLY | kept | flags)
 

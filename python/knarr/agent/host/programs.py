@@ -1,4 +1,4 @@
-"""Checks that the programs that start containers run."""
+"""Checks that the container runtime's programs, such as runc and its shim, can be executed."""
 
 from __future__ import annotations
 

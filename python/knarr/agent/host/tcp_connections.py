@@ -52,7 +52,7 @@ def silent_seconds(pid: int) -> list[float]:
             files.add(os.readlink(f"/proc/{pid}/fd/{name}"))
     own = [each for each in _all_sockets(1 << ESTABLISHED | 1 << LISTEN) if f"socket:[{each.inode}]" in files]
     served_ports = {each.port for each in own if each.state == LISTEN}
-    # With unread data, it is the process that is slow, perhaps because of its disk.
+    # Unread data means that the process itself is slow, perhaps because of its disk, so that counts as no wait.
     return [0.0 if each.unread_bytes else each.received_seconds_ago for each in own if each.port not in served_ports]
 
 

@@ -1,4 +1,4 @@
-"""Pulls a release's images before it has pods, and reports what they are; see conventions/image_reports.py.
+"""Pulls a release's images before its pods exist, and returns a report on each image; see conventions/image_reports.py.
 
 The caller repeats its request until no image is `pulling`. A pull is cancelled once nobody asks for it.
 """

@@ -88,7 +88,8 @@ def _apply_whiteout(root: Path, parents: list[str], name: str) -> None:
 
 
 def _make_parents(root: Path, parts: list[str]) -> None:
-    """Create directories. Even a directory that is only implied replaces a file or link too, as in overlayfs."""
+    """Create an entry's parent directories. As in overlayfs, they replace any file or link in their way, even if the
+    layer has no entries for them."""
     try:
         tree.make_directories(root, parts, DIRECTORY_MODE)
     except NotADirectoryError:

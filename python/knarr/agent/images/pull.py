@@ -146,7 +146,8 @@ class ImagePuller:
         return await self._pull(uid, name, reference, sandbox, secrets, record_event)
 
     async def lacks_login(self, name: str, secrets: Sequence[Mapping[str, Any] | None]) -> bool:
-        """Whether the image was pulled with a pod's login, and neither these Secrets nor the node has one for it."""
+        """Whether the image was pulled with a pod's login, and neither these Secrets nor the node has a login for its
+        registry."""
         image = await self._runtime.image(name)
         if image is None or self._records is None or self._records.is_public(image):
             return False

@@ -1,4 +1,4 @@
-"""Remembers which logins have pulled an image, so that a pod without one cannot use the node's copy.
+"""Remembers which logins have pulled an image, so that a pod without such a login cannot use the node's copy.
 
     pulling-REPOSITORY-RANDOM   a pull with a pod's Secret has begun; lists the images that were public before it
     pulled-IMAGE                the image is private; lists its grants
@@ -44,8 +44,8 @@ def _digest(*parts: str) -> str:
 
 
 def _grants(reference: str, used: SecretLogin | None) -> list[str]:
-    """What a pull permits in its repository: the same login, and the same Secret after its password has changed.
-    A pull without a Secret permits all pods."""
+    """Digests that say who may use an image pulled from this repository: pods with the same login, and pods with the
+    same Secret, even after its password has changed. A pull without a Secret grants access to all pods."""
     repository = repository_of(reference)
     if used is None:
         return [_digest(repository)]

@@ -201,7 +201,8 @@ def _host_lines(root: str, registry: Registry) -> list[str]:
 
 
 def _direct_mirrors(registry: Registry) -> tuple[str, ...]:
-    """The mirrors that containerd asks by itself. It cannot rewrite, so those with rules are reached by aliases."""
+    """The mirrors that containerd contacts directly. containerd cannot rewrite repository names, so mirrors with
+    rewrite rules are reached through aliases instead."""
     return () if registry.rewrites else registry.mirrors
 
 
@@ -253,15 +254,15 @@ class Registries:
     def load(self, registry: str = "") -> None:
         """Read the file if it has changed, and write what the runtime needs. Raises AgentError.
 
-        registry: the registry of the next pull. Not every containerd has a default for registries, so each gets a copy
-        of `*`.
+        registry: the registry of the next pull. Not every containerd version supports a default entry, so each registry
+        gets its own copy of the entry `*`.
         """
         with self._loading:
             if registry not in self._others and k3s_registries.HOST.fullmatch(registry):
                 self._others = [*self._others, registry][-OTHERS_MAX:]
                 if OTHERS in self._registries and self._hosts_dir is not None:
                     self._stamps = {}
-                    self._write_runtime_files()  # now, because the file may have a mistake
+                    self._write_runtime_files()  # Write now, because `read` below raises if the file has a mistake.
             if self._stamps and all(stamp(path) == known for path, known in self._stamps.items()):
                 return
             stamps = {self._path: stamp(self._path)}

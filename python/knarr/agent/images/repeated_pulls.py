@@ -1,4 +1,4 @@
-"""Spares the registry while a container with the pull policy `Always` cannot be created. Pure."""
+"""Backs off repeated image pulls while a container with the pull policy `Always` cannot be created. Pure."""
 
 from __future__ import annotations
 

@@ -44,7 +44,7 @@ class RewrittenPulls:
         """Return the image's id, or None if no such mirror has it. Raises RuntimeCallError."""
         name = full_name(reference)
         for alias, login in self._registries.aliases(name):
-            # The pull of another tag of this image would remove the alias's digest.
+            # Lock the repository, because a concurrent pull of another tag would remove the alias's digest.
             async with self._locks.setdefault(repository_of(alias), asyncio.Lock()):
                 try:
                     await self._runtime.pull_image(alias, login, sandbox)

@@ -85,7 +85,8 @@ class SpaceRequests:
         return format_bytes(self._response.size) if is_current and self._response.size else ""
 
     def reclaim(self, is_short: Callable[[], bool]) -> bool:
-        """Have images removed until the shortage ends. Returns whether evictions and the bin should wait for that."""
+        """Ask for images to be removed until the shortage ends. Returns whether the caller should wait for that before
+        it evicts pods or empties the volume bin."""
         now = self._clock()
         is_new = now - self._short_at > SHORTAGE_END_SECONDS or self._images.revision != self._ended_revision
         self._short_at = now

@@ -136,7 +136,7 @@ class ContainerdStore:
                 await self._client.images.delete(name=name, sync=True)
 
     async def remove_unnamed(self, image_id: str) -> bool:
-        """The CRI adds the id as a name of its own, which keeps the layers."""
+        """Remove an unused image whose only name is its id. The CRI adds that name, which keeps the layers on disk."""
         digests = await self.present()
         if image_id not in digests or list(digests.values()).count(digests[image_id]) > 1:
             return True
@@ -234,7 +234,8 @@ class DockerStore:
             await self._engine.call("DELETE", f"/images/{quote_image_name(name)}")
 
     async def remove_unnamed(self, image_id: str) -> bool:
-        """Docker deletes an image with its last name, but keeps one whose name has gone to another image."""
+        """Delete an unused image that has no name. Docker deletes an image when its last name is removed, but not when
+        that name moves to another image."""
         with _convert_errors("Docker"), ignore_not_found():
             image = convert.image(await self._engine.call("GET", f"/images/{image_id}/json"), False)
             if image.tags or image.digests:
@@ -290,7 +291,8 @@ def _view_key(directory: Path) -> str:
 
 
 def _new_scratch_directory(directory: Path) -> Path:
-    """Remove what earlier attempts have left. Each gets a new name, because a cancelled one may still be writing."""
+    """Create a scratch directory, and remove those of earlier attempts. Each attempt gets a new directory name, because
+    a cancelled attempt may still be writing."""
     for leftover in directory.iterdir():
         tree.remove(leftover)
     return Path(tempfile.mkdtemp(dir=directory))

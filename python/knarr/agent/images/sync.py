@@ -227,7 +227,7 @@ class LoadedImages:
                     await self._changed.wait(backoff.next() * random.uniform(0.5, 1.0))
 
     async def _wait_for_change(self) -> None:
-        """Meanwhile, free the space of images whose last containers go."""
+        """Wait for a change. Meanwhile, remove unnamed images once their last containers are gone."""
         while not await self._changed.wait(CHECK_SECONDS if self._has_unnamed else None):
             known = read_local_images(self._state_file)
             await self._remove_unnamed(known)
@@ -248,7 +248,7 @@ class LoadedImages:
 
     def _on_list_change(self, event: str, config_map: dict[str, Any], _before: Mapping[str, Any] | None) -> None:
         if event == "DELETED":
-            return  # A master creates the list again. The nodes may have the only copies of its images.
+            return  # Keep the images, which may be the only copies. A master creates the list again.
         times = load_times(config_map)
         newest_first = sorted(entries(config_map), key=lambda entry: -times.get(entry.key, 0.0))
         self._entries = {entry.name: entry for entry in newest_first}

@@ -3,7 +3,7 @@
     agent/pods/UID/image-volumes/VOLUME    a file with the id of the volume's image
     agent/image-volumes/DIGEST/            exists while the store keeps the image's files
 
-The pod's file is written first, and goes with the pod's directory. So both are right after a crash or a reboot.
+The pod's file is written first, and is removed with the pod's directory. So both stay correct across a crash or reboot.
 """
 
 from __future__ import annotations
@@ -73,7 +73,8 @@ class UnpackedImages:
         return used
 
     def _may_be_mounted(self, directory: Path) -> bool:
-        """A mounted volume whose file is lost may have any image."""
+        """Whether a pod may be using this directory's image. If the id file of a mounted volume is lost, that volume
+        could use any image."""
         for pod in glob(self._config.pods_dir, "*"):
             with suppress(FileNotFoundError):  # The pod is being removed.
                 for volume in glob(pod, "volumes/kubernetes.io~image/*"):

@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 class NodeAddresses:
     """The node's addresses.
 
-    ips: IPv4 first. ipv6_problem: why pods cannot have IPv6 here, or "". The listeners learn of new `ips`.
+    ips: IPv4 first. ipv6_problem: why pods cannot have IPv6 here, or "". `listeners` are called when `ips` changes.
     """
 
     def __init__(self, config: AgentConfig) -> None:

@@ -35,7 +35,7 @@ class BinKeeper:
     ) -> None:
         self._volumes, self._recorder, self._retention = volumes, recorder, retention_seconds
         self._wall_clock, self._steady_clock = wall_clock, steady_clock
-        # By entry, on the steady clock: when it was first seen, and since when it has been too old.
+        # When each entry was first seen, and when it was first found to be too old. Both use the steady clock.
         self._first_seen: dict[str, float] = {}
         self._too_old_since: dict[str, float] = {}
 
@@ -77,7 +77,7 @@ class BinKeeper:
         def is_over(entry: BinEntry) -> bool:
             if entry.reason == "purging":
                 return True
-            # A copy must outlast an outage of the master that makes it, however short the retention is.
+            # Keep a copy in progress even if the retention is short, so that it survives an outage of its master.
             retention = max(self._retention, CLOCK_DOUBT_SECONDS) if entry.reason == "copy" else self._retention
             has_waited = now - self._too_old_since.get(entry.id, now) >= CLOCK_DOUBT_SECONDS
             return has_waited or now - self._first_seen[entry.id] >= retention

@@ -78,9 +78,10 @@ def measure_disk(directory: Path, thresholds: Mapping[str, str] | None = None) -
 class BinReclaimer:
     """Frees disk space by deleting entries of the bin.
 
-    remove_garbage(): frees what is cheaper to lose. reclaim_images(is_short): has unused loaded images removed,
-    and returns whether to wait for that. find_hogs(directory, counts_inodes): the namespaces that hog that file system.
-    `bin_changed` is set when the bin changes. thresholds: for eviction, by signal.
+    remove_garbage(): removes dead containers and unused images, which are cheaper to lose than the bin's data.
+    reclaim_images(is_short): requests the removal of unused loaded images, and returns whether to wait for that.
+    find_hogs(directory, counts_inodes): returns the namespaces that hog the directory's file system.
+    `bin_changed` is set when the bin changes. thresholds: the eviction thresholds, by signal.
     """
 
     def __init__(
@@ -154,7 +155,7 @@ class BinReclaimer:
     async def _reclaim(self, limit: _Limit) -> bool:
         """Free space for a limit.
 
-        Returns whether it is still broken after all unused images and entries of the bin are gone.
+        Returns whether free space is still below the limit after all unused images and entries of the bin are gone.
         """
         device = await in_disk_thread(lambda: os.stat(limit.directory).st_dev)
         has_entries = bool(await in_disk_thread(partial(self._deletable_entries, device)))

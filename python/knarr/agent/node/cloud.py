@@ -19,7 +19,8 @@ def annotations_patch(config: AgentConfig, node: Mapping[str, Any]) -> dict[str,
 
 
 def owns_addresses(config: AgentConfig, node: Mapping[str, Any]) -> bool:
-    """Whether the Node's addresses are left to the cloud. After a move, the host reports its new one once."""
+    """Whether the Node's addresses are left to the cloud controller. If the host's address has changed, the agent
+    reports the new address once."""
     has_moved = provided_address(node) not in (None, config.node_ip)
     return config.external_cloud and not has_moved and bool((node.get("status") or {}).get("addresses"))
 

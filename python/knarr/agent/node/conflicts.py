@@ -1,4 +1,4 @@
-"""The replacements that this node's built-in parts have met. `knarr status` finds them in the Node."""
+"""Conflicts between this node's built-in parts and add-ons that replace them. `knarr status` reads them in the Node."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ class Conflicts:
         self._messages: dict[str, str] = {}
 
     def report(self, part: str, message: str) -> None:
-        """Say what replaces a part that is on. An empty message ends the conflict."""
+        """Record that something else replaces an enabled built-in part. An empty message clears the conflict."""
         if self._messages.get(part, "") != message:
             self._messages = {name: text for name, text in (self._messages | {part: message}).items() if text}
             self._on_change()

@@ -170,7 +170,8 @@ class DiskAccounting:
         return usage
 
     def _volume_directories(self) -> list[tuple[Path, Record, bool]]:
-        """Each volume's directory and record, and whether it is in the bin. Its namespace is charged there too."""
+        """Each volume's directory and record, and whether it is in the bin. A volume in the bin still counts against
+        its namespace."""
         local = self._volumes
         found = [(local.expected(name), local.record(name) or Record(), False) for name in local.names()]
         for entry in local.bin.entries():

@@ -52,7 +52,8 @@ class DiskMonitor:
         for signal, disk in seen.items():
             self._forecasts[signal].record(disk.available, now)
         low = pressure.signals_below_threshold(self.thresholds, seen)
-        # A shortage continues while the bin is emptied, or a tenant could renew its allowance by deleting a claim.
+        # An existing shortage continues while the bin is being emptied. Otherwise a tenant could reset its growth
+        # allowance by deleting a claim.
         short = {signal: seen[signal] for signal in low if signal in unrelieved or signal in shares.shortages}
         shares.update_signals(short, now)
         await self._shorten_grace_periods(short)  # Do not wait for the scan, which can be slow.
@@ -82,7 +83,8 @@ class DiskMonitor:
         return FAST_POLL_SECONDS if is_filling else POLL_SECONDS
 
     async def _measure_after_reclaiming(self) -> tuple[dict[str, Observation], list[str]]:
-        """Free what no pod needs, if a disk is low. Returns all signals, and those that this could not relieve."""
+        """If a disk is low, free what no pod needs. Returns all measurements, and the signals that are still low with
+        nothing left to free."""
         seen = await self.disk.measure_signals()
         if not (low := pressure.signals_below_threshold(self.thresholds, seen)):
             return seen, []

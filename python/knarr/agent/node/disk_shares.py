@@ -3,8 +3,8 @@
     free space or inodes:   0 ------------ floor ---------------------- threshold ------------ capacity
                               DiskPressure        reserve for the others           no limits
 
-Below the threshold, the namespaces that have filled the disk start no new pods, and lose those that keep writing. If
-there is no such namespace, the node has DiskPressure from the threshold on.
+Below the threshold, the namespaces that have filled the disk cannot start new pods, and their pods that keep writing
+are evicted. If there is no such namespace, DiskPressure begins at the threshold instead of the floor.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def namespaces_beyond_share(usage: NamespaceUsage, capacity: int) -> set[str]:
 
 
 def largest_claims(usage: NamespaceUsage, disk: Observation, before: Mapping[str, int]) -> Mapping[str, int]:
-    """Return the claims that fill a disk, each with its percentage. `before` is kept while it is nearly right."""
+    """Return the claims that fill a disk, each with its percentage. Returns `before` if little has changed."""
     # On a disk that the host has nearly filled, a claim of less than 1% can take the rest.
     least = min(disk.capacity / 100, disk.available + 1)
     percents = {claim: used * 100 // disk.capacity for claim, used in usage.claims.most_common() if used >= least}

@@ -59,7 +59,8 @@ async def is_lease_being_renewed(client: Client, name: str, joined_at: str = "")
     if not (first := spec.get("renewTime")):
         return False
     interval = interval_for(spec.get("leaseDurationSeconds"))
-    if interval > USUAL_INTERVAL_SECONDS:  # The grace period is too short for two intervals without a renewal.
+    # With a long interval, renew once before waiting: the grace period does not cover two intervals without a renewal.
+    if interval > USUAL_INTERVAL_SECONDS:
         patch = {"spec": {"renewTime": format_micro_time(time.time())}}
         first = (await client.patch(LEASES, name, patch, NAMESPACE))["spec"]["renewTime"]
     for _ in range(int((interval + LATE_SECONDS) / POLL_SECONDS)):

@@ -39,7 +39,7 @@ class HandlerCheck:
         configuration = containerd.configuration
         handler = drop_ins.handlers(configuration.active)[name]
         if handler["runtime_type"] != drop_ins.RUNC_TYPE:
-            return True  # gVisor and Kata cannot use the host's network, in which the trial pod runs.
+            return True  # Skip the trial pod: it needs the host's network, which gVisor and Kata cannot use.
         stamps = await asyncio.to_thread(lambda: [stamp(find_program(each)) for each in drop_ins.programs(handler)])
         inputs, result = (configuration.applied_inputs, stamps), self._results.get(name)
         if result is None or result.inputs != inputs or result.expires_at <= time.monotonic():

@@ -120,7 +120,8 @@ class Housekeeper:
             await self._run_scans({"node": partial(self._reclaim_resource, on_disk[0], seen, running, stats)})
 
     def _is_victim_stopping(self, now: float) -> bool:
-        """Whether the last evicted pod still holds its resources. If it is slow to stop, that must not cost others."""
+        """Whether the last evicted pod still holds its resources. The next eviction waits for it, so that a slow stop
+        does not get more pods evicted."""
         victim = next((w for w in self._workers() if w.uid == self._victim_uid and w.is_running()), None)
         if victim is None or now - self._evicted_at >= stretch(VICTIM_SECONDS):
             return False

@@ -133,8 +133,11 @@ class Heartbeat:
         return self._next_pause(interval, time.monotonic() - began)
 
     def _next_pause(self, interval: int, request_seconds: float) -> float:
-        """A long interval includes the request, because its grace period has less time to spare. It begins with a
-        random pause: after an outage or a new announcement, all nodes have renewed at nearly the same time."""
+        """Return the seconds until the next renewal.
+
+        The request's duration is subtracted from a long interval, because the grace period then has less slack. After
+        an outage or a change of interval, the first pause is random, because all nodes have just renewed together.
+        """
         longest = max(interval - request_seconds, USUAL_INTERVAL_SECONDS)
         is_steady = interval == self._steady_interval
         self._steady_interval = interval

@@ -33,7 +33,10 @@ if TYPE_CHECKING:
 
 
 class PodCidrs:
-    """has_pods: returns whether any sandbox, running or not, is in a pod network."""
+    """Keeps the CNI configuration in step with the node's pod CIDRs.
+
+    has_pods: returns whether any sandbox, running or not, is in a pod network.
+    """
 
     def __init__(self, config: AgentConfig, has_pods: Callable[[], bool]) -> None:
         self._config, self._has_pods = config, has_pods
@@ -97,7 +100,8 @@ class PodCidrs:
                 # Keep an existing table, which may have CIDRs that were added later. The network task will replace it.
                 masquerade.load(config.bridge, cidrs, config.cluster_cidr, config.routed_cidrs)
             node.request_update()
-        if not cni_files.replacement(cni.conf_dir(config), config.bridge):  # Cilium would rename our file again.
+        # Do not write our file if an add-on has replaced it, because Cilium would only rename it again.
+        if not cni_files.replacement(cni.conf_dir(config), config.bridge):
             if has_ipv6:
                 bridge.prepare_ipv6(config.bridge)
             cni.write(cni.conf_dir(config), cidrs, config.bridge, config.cni_dir / "ipam", self._mtu)
@@ -150,7 +154,7 @@ class PodCidrs:
         self._rival_link = next((name for name in routed if name != self._config.bridge), "")
 
     def _range_problem(self) -> str | None:
-        """Two links with the same range: the kernel routes to only one of them."""
+        """Describe the problem if another link has the bridge's range. The kernel routes to only one of the two."""
         config, link = self._config, self._rival_link
         if not link:
             return None
@@ -164,7 +168,8 @@ class PodCidrs:
         config = self._config
         if link_index(config.bridge) and not leftovers.remove_bridge(config.bridge):
             return f"some pods still use the bridge {config.bridge}: recreate them"
-        # The runtime may have stopped our pods with the other network's plugins, which know nothing of these.
+        # Remove our pods' rules and addresses. The runtime may have stopped the pods with the other network's plugins,
+        # which do not clean those up.
         if exists(addresses := config.cni_dir / "ipam" / config.bridge):
             for family in dict.fromkeys(map(family_of, (config.cluster_cidr, *self.configured))):
                 leftovers.remove_rules(family.iptables, config.bridge)

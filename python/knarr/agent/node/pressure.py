@@ -76,7 +76,8 @@ def resource(signal: str) -> str:
 
 
 def is_critical(pod: v1.Pod) -> bool:
-    """Whether node pressure spares the pod. There are no static pods here, whatever an annotation claims."""
+    """Whether node pressure spares the pod. Only its priority counts: knarr has no static pods, so annotations that
+    claim otherwise are ignored."""
     return (pod["spec"].get("priority") or 0) >= CRITICAL_PRIORITY
 
 

@@ -60,7 +60,8 @@ class QosGroups:
             qos_class_path(instance, "Burstable", driver): _weight_of(current, "Burstable"),
             qos_class_path(instance, "BestEffort", driver): (Limits(cpu_shares=SHARES_MIN), None),
         }
-        if legacy:  # The legacy groups compete with `kubepods` as a whole, which must not outweigh them.
+        # Legacy groups compete with `kubepods` as a whole. Weight it by its pods' requests, or it would outweigh them.
+        if legacy:
             settings[qos_class_path(instance, "Guaranteed", driver)] = _weight_of(current, "Guaranteed", "Burstable")
             settings[legacy_burstable_path(instance)] = _weight_of(legacy, "Burstable")
         return settings

@@ -38,7 +38,7 @@ class RuntimeMonitor:
     config: AgentConfig
     client: Client
     node: NodeStatus
-    runtime: Runtime  # Calls through this field do not pass the gate.
+    runtime: Runtime  # Calls through this field bypass `gate`.
     gate: CallGate
     containerd: Containerd | None
     registries: Registries

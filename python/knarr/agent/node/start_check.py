@@ -1,7 +1,7 @@
 """Makes the node NotReady while it cannot start pods.
 
-A failed start, a changed program or a read-only directory is only a suspicion. The verdict comes from a trial pod, on
-which users have no influence. A node without a suspicion starts none. A trial that times out gives no verdict.
+A failed start, a changed program or a read-only directory only triggers a check. The check starts a trial pod, on which
+users have no influence. Without a trigger, no trial pod is started. A trial that times out is inconclusive.
 """
 
 from __future__ import annotations
@@ -105,7 +105,8 @@ class StartCheck:
 
     def _report(self, failure: str) -> None:
         self._failure = failure
-        # Pods can cause a shortage or a high load, and NotReady would let them evict the pods of others.
+        # Stay Ready if the cause is a shortage or a high load. A tenant's pods can cause both, and could otherwise
+        # get other tenants' pods evicted by making the node NotReady.
         self._is_broken = bool(failure) and not is_inconclusive(failure)
         found = TaskFailure(describe_failure(failure), critical=self._is_broken)
         self._health.set(START_TASK, found if failure else None)

@@ -218,7 +218,9 @@ class NodeStatus:
         self._previous_cidrs = cni.ranges(config.cni_dir / "net.d") if config.own_network else ()
         self._link: str | None = None
         self._deleted = False
-        self._stopped_at = ""  # the notice of the last stop. A later one announces the next stop, and must stay.
+        # The STOPPED_AT annotation as found at registration. Only this value is cleared when the node becomes Ready,
+        # because a later value announces the next stop.
+        self._stopped_at = ""
         self._reported_at = self._features_due = 0.0
         # For each field of the status, the value that was last sent, and how the server stored it. The server rewrites
         # quantities and omits empty lists, which is no reason to write again.
@@ -408,7 +410,7 @@ class NodeStatus:
             except ApiError as error:
                 log.warning("could not register the node", extra={"error": error})
                 if self._previous_cidrs and isinstance(error, Invalid):
-                    self._previous_cidrs = self._previous_cidrs[:-1]  # Another node may have one by now.
+                    self._previous_cidrs = self._previous_cidrs[:-1]  # Another node may have taken one of the CIDRs.
                     continue
                 await asyncio.sleep(1.0)
 

@@ -49,7 +49,7 @@ def plan_annotations(present: Mapping[str, str], records: Mapping[str, Record], 
         if not listed.issuperset(own) and unconfirmed_volumes("", mark):
             if name not in marked and len(marked) >= UNCONFIRMED_MAX:
                 items += [item for item in own if item in listed]
-                continue  # The volume is listed and marked once another mark is gone.
+                continue  # Too many volumes are marked. This one is listed and marked after another mark is removed.
             marked.add(name)
             wanted |= mark
         items += own
@@ -60,7 +60,8 @@ def plan_annotations(present: Mapping[str, str], records: Mapping[str, Record], 
 
 
 def has_unknown_claim(annotations: Mapping[str, str], name: str, record: Record | None) -> bool:
-    """Whether a volume has passed to another claim, which the cluster with this Node does not know of."""
+    """Whether a second claim has reused the volume, and the Node's annotations show that the cluster does not know that
+    claim."""
     if record is None or not record.is_reused:
         return False
     is_listed = listed_volumes(annotations).issuperset(_list_items(name, record))
@@ -68,7 +69,8 @@ def has_unknown_claim(annotations: Mapping[str, str], name: str, record: Record 
 
 
 def _list_items(name: str, record: Record) -> list[str]:
-    """A volume with a second claim is also listed with that claim's uid, since a snapshot may know only the first."""
+    """A volume's items in the list. A reused volume is also listed with its second claim's uid, because a restored
+    snapshot may know only the first claim."""
     return [name, f"{name}@{record.claim_uid}"] if record.is_reused else [name]
 
 
@@ -115,7 +117,8 @@ class VolumeReport:
             self.on_update(node)
 
     def _read_disk(self) -> tuple[dict[str, Record], int]:
-        """A volume whose directory was deleted is listed, but has no data that a claim should wait for."""
+        """Return the records by volume, and the number of entries in the bin. A volume whose directory was deleted
+        gets an empty record: it stays listed, but has no data that a claim should wait for."""
         volumes = self._volumes
         records = {name: record for name in volumes.names() if (record := volumes.record(name)) is not None}
         records |= {name: Record() for name in records if volumes.is_deleted(name)}

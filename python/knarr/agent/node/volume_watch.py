@@ -1,5 +1,5 @@
-"""Reports on the Node the local volumes whose directory is gone or was replaced, and when an unconfirmed one was last
-written; see conventions/volume_directories.py.
+"""Reports in a Node annotation which local volumes have a missing or replaced directory, and when each unconfirmed
+volume was last written; see conventions/volume_directories.py.
 
 A round costs one `stat` for each healthy volume, and nothing on a node without volumes.
 """
@@ -51,7 +51,10 @@ class _Directory(NamedTuple):
 
 
 class VolumeWatch:
-    """node: the Node as last seen. workers: those of all pods. changed: set when a task has changed a volume."""
+    """Checks the directories of the local volumes periodically.
+
+    node: the Node as last seen. workers: the workers of all pods. changed: set when a task has changed a volume.
+    """
 
     def __init__(
         self,
@@ -162,7 +165,8 @@ class VolumeWatch:
         Unlike a modification time, a change time cannot be set back.
         """
         top = directory.stat()
-        newest = top.st_mtime  # The top directory's change time would count a rename, as from the bin.
+        # Use the top directory's mtime, because its ctime also changes on a rename, such as a restore from the bin.
+        newest = top.st_mtime
         for entry in tree.walk(directory.resolve(), lambda entry: entry.status.st_dev == top.st_dev):
             if self._is_closed:
                 break

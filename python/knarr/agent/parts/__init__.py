@@ -30,8 +30,8 @@ class Parts(NamedTuple):
 async def build_parts(config: AgentConfig, connection: Connection, stack: AsyncExitStack) -> Parts:
     """Start the runtime and the registration of the node, and build everything else.
 
-    `stack` closes the parts from the last line to the first, also if a step fails. So the server takes no more
-    requests, then the tasks end, and only then the parts that the tasks use.
+    `stack` closes the parts in reverse order, even if a step fails. So first the server stops taking requests, then
+    the tasks end, and only then are the parts that the tasks use closed.
     """
     base = await build_base(config, connection, stack)
     runtime = await build_runtime(base, stack)

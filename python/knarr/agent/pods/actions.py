@@ -289,8 +289,8 @@ class PodActions(PodState):
             await self._refresh_container(container.id)
 
     async def _give_up_sandbox(self, sandbox: Sandbox) -> None:
-        """Stop a sandbox, so that it is replaced. That would kill running containers, so these keep their sandbox.
-        One that never had a container stays too, because the next would fail in the same way."""
+        """Stop a sandbox so that it is replaced, but only if all of its containers have exited. Otherwise the stop
+        would kill them. A sandbox that never had a container is kept too, because a new sandbox would fail alike."""
         states = {each.state for each in self.containers.values() if each.sandbox_id == sandbox.id}
         if states == {ContainerState.EXITED}:
             with suppress(RuntimeCallError):  # The next start tries again.
@@ -333,7 +333,7 @@ class PodActions(PodState):
                     await in_disk_thread(interrupted.hook_file(self._directory, spec["name"]).unlink)
 
     def _resume_post_start_hooks(self) -> None:
-        """Run the hooks again that the end of an earlier agent has cut off."""
+        """Rerun the postStart hooks that were interrupted when an earlier agent exited."""
         if not self._cut_hooks or self._gone or is_terminating(self.pod):
             return
         specs = {each["name"]: each for each in every_container(self.pod)}
@@ -392,7 +392,8 @@ class PodActions(PodState):
         except RuntimeCallError as error:
             self._warn("FailedKillPod", f"error killing pod: {error}")
             await asyncio.sleep(1.0)
-            self._runs[action.id].grace = None  # Only now, or the worker's next decision would end the pause.
+            # Reset this only after the sleep. Otherwise the worker's next decision would retry the kill at once.
+            self._runs[action.id].grace = None
             return
         await self._refresh_container(action.id)
 

@@ -68,7 +68,8 @@ class SandboxUnusable(StartFailed):
 
 
 class _PullNeeded(Exception):
-    """The container's configuration has become valid, so its image must be the current one."""
+    """Raised when a start that skipped the pull finds that the container's configuration has become valid. The start
+    is then repeated with a pull, so that the container gets the current image."""
 
 
 class ContainerStarter:

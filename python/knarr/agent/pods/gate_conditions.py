@@ -1,4 +1,4 @@
-"""What the gate of a release adds to a pod's conditions. Pure."""
+"""The pod conditions of the release gate, which keeps a new pod unready until its ports answer. Pure."""
 
 from __future__ import annotations
 

@@ -1,7 +1,9 @@
-"""Remembers across a reboot which containers the host's shutdown stopped, or a restart of their pod superseded, and
-across the agent's restart whose postStart hooks have not finished.
+"""Records on disk which containers were interrupted.
 
-Many programs exit with 0 on SIGTERM. Without the first record, a Job that was interrupted would count as complete.
+Two records survive a reboot: the containers that the host's shutdown stopped, and the containers that a restart of
+their whole pod superseded. A third survives a restart of the agent: the containers whose postStart hook is unfinished.
+
+Many programs exit with 0 on SIGTERM. Without the shutdown record, a Job that was interrupted would count as complete.
 """
 
 from __future__ import annotations

@@ -1,4 +1,5 @@
-"""What not every node can give: AppArmor, SELinux, recursive read-only mounts, strict supplemental groups and CDI.
+"""Features that only some nodes support: AppArmor, SELinux, recursive read-only mounts, strict supplemental groups
+and CDI.
 
 Runtimes ignore what they do not know, so the agent checks first, and the container waits with the reason. Source:
 pkg/security/apparmor, resolveRecursiveReadOnly in pkg/kubelet/kubelet_pods.go.

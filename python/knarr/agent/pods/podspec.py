@@ -125,7 +125,8 @@ def hosts_path(node: NodeFacts, pod: v1.Pod) -> Path:
 
 
 def sidecar_limits_marker(node: NodeFacts, pod: v1.Pod) -> Path:
-    """Sidecars' storage limits apply only if this file exists. Release 0.3 ignored them, and its pods must run on."""
+    """The marker file that turns on storage limits for a pod's sidecars. Release 0.3 ignored these limits, and the pods
+    that it started must keep running."""
     return pod_dir(node, pod) / "sidecar-limits"
 
 
@@ -279,10 +280,10 @@ def cgroup(pod: v1.Pod, node: NodeFacts) -> str:
 
 
 def _port_mappings(pod: v1.Pod) -> Iterator[PortMapping]:
-    """The pod's host ports, without those whose hostIP is not an address. The network reports these.
+    """The pod's host ports. Ports whose hostIP is not an IP address are skipped; the network code reports them.
 
-    The API accepts any text there, and the CNI plugin portmap passes what it cannot parse to ip6tables. That reads
-    ranges, lists and host names, with which a pod could take a port of the host unchecked.
+    The API accepts any text as hostIP, and the CNI plugin portmap passes what it cannot parse to ip6tables. ip6tables
+    accepts ranges, lists and host names, with which a pod could take a port of the host unchecked.
     """
     spec = pod["spec"]
     # Skip init containers other than sidecars: the scheduler reserves no host ports for them.

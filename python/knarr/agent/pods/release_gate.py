@@ -1,4 +1,4 @@
-"""The node's part in a release: a new pod is held until it answers, and an old one serves until requests cease.
+"""The node's part in a release: a new pod stays unready until it answers, and an old pod serves until requests stop.
 
 conventions/release_gate.py has the protocol.
 """

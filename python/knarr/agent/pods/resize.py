@@ -138,7 +138,8 @@ def _allocated_pod_level(
         texts = status.get("allocatedResources") if part == "requests" else status["resources"].get("limits")
         totals = parse_amounts({name: texts[name] for name in wanted.get(part) or () if texts and name in texts})
         allocated[part] = {name: str(total and total - overhead.get(name, 0)) for name, total in totals.items()}
-    # Without a pod-level limit, the status has the sum of the containers' limits. No container must inherit that.
+    # Without a pod-level limit, the status shows the sum of the containers' limits. Do not mistake that sum for a
+    # pod-level limit, which containers would inherit.
     specs = (with_allocated_resources(pod, {**each, POD_LEVEL: {}})["spec"] for each in (own, shown))
     sums = [status["resources"].get("limits"), *(_total(spec, "limits") for spec in specs)]
     for name in NAMES:
@@ -169,7 +170,8 @@ def check_in_turn(
     held: Mapping[str, PodRequirements],
     deferred: Iterable[DeferredResize],
 ) -> Rejection | None:
-    """Check a resize, and leave room for the deferred ones that fit and rank before it. held: all demands, by uid."""
+    """Check whether a resize fits, after reserving room for the deferred resizes that fit and rank before it.
+    held: the demands of all pods, by uid."""
     reserved = dict(held)
 
     def check(pod: v1.Pod) -> Rejection | None:
@@ -217,7 +219,7 @@ def lowered_memory_limit(container: v1.Container, applied: v1.ResourceRequiremen
 
 
 def for_update(container: v1.Container) -> v1.Container:
-    """The spec for an update in place. A missing CPU request counts as 0 here, but as the limit at a start."""
+    """The spec for an in-place update. A missing CPU request becomes 0, whereas a container start uses the limit."""
     resources = container.get("resources") or {}
     return {**container, "resources": {**resources, "requests": {"cpu": "0", **(resources.get("requests") or {})}}}
 

@@ -23,7 +23,10 @@ RETRY_SECONDS = 5.0
 
 
 class Resizer:
-    """restart: restarts a container, with this message in the Event. record_event: takes type, reason and message."""
+    """Carries out the in-place resizes of one pod.
+
+    restart: restarts a container, with the given message in the Event. record_event: takes type, reason and message.
+    """
 
     def __init__(
         self,

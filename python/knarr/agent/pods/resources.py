@@ -127,7 +127,8 @@ def container_limits(
 
 
 def pod_limits(pod: v1.Pod) -> Limits:
-    """Return the pod cgroup's values. A limit needs a pod-level limit, or limits on all containers including init."""
+    """Return the pod cgroup's values. A resource is limited only if the pod has a pod-level limit for it, or if every
+    container, including the init containers, has a limit."""
     spec = pod["spec"]
     members = init_and_main_containers(pod)
 

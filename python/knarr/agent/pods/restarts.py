@@ -93,7 +93,7 @@ def _has_exited_for_good(pod: v1.Pod, container: v1.Container, observed: Observe
 
 
 def _own_exit_code(name: str, observed: ObservedState) -> int | None:
-    """Return None unless the container has exited, and the node did not kill it in order to restart it."""
+    """The container's exit code. None if it has not exited, or if the node killed it in order to restart it."""
     current = observed.current(name)
     if current is None or current.state is not ContainerState.EXITED or name in observed.restarting:
         return None

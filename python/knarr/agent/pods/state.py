@@ -198,8 +198,8 @@ class PodState:
     def on_relist(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None:
         """Replace the pod's sandboxes and containers by the runtime's complete records."""
         if ("sandbox", "") in self._running_actions:
-            # The action adds its sandbox itself. Docker lists a sandbox before it has an address, and then it looks
-            # unusable.
+            # Ignore new sandboxes while one is being created; that action adds it itself. Docker lists a sandbox before
+            # it has an address, so it would look unusable.
             sandboxes = {key: s for key, s in sandboxes.items() if key in self.sandboxes}
         # Keep the known IPs: lists omit them, and containers that outlive their sandbox still use them.
         known = {key: sandbox.ips for key, sandbox in self.sandboxes.items()}

@@ -98,7 +98,7 @@ def _superseded_state() -> v1.ContainerState:
 
 
 def _without_record(pod: v1.Pod, old: v1.ContainerStatus) -> v1.ContainerStatus:
-    """The fields that the last reported entry gives for a container that the runtime does not know."""
+    """Status fields for a container that the runtime does not know, derived from its last reported entry."""
     state, count = old.get("state") or {}, old.get("restartCount", 0)
     if state.get("terminated"):
         kept: v1.ContainerStatus = {"state": state, "lastState": old.get("lastState") or {}, "restartCount": count}
@@ -199,7 +199,8 @@ def container_status(
     resources = container.get("resources") or {}
     if "containerID" in status:
         applied = observed.resources.get(newest.id) if newest is not None and "running" in status["state"] else None
-        if applied is not None and not resources.get("limits"):  # Inherited limits are shown only beside its own.
+        # Show limits that are inherited from the pod only if the container also has limits of its own.
+        if applied is not None and not resources.get("limits"):
             applied = applied.copy()
             applied.pop("limits", None)
         status["resources"] = resources if applied is None else applied

@@ -70,7 +70,7 @@ def _count_terminations(old: v1.PodStatus, new: v1.PodStatus) -> None:
 
 
 class PodWorker(ReleaseActions):
-    """`update` and the `on_*` methods pass in changes. `run` works until the pod is gone."""
+    """The worker of one pod. `update` and the `on_*` methods pass in changes. `run` works until the pod is gone."""
 
     def __init__(
         self,

@@ -1,6 +1,6 @@
 """The node's DRA drivers.
 
-A driver that stays away loses its ResourceSlices, so that no more pods come for its devices.
+If a driver stays disconnected, its ResourceSlices are deleted, so that no more pods are scheduled onto its devices.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ WIPE_SECONDS_AT_START = 5.0
 
 
 class Drivers:
-    """`health_changed` is called with the name of a driver."""
+    """Tracks the instances of the node's DRA drivers. `health_changed` is called with the name of a driver."""
 
     def __init__(self, client: Client, node_name: str, tasks: TaskSet, health_changed: Callable[[str], None]) -> None:
         self._client = client

@@ -36,7 +36,7 @@ _NEVER_IDLE = ("grpc.client_idle_timeout_ms", 2**31 - 1)
 
 
 class DriverInstance:
-    """Raises ClaimError if the driver has no usable service."""
+    """A client for one instance of a DRA driver. Raises ClaimError if the driver has no usable service."""
 
     def __init__(
         self, driver: str, endpoint: Path, services: Collection[str], health_changed: Callable[[], None]

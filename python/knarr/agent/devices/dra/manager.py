@@ -1,4 +1,4 @@
-"""Has drivers prepare a claim before its first pod starts, and unprepare it after its last pod has stopped.
+"""Asks drivers to prepare a claim before its first pod starts, and to unprepare it after its last pod has stopped.
 
     checked --> saved with its pod --> NodePrepareResources --> saved with its devices --> containers run
     the last pod has stopped --> NodeUnprepareResources --> file removed --> the pod may end in the API
@@ -54,7 +54,10 @@ class _Held:
 
 
 class ClaimManager:
-    """`wake` gets the uid of a pod whose status may have changed. `warn` gets a uid, and an Event's reason and text."""
+    """Prepares and unprepares the ResourceClaims of the node's pods.
+
+    `wake` gets the uid of a pod whose status may have changed. `warn` gets a uid, and an Event's reason and text.
+    """
 
     def __init__(
         self,

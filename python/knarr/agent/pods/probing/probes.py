@@ -206,7 +206,8 @@ class ContainerProbes:
                 return None
             if outcome is None:
                 continue
-            # A kubelet discards this result, so it restarts nothing. But such a container should get no traffic.
+            # Like a kubelet, discard an incomplete response, so that it causes no restart. Readiness probes are the
+            # exception, because such a container should get no traffic.
             if outcome.is_incomplete and kind != "readiness":
                 error, state = outcome.text, "failure"
                 continue
