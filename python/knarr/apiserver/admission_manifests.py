@@ -93,16 +93,17 @@ class AdmissionManifests:
                         log.warning("keeping the previous admission manifests", extra={"error": str(error)})
 
     def _poll(self, plugin: str) -> None:
-        """Load changed files once two polls agree. A half-written file could be valid, and lift a policy."""
+        """Load changed files once two polls agree, because a half-written file could be valid and disable a policy."""
         files = read_directory(self._directories[plugin])
         previous, self._polled_digests[plugin] = self._polled_digests.get(plugin), digest(files)
-        # Unchanged files are checked too: a start loads them in any case, so that an upgrade stops no cluster.
+        # Check that no other user can replace the files, even if they are unchanged. `start` loads them without this
+        # check, so that an upgrade does not stop a cluster.
         for name in ("", *(Path(path).name for path in files)):
             if exposure := find_exposure(Path(self._directories[plugin]), name):
                 raise ValueError(exposure)
         if previous == self._polled_digests[plugin] != self._loaded_digests[plugin]:
             for path in self._filled_files[plugin]:
-                if files.get(path) == b"":  # A slow program or a full disk leaves it so.
+                if files.get(path) == b"":  # A slow writer or a full disk can leave a file empty.
                     raise ValueError(f"{path} has become empty; to lift its policies, delete it")
             self._load(plugin, files)
 
@@ -143,7 +144,7 @@ class AdmissionManifests:
         name = manifest.get("metadata", {}).get("name", "")
         if not name.endswith(_SUFFIX):
             raise ValueError(f"the name {name!r} must end with {_SUFFIX}")
-        # The rules are those of the API, which rejects the suffix.
+        # Validate without the suffix, because the API's rules reject names that have it.
         renamed = manifest | {"metadata": {"name": name.removesuffix(_SUFFIX)}}
         errors = self._machinery.validate_create(*resource, renamed)
         problems += [f"{error['field']}: {error['message']}" for error in errors]

@@ -1,7 +1,7 @@
-"""Warns any client when a full disk would push the data of what it deletes out of the bin at once.
+"""Warns any client that deletes a volume's data if the bin cannot keep that data because the node's disk is full.
 
-The hook asks the nodes, as `knarr delete` does. All hooks share one thread, so it waits only briefly. If a node is
-slower, the warning says that the state of its disk is not known.
+The hook asks the nodes, as `knarr delete` does. All hooks share one thread, so this hook waits only briefly. If a node
+does not answer in time, the warning says that the state of its disk is not known.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ class BinWarnings:
         return claims
 
     def _warning(self, claim: Object, deadline: float) -> str:
-        # An unbound claim can name any volume.
+        # Skip an unbound claim, because its `volumeName` can name any volume.
         if at(claim, "status", "phase") != "Bound" or not (name := at(claim, "spec", "volumeName")):
             return ""
         try:
@@ -87,7 +87,7 @@ class BinWarnings:
             return ""
         host = host_of(volume)
         problem = problem_in_inventory(name, host, self._inventory(host, deadline))
-        # A bin is switched off on purpose.
+        # Do not warn if the node has no bin, because somebody has switched it off on purpose.
         return loss_warning(claim, problem) if problem and problem.cause != "no-bin" else ""
 
     def _inventory(self, host: str, deadline: float) -> Object:

@@ -1,5 +1,5 @@
-"""The built-in kinds as the core compiles them. Their declarations take 2 MB that a server needs only at its start, so
-another process can run `dump`."""
+"""The built-in kinds, encoded for the core to compile. Their declarations take 2 MB, which a server needs only at
+startup. To save that memory, another process can run `dump`, and the server only calls `load`."""
 
 from __future__ import annotations
 

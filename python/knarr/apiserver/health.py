@@ -1,7 +1,7 @@
 """The named checks of /healthz, /livez and /readyz, besides the gateway's own `ping` and `etcd`.
 
-Monitoring and scripts select checks by kube-apiserver's names. Each of its post-start hooks is therefore the step of
-knarr's start that does the same job. Like a hook, it fails until that step is done, and passes from then on.
+Monitoring and scripts select checks by kube-apiserver's names. So each of its post-start hooks has a check here,
+mapped to the step of knarr's startup that does the same job. The check fails until that step is done, and then passes.
 
 Source: kube-apiserver, staging/src/k8s.io/apiserver/pkg/server/hooks.go and healthz/healthz.go.
 """
@@ -17,8 +17,8 @@ from knarr import _core
 Step = Literal["kinds", "aggregator", "leading", "definitions"]
 
 HOOKS: Final[dict[Step, tuple[str, ...]]] = {
-    # Kinds are compiled with their admission plugins. They allocate addresses in the transaction that stores the
-    # Service, so there is never anything to repair.
+    # Kinds are compiled with their admission plugins. A Service's addresses are allocated in the transaction that
+    # stores it, so the repair hooks have nothing to do.
     "kinds": (
         "poststarthook/start-apiserver-admission-initializer",
         "poststarthook/generic-apiserver-start-informers",

@@ -290,7 +290,7 @@ class PodActions(PodState):
 
     async def _give_up_sandbox(self, sandbox: Sandbox) -> None:
         """Stop a sandbox so that it is replaced, but only if all of its containers have exited. Otherwise the stop
-        would kill them. A sandbox that never had a container is kept too, because a new sandbox would fail alike."""
+        would kill them. A sandbox that never had a container is kept too, because a new sandbox would fail too."""
         states = {each.state for each in self.containers.values() if each.sandbox_id == sandbox.id}
         if states == {ContainerState.EXITED}:
             with suppress(RuntimeCallError):  # The next start tries again.

@@ -35,7 +35,7 @@ Part = Literal["requests", "limits"]
 
 
 def is_sidecar(container: v1.Container) -> bool:
-    """Whether an init container is a sidecar. Main containers can have this policy too."""
+    """Whether an init container is a sidecar. This is also true for a main container with restartPolicy Always."""
     return container.get("restartPolicy") == "Always"
 
 

@@ -1,9 +1,9 @@
 """Enforces the timeout of ExecSync on containerd.
 
 containerd counts the timeout from the command's start, as it should. But it then kills only the command, and waits for
-the end of the output, which the command's children keep open. containerd's events tell which commands have started and
-ended.
-With them, this module kills the children, and tells a command that hangs from a runtime that is stalled.
+the end of the output, which the command's children keep open. This module follows containerd's events to learn which
+commands have started and ended. That lets it kill the children, and distinguish a hanging command from a stalled
+runtime.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ class _Command:
 class _Call:
     """One ExecSync.
 
-    The CRI does not tell its exec id, so `commands` has all commands that have started in the container since.
+    The CRI does not reveal the exec id, so `commands` has all commands that started in the container after the call.
     """
 
     container_id: str
@@ -105,9 +105,10 @@ class ExecTimeouts:
                 del self._calls[container_id]
 
     async def _refuse_background_processes(self, response: asyncio.Task[ExecResult], call: _Call, until: float) -> None:
-        """Wait for the response until shortly before `until`. Raises RuntimeCallError if only children hold it back.
+        """Wait for the response until shortly before `until`.
 
-        That is no success, because a child may still be writing a dump. The children stay: they may be meant to.
+        Raises RuntimeCallError if the command has ended but its children keep the output open, because a child may
+        still be writing a dump. The children are not killed, because they may be meant to keep running.
         """
         while time.monotonic() + DRAIN_SECONDS < until:
             if (await asyncio.wait([response], timeout=DRAIN_SECONDS))[0]:
@@ -133,8 +134,9 @@ class ExecTimeouts:
                 if command.exit_code is None and command.seen_at <= cutoff + LEAD_SECONDS:
                     command.processes |= await asyncio.to_thread(session_members, command.pid, command.container_id)
             overdue = [each for each in unfinished if each.seen_at <= cutoff]
-            # These calls may own the overdue commands. With fewer commands than calls, this call's command may not have
-            # started. With more, one command is a user's, and its children may be meant to stay.
+            # Find the calls that may own the overdue commands, and compare the counts. With fewer commands than calls,
+            # this call's command may not have started. With more commands, one of them was started by a user, and its
+            # children may be meant to keep running.
             older = [each for each in self._calls[call.container_id] if each.began_at <= cutoff]
             owners = [each for each in older if each.commands.keys() <= call.commands.keys()]
             for command in [*call.killed(), *(overdue if len(overdue) == len(owners) else ())]:
@@ -149,7 +151,7 @@ class ExecTimeouts:
     async def _is_unfinished(self, command: _Command) -> bool:
         """Whether a command's output is still open.
 
-        containerd forgets the command afterwards. This waits while containerd is stalled.
+        containerd forgets a command once its output is closed. The call waits while containerd is stalled.
         """
         request = tasks_pb2.GetRequest(container_id=command.container_id, exec_id=command.id)
         try:
@@ -201,5 +203,6 @@ class ExecTimeouts:
 
 
 async def _kill_children(command: _Command) -> None:
-    if Process.of(command.pid) is None:  # Otherwise the pid belongs to a virtual machine, and not to the command.
+    # The command has exited. If its pid still exists, that pid belongs to a virtual machine and must not be killed.
+    if Process.of(command.pid) is None:
         await asyncio.to_thread(kill_session, command.pid, command.container_id, command.processes)

@@ -51,7 +51,7 @@ class PullProgress:
         return Progress((own, sizes), others, has_new_snapshot and not offsets)
 
     async def _foreign_blobs(self, content: Service) -> set[str]:
-        """The digests that only manifests of other repositories name."""
+        """The digests of the blobs that are referenced only by manifests of other repositories."""
         own: set[str] = set()
         foreign: set[str] = set()
         request = content_pb2.ListContentRequest(filters=[f'labels."{CHILD_LABEL}config"'])

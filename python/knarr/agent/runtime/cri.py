@@ -75,7 +75,7 @@ class CriRuntime:
 
     def __init__(self, endpoint: str, pod_uids: Callable[[], Iterable[str]] | None = None) -> None:
         self._pod_uids = pod_uids
-        # A fixed window spares the pings with which gRPC would measure the socket after each call.
+        # Use a fixed flow-control window. Otherwise gRPC sends pings after each call to estimate the bandwidth.
         self._channel = unix_channel(endpoint, ("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 4 << 20))
         self._socket_path = endpoint.removeprefix("unix://")
         self._exec = ExecClient(endpoint)
@@ -492,7 +492,8 @@ def sandbox_config(spec: SandboxSpec) -> Any:
 
 def container_config(spec: ContainerSpec) -> Any:
     security, ids = spec.security, _id_mappings(spec.namespaces.host_ids)
-    # The first releases of containerd 1.7 read only annotations. Later ones skip a device that is named twice.
+    # List CDI devices in an annotation too, because the first releases of containerd 1.7 read only that. Later releases
+    # ignore the duplicates.
     cdi = {"cdi.k8s.io/knarr_devices": ",".join(spec.cdi_devices)} if spec.cdi_devices else {}
     return pb.ContainerConfig(
         metadata=pb.ContainerMetadata(name=spec.name, attempt=spec.attempt),

@@ -74,7 +74,7 @@ async def watch_pull[T](
             if idle_polls < STALL_POLLS:
                 continue
             silent = await asyncio.to_thread(_silent_seconds, socket_path)
-            # A connection may have been opened a little after the last progress.
+            # Subtract one poll, because a connection may have been opened a little after the last progress.
             limit = (STALL_POLLS - 1) * POLL_SECONDS
             if idle_polls >= IDLE_POLLS_MAX:
                 progress = Progress(is_unpacking=False)

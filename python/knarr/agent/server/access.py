@@ -88,7 +88,7 @@ class Access:
 
     async def check(self, user: UserInfo, headers: Mapping[str, str], method: str, path: str) -> Denial | None:
         """Why the request is denied, or None. headers: names in lower case."""
-        # Volume jobs read and replace data, which `nodes/proxy` must not.
+        # Volume jobs read and replace data, so the permission `nodes/proxy` must not be enough to run them.
         if path_segments(path)[:1] == ["volumeJobs"]:
             is_master = "system:masters" in user.groups and user.name != PROXY_USER
             return None if is_master else Denial(403, "Forbidden (only a master's own tasks may run jobs on volumes)\n")

@@ -21,12 +21,12 @@ from .write_access import judge_access, read_user
 
 _LINKS_MAX: Final = 40
 _PROCESSES_MAX: Final = 32
-#: On other file systems, a server or a daemon decides who may write.
+#: File systems whose permission bits show who may write. On others, a server or a daemon decides that.
 _LOCAL_TYPES: Final = frozenset({"ext2", "ext3", "ext4", "xfs", "btrfs", "f2fs", "zfs", "tmpfs", "overlay"})
 _DEAD_MOUNT: Final = (errno.ENOTCONN, errno.ESTALE)
 #: The container has ended or has changed its root, or the mount is a file.
 _NOTHING_THERE: Final = (errno.ENOENT, errno.ESRCH, errno.ENOTDIR)
-# Name prefixes, which also match nfs4 and fuse.sshfs.
+# File systems behind a server or a daemon. These are name prefixes, so they also match nfs4 and fuse.sshfs.
 _SERVED_TYPES: Final = ("nfs", "cifs", "smb", "ceph", "fuse", "9p", "virtiofs")
 _OCTAL: Final = re.compile(r"\\([0-7]{3})")
 
@@ -130,7 +130,7 @@ def _examine_mount(
     except OSError as error:
         if error.errno in _DEAD_MOUNT and source.host_path and is_dir(source.host_path):
             return "detached", str(source.host_path)
-        # Report it like a mount that hangs, because neither could be checked.
+        # Report a dead mount or an I/O error as `hanging`, because in each case the mount could not be checked.
         if error.errno in (*_DEAD_MOUNT, errno.EIO):
             return "hanging", ""
         raise
@@ -183,8 +183,8 @@ def _read_table(process: Path) -> list[_Row]:
 
 @contextmanager
 def open_in_root(root: Path, path: str) -> Iterator[tuple[int, str]]:
-    """Open a directory as a process with this root would, and yield it with its real path. The kernel would follow
-    the container's absolute links into the host's files."""
+    """Open a directory as a process with this root would, and yield it with its real path. Links are resolved here,
+    because the kernel would follow the container's absolute links into the host's files."""
     with ExitStack() as stack:
         opened = [("", os.open(root, os.O_PATH | os.O_CLOEXEC))]
         stack.callback(os.close, opened[0][1])

@@ -152,7 +152,8 @@ class NodeApi:
                 await asyncio.sleep(PORT_RETRY_SECONDS)
 
     async def _serve_healthz(self) -> None:
-        """Answer from the event loop, so that a hanging agent fails the check. A kubelet may have the port."""
+        """Serve /healthz from the event loop, so that a hanging agent fails the check. Retries until the port is free,
+        because a kubelet may be using it."""
         from knarr.network.service_proxy.health import HealthPorts
 
         async with HealthPorts(status_port=self._config.healthz_port, status_paths=(b"/healthz",)) as ports:

@@ -275,7 +275,8 @@ class Handlers:
         return dict(zip(pending, await asyncio.gather(*pending.values()), strict=True))
 
     async def _remove_volume(self, name: str) -> Response:
-        """Remove a volume only if the provisioner has released it, since many monitoring tools have `nodes/proxy`."""
+        """Remove a volume, but only if the provisioner has released it. The caller's permission alone is not enough,
+        because many monitoring tools have `nodes/proxy`."""
         volumes = self._volumes
         if "/" in name or "\0" in name or name in ("", ".", ".."):
             raise ValueError(f"not a volume name: {name}")

@@ -48,7 +48,8 @@ def examine_kills(container_id: str, processes: Sequence[Path]) -> tuple[State, 
 
 @lru_cache(maxsize=256)
 def _seen_victims(_container_id: str) -> list[Process]:
-    """The list that remembers a container's killed processes. A busy host overwrites the kernel's log in minutes."""
+    """The cached list of a container's killed processes. It is needed because a busy host overwrites the kernel's log
+    in minutes."""
     return []
 
 

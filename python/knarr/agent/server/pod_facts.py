@@ -143,7 +143,8 @@ class PodFacts:
                 for source, has_changed in changed_sources(spec, container.annotations, lookup).items():
                     sources[source] = has_changed or sources.get(source, False)
         missing = await self._missing(view.pod) if running else set()
-        for kind, name, _ in missing:  # `why` of release 0.5 would advise a restart.
+        # Do not also report a missing object as changed, or `knarr why` of release 0.5 would advise a restart.
+        for kind, name, _ in missing:
             sources.pop(f"{kind}/{name}", None)
         accounts = shared.tokens.account_uids(metadata["uid"]) if running and mounts_token(view.pod) else ()
         listeners, stalled = await self._sockets(view) if running else (None, [])

@@ -87,7 +87,8 @@ class SearchDomains:
 
 
 def find_unresolved_service(pod: v1.Pod, node: NodeFacts, containers: Sequence[RunningContainer]) -> Trouble | None:
-    """Find a Service that the pod's settings name, although the pod uses the host's DNS servers, which do not know it.
+    """Find a Service that the pod's arguments or variables name, but that the pod cannot resolve because it uses the
+    host's DNS servers.
 
     The trouble's detail is NAME.NAMESPACE.
     """

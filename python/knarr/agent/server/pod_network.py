@@ -34,8 +34,8 @@ if TYPE_CHECKING:
 
 API_PORT: Final = 443
 SETTLE_SECONDS: Final = 30.0  # A new pod's rules may still change.
-#: The number of connections and the seconds to wait, in each round. The Service may still send some connections to a
-#: dead master.
+#: The number of connections and the seconds to wait, in each round. The second round tries several connections,
+#: because the Service may still send some to a dead master.
 API_ROUNDS: Final = ((1, 0.2), (8, 1.0))
 RETRY_SECONDS: Final = 45
 """Attempts must be this far apart. A client that looks the name up again has the new address sooner."""

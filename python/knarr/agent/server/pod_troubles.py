@@ -32,7 +32,7 @@ if TYPE_CHECKING:
 WAIT_SECONDS: Final = 2.0  # The API server waits 5 seconds for all facts.
 HANGING_SECONDS: Final = 30.0
 _MOUNTS_MAX: Final = 64  # the most mounts per container
-_PIDS_MARGIN: Final = 2  # A program that fails to fork often ends, and frees its own id.
+_PIDS_MARGIN: Final = 2  # A program often exits after a failed fork, so usage may be just below the limit.
 _SHARED_MEMORY: Final = VolumeMount("/dev/shm", VolumeSource(has_own_space=True))
 
 

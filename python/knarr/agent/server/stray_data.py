@@ -1,4 +1,4 @@
-"""Finds the data that a container writes beside its claims while these stay empty, and data that ends with its pod.
+"""Finds data that a container writes outside its claims while they stay empty, and data that is lost with the pod.
 
 What a container has written outside its volumes is in the upper directory of its overlay, or in the directories that
 the runtime makes for the image's VOLUMEs. Programs also keep caches and generated settings there, so a file counts as
@@ -23,7 +23,7 @@ from .container_mounts import RunningContainer, open_in_root
 
 ENTRIES_MAX: Final = 2000  # the most entries per directory tree
 DEPTH_MAX: Final = 12
-START_UP_SECONDS: Final = 30.0  # What is written earlier can be written again at the next start.
+START_UP_SECONDS: Final = 30.0  # Files written this soon after a start can be written again at the next start.
 _START_LAG_SECONDS: Final = 5.0  # The runtime records a start after the process has begun.
 LARGE_BYTES: Final = 1 << 20
 _OPEN: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -43,7 +43,7 @@ class _Mount(NamedTuple):
 
 
 def find_stray_data(container: RunningContainer, claims: Sequence[tuple[str, str]]) -> Trouble | None:
-    """Find data that a container has written beside its empty claims.
+    """Find data that a container has written outside its claims, if those claims are empty.
 
     claims: the path and the name of each claim that the container mounts writable.
     """
@@ -66,7 +66,7 @@ def _find(container: RunningContainer, claims: Sequence[tuple[str, str]]) -> Tro
     path, claim = claims[0]
     for file, status in _written_files(root, mounts):
         is_late = status.st_mtime > container.started + START_UP_SECONDS
-        # A chown copies the image's old files into the container's layer.
+        # Ignore old files: they come from the image, and a chown has copied them into the container's layer.
         is_own = status.st_mtime > container.started - START_UP_SECONDS
         if is_own and _DATABASE.fullmatch(file.name):
             return Trouble("data-beside-claim", container.name, path, claim, str(file))

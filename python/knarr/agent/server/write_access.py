@@ -38,7 +38,7 @@ class User(NamedTuple):
 
 
 def read_user(process: Path) -> User:
-    """process: a directory in /proc."""
+    """Read the credentials of a process. process: its directory in /proc."""
     lines = (process / "status").read_bytes().split(b"\n")
     fields = {name: value.split() for name, _, value in (line.partition(b":") for line in lines)}
     return User(
@@ -69,8 +69,8 @@ def judge_access(directory: int, users: Collection[User], started: float) -> Sta
     files = [each for each in entries if stat.S_ISREG(each.st_mode) and any(u.has_access(_WRITE, each) for u in users)]
     if not files:
         return "unwritable" if entries else "unwritable-empty"
-    # Files that were prepared for the user are fine. It is a fault if there are several, and none was written since a
-    # chmod or chown.
+    # Writable files in an unwritable directory may have been prepared for the user, which is fine. Report a fault only
+    # if there are several such files, and none was written since the directory's last chmod or chown.
     last_write = max(top.st_mtime, *(each.st_mtime for each in files))
     if len(files) == 1 or top.st_ctime <= last_write:
         return None

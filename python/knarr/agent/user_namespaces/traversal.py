@@ -1,7 +1,7 @@
 """Lets a pod's root user reach its root file system, which knarr's containerd mounts below the data directory.
 
 runc needs that only while it starts a container. For this time, an ACL gives that one user the right to pass through.
-Everything beside the path is closed first, so that the right leads nowhere else.
+First, all other entries along the path lose their permissions for others, so that the user can reach nothing else.
 """
 
 from __future__ import annotations
@@ -23,7 +23,10 @@ ACL_OWNER, ACL_USER, ACL_GROUP, ACL_MASK, ACL_OTHER, NO_ID = 0x01, 0x02, 0x04, 0
 
 
 class Traversal:
-    """`logs_dir` keeps its mode, because collectors read it as /var/log/pods. Its files are not world-readable."""
+    """Grants users temporary passage through the data directory.
+
+    `logs_dir` keeps its mode, because collectors read it as /var/log/pods. Its files are not world-readable.
+    """
 
     def __init__(self, data_dir: Path, logs_dir: Path) -> None:
         self._data_dir, self._logs_dir = data_dir, logs_dir

@@ -142,7 +142,8 @@ class VolumeBackup:
             async with self._node.renewing((each.name for each in self._sources), "backed up"):
                 if self._users():
                     return self._result("frozen", await self._read_frozen(limit))
-                await asyncio.sleep(changes.TIME_MARGIN_NS / 1e9)  # so that the marks do not count as changes
+                # Wait, so that the change times that `mark_changed_files` has set do not count as new changes.
+                await asyncio.sleep(changes.TIME_MARGIN_NS / 1e9)
                 snapshots, has_changed = await self._read_live("unchanged")
                 if has_changed:
                     raise _NotFrozen("a process outside the cluster writes to the volume")

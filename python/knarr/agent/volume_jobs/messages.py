@@ -102,7 +102,7 @@ class FetchRequest(TypedDict):
     token: str
     password: str
     length: int
-    is_room_checked: NotRequired[bool]  # The master knows what the bin would lose.
+    is_room_checked: NotRequired[bool]  # The master has checked which entries of the bin the copy would push out.
 
 
 class SparseResult(TypedDict):

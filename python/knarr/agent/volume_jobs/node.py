@@ -88,8 +88,8 @@ class Node:
     def require_room(self, directory: Path, needed: int, claim: str, is_checked: bool) -> None:
         """Raises JobError unless this many more bytes fit. Blocks.
 
-        is_checked: whether the master knows what the bin would lose. A master of release 0.5 does not, so its copy must
-        not push out any entry, or the data that it replaces.
+        is_checked: whether the master has checked which entries of the bin the copy would push out. A master of release
+        0.5 does not check, so its copy must not push out any entry, including the data that the copy replaces.
         """
         disk = self.measure(directory)
         space = disk["space"]

@@ -37,7 +37,7 @@ async def release(node: Node, job: Job[messages.ReleaseRequest]) -> messages.NoR
 
 
 async def retire(node: Node, job: Job[messages.RetireRequest]) -> messages.RetireResult:
-    """Put `volume` into the bin as `entry`, if the hold `token` has lasted. Returns whether it is there now."""
+    """Put `volume` into the bin as `entry`, unless the hold `token` has lapsed. Returns whether it is in the bin."""
     request = job.request
     volumes = node.volumes
     if await in_disk_thread(partial(volumes.bin.find, request["entry"])) is not None:
@@ -77,7 +77,7 @@ async def install(node: Node, job: Job[messages.InstallRequest]) -> messages.Ins
 async def purge(node: Node, job: Job[messages.PurgeRequest]) -> messages.PurgeResult:
     """Delete `entries` of the bin.
 
-    With `own`, they are the caller's copies, which the caller's holds do not protect.
+    With `own`, the entries are the caller's own copies, so their holds are released first.
     """
     volumes = node.volumes
     purged = []

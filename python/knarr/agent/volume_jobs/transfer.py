@@ -121,7 +121,7 @@ def _write_settings(scratch: Path, directory: Path, token: str) -> Path:
     secrets, link = scratch / "secrets", scratch / "volume"
     secrets.touch(0o600)
     secrets.write_text(f"knarr:{token}\n")
-    link.symlink_to(directory)  # The format of the settings cannot express every path.
+    link.symlink_to(directory)  # Use a link, because rsyncd.conf cannot express every path.
     confinement = _AS_ROOT if os.geteuid() == 0 else "use chroot = no\n"
     (settings := scratch / "rsyncd.conf").write_text(_DAEMON.format(path=link, secrets=secrets) + confinement)
     return settings

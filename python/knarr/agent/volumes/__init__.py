@@ -207,7 +207,7 @@ class PodVolumes:
         return name in self._ready
 
     def has_set_up(self, persistent_volume: str) -> bool:
-        """Whether a claim of the pod has got the files of this PersistentVolume."""
+        """Whether one of the pod's claims has been set up with this PersistentVolume."""
         ready = (self._volumes[name] for name in self._ready if self._context.files)
         return any(isinstance(each, Claim) and each.volume_name == persistent_volume for each in ready)
 

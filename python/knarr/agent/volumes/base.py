@@ -31,8 +31,8 @@ class File(NamedTuple):
 
 
 class Budget:
-    """Limits the files of a pod's API volumes. Items can repeat a key any number of times, and the files do not count
-    against the pod's own limits, because the agent writes them."""
+    """Limits the files of a pod's API volumes. This is needed because items can repeat a key any number of times, and
+    files that the agent writes do not count against the pod's own limits."""
 
     BYTES_MAX = 256 << 20
     BYTES_PER_FILE = 1 << 10

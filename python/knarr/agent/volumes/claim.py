@@ -143,7 +143,7 @@ class Claim(Volume):
         return Nfs(name, spec["nfs"], self._mount_options(), read_only, self._context) if "nfs" in spec else None
 
     def _are_all_uses_read_only(self) -> bool:
-        """A pod may list a claim twice, but it is mounted once."""
+        """Whether all of the pod's references to this claim are read-only. A claim listed twice is mounted once."""
         uses = (volume.get("persistentVolumeClaim") or {} for volume in self._context.pod["spec"]["volumes"])
         return self.read_only and all(use.get("readOnly") for use in uses if use.get("claimName") == self._name)
 
@@ -160,8 +160,8 @@ class Claim(Volume):
                 pod_paths.protect_kubelet_copy(target, context.pod_dir.parent)
 
     def end_restore(self) -> None:
-        """Protect a local volume from `rm -r /var/lib/kubelet`. A restore writes through that directory only while an
-        init container holds the pod back. Blocks. Raises OSError."""
+        """Make a local volume's mount in /var/lib/kubelet read-only, to protect it from `rm -r`. A restore needs to
+        write there only while an init container holds the pod back. Blocks. Raises OSError."""
         self._may_be_restored, context = False, self._context
         if self._ready and "local" in self.source and context.mounts:
             pod_paths.protect_kubelet_copy(context.directory(LOCAL_PLUGIN, self.volume_name), context.pod_dir.parent)

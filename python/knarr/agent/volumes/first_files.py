@@ -1,4 +1,4 @@
-"""Gives a container's empty volumes their first files from its image or its predecessor, if the pod asks for that."""
+"""Fills a container's empty volumes with files from its image or from the previous pod, if the pod asks for that."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ async def _fill(
             await disk.run(partial(handover.take_over, path, entry))
         if context.images is None or not await disk.run(partial(filling.needs_filling, path)):
             return
-        # The image is kept like an image volume. No volume's name has a dot.
+        # Hold the image like an image volume. This name cannot collide with a volume's, because those have no dots.
         id_file = context.pod_dir / DIRECTORY / f"{container}.filling"
         image = context.directory("image", id_file.name)
 

@@ -1,4 +1,4 @@
-"""Carries the files of an image's VOLUME from a pod that ends into the claim that its successor mounts there.
+"""Moves the files of an image's VOLUME from a terminating pod into the claim that its successor mounts at that path.
 
     agent/handovers/NAMESPACE/CLAIM-UID/files    the directory, from the end of one pod to the start of the next
     agent/handovers/NAMESPACE/CLAIM-UID/         without `files`: they are in the volume, but maybe not yet in place
@@ -75,7 +75,7 @@ async def hand_over(
 
 
 def set_aside(source: Path, entry: Path) -> None:
-    """An entry appears with all of its files, or not at all. Blocks. Raises OSError."""
+    """Save a directory as a handover entry, which appears with all its files or not at all. Blocks. Raises OSError."""
     from . import filling  # Most nodes never need this module.
 
     partial_entry = entry.with_suffix(".new")

@@ -42,7 +42,7 @@ def apply_fs_group_once(root: Path, context: Context, is_shared: bool = False) -
     """Apply the fsGroup to a writable volume, unless checking its root directory is enough. Files that cannot be
     changed, as on NFS with root_squash, are logged once. is_shared: whether another pod uses it. Raises OSError."""
     policy = (context.pod["spec"].get("securityContext") or {}).get("fsGroupChangePolicy")
-    # Neither a second pod nor a restart of the agent must change the modes that a running database has chosen.
+    # A second pod or a restart of the agent must not change the modes that a running database has chosen.
     if is_shared and (context.has_started() or root.lstat().st_gid == context.fs_group):
         return
     if (policy == "OnRootMismatch" or context.has_started()) and has_fs_group(root, context.fs_group):

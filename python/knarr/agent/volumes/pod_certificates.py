@@ -90,7 +90,10 @@ class _Pod:
 
 
 class PodCertificates:
-    """node: returns the Node object. changed: called with the uid of a pod whose volumes need a refresh."""
+    """Requests and renews the certificates of the node's pods.
+
+    node: returns the Node object. changed: called with the uid of a pod whose volumes need a refresh.
+    """
 
     def __init__(
         self,
@@ -184,7 +187,8 @@ class PodCertificates:
                 if (answer.done() or key in self._requests.versions) and (request := await answer) is not None:
                     return dict(request)
             except ApiError as error:
-                reason = str(error).replace(f' "{key[1]}"', "")  # Each new text would be a new Event.
+                # Remove the request's random name, because each distinct message would create a new Event.
+                reason = str(error).replace(f' "{key[1]}"', "")
                 projection.error = f"{_NOT_ISSUED}: could not create a PodCertificateRequest: {reason}"
             finally:
                 del self._pending[key]

@@ -39,7 +39,7 @@ class _Watch(NamedTuple):
 
 
 class TrustBundles:
-    """changed: called with the uid of each pod that a change of a bundle may affect."""
+    """Caches ClusterTrustBundles. changed: called with the uid of each pod that a change of a bundle may affect."""
 
     def __init__(self, client: Client, changed: Callable[[str], None]) -> None:
         self._client, self._changed = client, changed

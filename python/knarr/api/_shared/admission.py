@@ -62,7 +62,7 @@ _RESERVED = (
     'names ending with ".static.k8s.io" are reserved for static manifest-based configurations and cannot be managed '
     "via the API"
 )
-#: An error on create, and a warning for an object that already has such a name.
+#: Rejects a reserved name on create. Also used as a warning for an object that already has such a name.
 RESERVED_NAME = when(ends("metadata.name", ".static.k8s.io"), at("metadata.name", fail("invalid", _RESERVED)))
 
 PARAM_KIND = Column(

@@ -46,7 +46,8 @@ _POD_RESOURCES = when(
     ],
 )
 
-#: The defaults of a pod or its template that must not change a stored object.
+#: Applies the PodSpec defaults that earlier releases did not set. This step sees the stored object, so that it can
+#: avoid changing a pod or template that was stored without them.
 LATE_DEFAULTS = steps.native("lateDefaults")
 
 POD_DNS = TypeRules(

@@ -43,7 +43,7 @@ def switch_warnings(kind: str) -> Nodes:
     return warnings
 
 
-#: For the kinds whose changes restart a workload.
+#: Warns if the restart-on-change annotation is on a ConfigMap or Secret instead of on the workload that uses it.
 SOURCE_WARNING = if_present(
     f"metadata.annotations[{rollouts.RESTART_ON_CHANGE}]", fail("invalid", rollouts.WRONG_OBJECT)
 )

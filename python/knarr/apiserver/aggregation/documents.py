@@ -24,7 +24,7 @@ log = logging.getLogger("knarr.apiserver")
 Fetch = Callable[[str, str], tuple[int, str, bytes]]  # (path, accept) -> (code, content type, body)
 
 _AGGREGATED: Final = ",".join(discovery.AGGREGATED_MEDIA_TYPE.format(version=version) for version in ("v2", "v2beta1"))
-_INLINED_BYTES_MAX: Final = 16 << 20  # References can multiply a small document.
+_INLINED_BYTES_MAX: Final = 16 << 20  # Inlining references can make a small document huge.
 _GVK: Final = "x-kubernetes-group-version-kind"
 
 
@@ -173,7 +173,7 @@ def extract_swagger_paths(document: Object, version: GroupVersion) -> bytes:
     checks.check_depth(part)
     for schema in definitions.values():
         checks.check_v2_schema(schema, definitions)
-        if _GVK in schema:  # Clients would validate the kinds of other groups with this schema.
+        if _GVK in schema:  # Drop the kinds of other groups, or clients would validate them with this schema.
             schema[_GVK] = [each for each in schema[_GVK] if each["group"] == version[0]]
     gnostic.encode(part)  # This raises if the part has no protobuf form.
     return json.dumps(part, separators=(",", ":"), allow_nan=False).encode()

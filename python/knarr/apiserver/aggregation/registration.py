@@ -20,7 +20,8 @@ from knarr.kits.objects import Object
 
 log = logging.getLogger("knarr.apiserver")
 
-# "true" for custom kinds; "onstart" for built-in ones, whose edits stay until a master becomes the leader.
+# The label's value is "true" for custom kinds and "onstart" for built-in kinds. With "onstart", edits to the APIService
+# are reverted only when a master becomes the leader.
 MANAGED_LABEL: Final = "kube-aggregator.kubernetes.io/automanaged"
 # metrics-server's manifests and chart create the APIService of metrics.k8s.io, so its name must be free.
 _UNREGISTERED: Final = ("apiregistration.k8s.io", "metrics.k8s.io")

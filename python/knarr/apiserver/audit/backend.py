@@ -31,7 +31,7 @@ class AuditSink(Protocol):
         """How long to wait for more events before writing a batch."""
 
     def write(self, lines: bytes) -> int:
-        """Deliver some or all lines, and return their size in bytes. Raises Rejected, or a retryable OSError."""
+        """Deliver some or all lines, and return their size in bytes. Raises EventsRejected, or a retryable OSError."""
 
 
 class Backend:

@@ -3,7 +3,7 @@ Service default/kubernetes with its endpoints, and the ConfigMap with the CAs of
 
 Whenever a master becomes the leader, it creates those that are missing. It also restores removed rules of roles and
 removed subjects of bindings, unless the annotation rbac.authorization.kubernetes.io/autoupdate is "false". Source:
-kube-apiserver's post-start hooks. While it leads, it creates those again that are deleted (repair.py).
+kube-apiserver's post-start hooks. The leader also recreates these objects if they are deleted (repair.py).
 """
 
 from knarr.apiserver.bootstrap.objects import ensure, publish

@@ -23,7 +23,7 @@ def read_ranges(local: Local) -> Ipv6Ranges:
 
 
 def ensure_ranges(local: Local, wanted: Ipv6Ranges) -> str:
-    """Returns why the ranges cannot be added yet; "" if they are there. Raises StatusError."""
+    """Add the missing IPv6 ranges. Returns why they cannot be added yet, or "" on success. Raises StatusError."""
     system = _read_system(local)
     stored = ipv6.stored_ranges(system, local.list(*_SERVICE_CIDRS))
     if other := ipv6.difference(wanted, stored):
@@ -55,7 +55,7 @@ def _extend_default_range(local: Local, wanted: Ipv6Ranges) -> None:
 
 
 def _write_unchanged(local: Local, name: str) -> None:
-    """Write a Node without changing it, because a Node gets its range with a write."""
+    """Send an empty patch for a Node, because its pod range is allocated when the Node is written."""
     with suppress(NotFound):
         local.request("patch", *_NODES, name=name, body={}, content_type="application/merge-patch+json")
 

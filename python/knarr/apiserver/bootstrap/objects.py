@@ -83,9 +83,9 @@ def _full_policy(skipped: Collection[str]) -> list[Object]:
 
 
 def _sync_dns_service(local: Local, wanted: Object, enabled: bool) -> None:
-    """Create the Service kube-dns, or delete it unless it is a replacement's."""
+    """Create the Service kube-dns if DNS is enabled. Otherwise delete it, unless it belongs to a DNS add-on."""
     if enabled:
-        with contextlib.suppress(Invalid):  # A replacement's Service has the address. The nodes report that.
+        with contextlib.suppress(Invalid):  # A DNS add-on's Service has the address. The nodes report that.
             create_missing(local, wanted)
     elif (found := local.get(wanted)) and not found["spec"].get("selector"):
         meta = found["metadata"]

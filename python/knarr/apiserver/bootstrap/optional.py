@@ -36,14 +36,16 @@ def ensure_storage_class(local: Local) -> None:
     found = local.get(wanted)
     if found is None and (saved or not classes):
         if any(each["metadata"].get("annotations", {}).get(DEFAULT_CLASS) == "true" for each in classes):
-            wanted["metadata"].get("annotations", {}).pop(DEFAULT_CLASS, None)  # The newest default would win.
+            # Do not mark this class as the default: being the newest, it would override the existing default.
+            wanted["metadata"].get("annotations", {}).pop(DEFAULT_CLASS, None)
         found = local.create(wanted)
     if saved and found and found["provisioner"] == wanted["provisioner"]:
         _save_class(local, None)
 
 
 def remove_storage_class(local: Local) -> None:
-    """Free the name `local-path`, which Rancher's provisioner uses too. Volumes do not need their class."""
+    """Delete the class `local-path`, because Rancher's provisioner uses that name too. Existing volumes work without
+    their class."""
     default = storage_class()
     found = local.get(default)
     if found is not None and found["provisioner"] == default["provisioner"]:

@@ -104,7 +104,8 @@ class Repairer:
     def _finish_deletion(self, address: _Address, wanted: Object) -> None:
         """Finish the deletion of the default ServiceCIDR.
 
-        A deleted range gives out no addresses, and waits for its Services to go. But the API's own Service never goes.
+        A terminating range allocates no addresses, and its finalizer waits until its Services are deleted. The Service
+        `kubernetes` always stays, so this removes the finalizer.
         """
         found = self._read(address)
         if found is not None and "deletionTimestamp" in found["metadata"]:

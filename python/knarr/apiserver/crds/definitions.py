@@ -1,9 +1,9 @@
 """Serves the kinds that CustomResourceDefinitions declare.
 
-Every master follows the definitions in its store, and serves a kind as soon as it is established. The leader decides
-that: it serves the kind first, and then says so in the definition's status. It also deletes the objects of a deleted
-definition. Which kinds a definition declares, and which names are free, is in `custom_kinds.py`. The same thread
-tells the aggregator to read changed APIServices.
+Every master follows the definitions in its store, and serves a kind as soon as it is established. The leader
+establishes a kind: it serves the kind first, and then updates the definition's status. The leader also deletes the
+objects of a deleted definition. `custom_kinds.py` decides which kinds a definition declares, and which names are free.
+The thread that follows the definitions also tells the aggregator to read changed APIServices.
 """
 
 from __future__ import annotations

@@ -282,7 +282,7 @@ class EncryptionManager:
         return not state.change.finished or bool(report.problem), report.problem
 
     def _save_lost_key_file(self) -> None:
-        """This process may have the last copy of the keys."""
+        """Write the key file again if it is missing, because this process may have the last copy of the keys."""
         with self._file_lock, suppress(KubeFileError, OSError):  # The next step reports that the file is missing.
             if self._file.write_again_if_lost():
                 log.warning("the key file was missing, and is written again", extra={"file": str(self._file.path)})

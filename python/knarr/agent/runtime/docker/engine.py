@@ -238,7 +238,7 @@ class Connection:
 
 
 def raise_reported_error(line: Mapping[str, Any]) -> None:
-    """Pulls and loads report a failure among their progress lines, after status 200."""
+    """Raise RuntimeCallError if a progress line reports a failure. Pulls and loads fail this way, after status 200."""
     if failure := (line.get("errorDetail") or {}).get("message") or line.get("error"):
         raise RuntimeCallError(failure)
 

@@ -73,7 +73,7 @@ class CsiManager:
             self._wake_waiters()
 
     def add_plugin_type(self, name: str, handler: PluginHandler) -> None:
-        """Pass on plugins that share the directory `plugins_registry` with CSI drivers."""
+        """Register a handler for another type of plugin that shares `plugins_registry` with CSI drivers."""
         self._registry.other_types[name] = handler
 
     async def run_registration(self) -> None:

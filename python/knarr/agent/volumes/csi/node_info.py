@@ -72,7 +72,7 @@ async def _write_csi_node(client: Client, node: Mapping[str, Any], entries: list
     with suppress(Invalid):
         await client.patch(CSI_NODES, name, body(entries))
         return
-    # Only an entry's volume limit is mutable, so one with other changes is removed first.
+    # Only an entry's volume limit is mutable, so an entry with other changes is removed first.
     unchanged = [entry for entry in entries if entry in ({k: v for k, v in each.items() if v} for each in old)]
     if len(unchanged) < len(old):
         await client.patch(CSI_NODES, name, body(unchanged))
