@@ -1,8 +1,8 @@
 """Records which host holds a name, and so whose certificates are valid.
 
-A host's certificates state when it joined. The gateway rejects those that are earlier than `valid-from` in the Secret
-kube-system/knarr-host-NAME (`authn/revocation.rs`). Nodes cannot read these Secrets, so the latest removals are also
-listed in kube-system/knarr-keys, for their own port.
+A host's certificates state when it joined. The gateway rejects a certificate if that time is before `valid-from` in the
+Secret kube-system/knarr-host-NAME (`authn/revocation.rs`). Nodes must check the clients of their own port too, but
+cannot read these Secrets. So the latest removals are also listed in kube-system/knarr-keys.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """The request and response types of cold routes.
 
 A route is a function `(server, request) -> Response` in a file of `routes/`. It runs after authentication,
-authorization and flow control, on one of its user's share of the threads, and raises StatusError to refuse a request.
+authorization and flow control, on a thread that counts towards the user's share. It raises StatusError to refuse a
+request.
 """
 
 from __future__ import annotations
@@ -59,7 +60,7 @@ class Request:
             raise StatusError.bad_request(str(cause)) from None
         if not isinstance(value, dict):
             raise StatusError.bad_request("the body of the request is not an object")
-        for name in ("apiVersion", "kind"):  # As in Kubernetes, null and "" leave them to the path.
+        for name in ("apiVersion", "kind"):  # As in Kubernetes, the path decides if the field is null or "".
             if not isinstance(value.get(name), str | None):
                 raise StatusError.bad_request(f"{name} must be a string")
         version, found = value.get("apiVersion") or api_version, value.get("kind") or kind
@@ -126,7 +127,7 @@ class Route:
     pattern: str
     handler: Callable[[Any, Request], Response | StreamedResponse]  # The handler's first argument is the `ApiServer`.
     authorizes: bool = False  # The handler checks permissions itself. This is not allowed on a resource's path.
-    reads: Sequence[Reads] = ()  # The first that applies is authorized instead of the path.
+    reads: Sequence[Reads] = ()  # The first matching rule is used for authorization instead of the path.
 
     def __post_init__(self) -> None:
         check_fields(self)

@@ -1,6 +1,8 @@
-"""The tasks that only the leading master does: it creates and repairs the bootstrap objects, updates the endpoints of
-Service default/kubernetes, which are the masters that can serve, and checks the types in new policies. The leader is
-the one of the store's Raft group. Its writes are refused once another master leads."""
+"""The tasks that only the leader of the store's Raft group does.
+
+The leader creates and repairs the bootstrap objects, and type-checks new policies. It also sets the endpoints of
+Service default/kubernetes to the masters that can serve. Its writes are refused once another master leads.
+"""
 
 from __future__ import annotations
 
@@ -53,7 +55,7 @@ class LeaderTasks:
         # The writes that have not yet succeeded in this term, each with its last error.
         self._pending: dict[Callable[[Local, Options], None], str] = {}
         self._repairer: Repairer | None = None  # For this term and these settings.
-        self._checked_at = time.monotonic()  # The start needs no check.
+        self._checked_at = time.monotonic()  # No repair check is needed right after the start.
         self._ipv6_obstacle = ""
         self._type_checker = TypeChecker(registry)
         self._stopped = threading.Event()
@@ -89,7 +91,8 @@ class LeaderTasks:
         self._write_pending(local, options)
         self._repair(local, options)
         masters = self._serving_masters(options)
-        members = [] if options.etcd else api_addresses(self._store.members()[1])  # etcd lists only live masters.
+        # The member list must include masters that are down. etcd lists only live ones, so publish no list there.
+        members = [] if options.etcd else api_addresses(self._store.members()[1])
         if [*masters, *members] != self._published or time.monotonic() - self._published_at > _REPAIR_SECONDS:
             bootstrap.publish(local, masters, options.port, members)
             self._published = [*masters, *members]

@@ -65,7 +65,7 @@ def replaceable_member(context: RouteContext, name: str) -> Object | None:
 
 
 def state_if_alone(store: _core.Store) -> object:
-    """A value that changes with each write to a single master's store. None with several masters or etcd, where members
-    can fail without a write."""
+    """A value that changes with each write to a single master's store. Returns None with several masters or etcd,
+    because a member can then fail without any write."""
     standing = store.standing()
     return standing if standing["alone"] and "applied" in standing else None

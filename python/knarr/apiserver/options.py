@@ -33,7 +33,8 @@ class HostHooks:
     verdict: Callable[[str], Object] | None = None  # Returns the faults of the scope `all` or `host`.
     notifier_state: Callable[[], bytes] = bytes  # Returns the JSON that this master's notifier has published, if any.
     restrict_login: Callable[[bytes], bytes] = bytes  # Returns the configuration of `login` with the host's own rules.
-    pod_ranges: Callable[[Object], Sequence[str]] | None = None  # Gets kube-system. No Service range may overlap them.
+    # Gets the Namespace kube-system, and returns the pod ranges. No Service range may overlap them.
+    pod_ranges: Callable[[Object], Sequence[str]] | None = None
 
 
 @accepts_legacy_order(5, "fsync", when=lambda value: isinstance(value, int))
@@ -67,7 +68,8 @@ class Options(CheckedFields):
     audit: AuditOptions | None = None
     login: tuple[bytes, Sequence[str]] | None = None  # The arguments of `_core.Gateway.set_authentication`.
     admission: Mapping[str, Mapping[str, Any]] = field(default_factory=dict)  # The settings of plugins, by name.
-    checkpoint: tuple[int, int, int] | None = None  # The least that the store must hold, for `_core.Store.open`.
+    # The cluster's id, the member's id, and a log entry that the store must hold, for `_core.Store.open`.
+    checkpoint: tuple[int, int, int] | None = None
     quota: MasterQuota | None = None  # The store quota that this master allows.
     _: KW_ONLY
     host: HostHooks = field(default_factory=HostHooks)
@@ -81,4 +83,4 @@ class Options(CheckedFields):
     listens: bool = True  # Whether `start` opens the port. Otherwise the caller uses `gateway.serve`.
     bare: bool = False  # Whether to create only the initial objects that kube-apiserver creates.
     history: HistoryOptions | None = None  # Where changes are recorded. With None, they are not.
-    ipv6: Ipv6Ranges | None = None  # The IPv6 ranges that a cluster without any gets, at most one of each sort.
+    ipv6: Ipv6Ranges | None = None  # The IPv6 ranges to add if there are none: at most one pod and one Service range.

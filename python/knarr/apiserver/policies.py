@@ -91,7 +91,7 @@ def format_gvk(kind: Kind) -> str:
 def matching_kinds(policy: Object, kinds: Iterable[Kind]) -> list[Kind]:
     """The kinds that the policy's rules name. Rules with a wildcard are skipped."""
     found: dict[str, Kind] = {}
-    # Nobody writes metrics, but a rule for `pods` or `nodes` of the empty group would name them too.
+    # Skip the read-only metrics kinds. A rule for `pods` or `nodes` of the empty group would otherwise match them too.
     known = [kind for kind in kinds if kind["group"] != "metrics.k8s.io"]
     for rule in (policy["spec"].get("matchConstraints") or {}).get("resourceRules") or ():
         if any("*" in text for text in (*rule["apiGroups"], *rule["apiVersions"])):

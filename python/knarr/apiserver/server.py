@@ -147,8 +147,11 @@ class ApiServer:
         self._follow_login()
 
     def _follow_login(self) -> None:
-        """Configure the OIDC providers. An upgraded cluster gets the host's rules only with its new feature level, so
-        that all masters decide alike, and nobody is locked out before `knarr status` has warned of it."""
+        """Configure the OIDC providers.
+
+        After an upgrade, the host's login rules apply only once the feature level has risen. So all masters decide
+        alike, and nobody is locked out before `knarr status` has warned of it.
+        """
         options = self._options
         if options.login is None:
             return
@@ -186,7 +189,7 @@ class ApiServer:
             raise OpenError(f"disabled_plugins: {min(unknown)} is not an enabled admission plugin")
         admission = [each for each in plugins if each.name not in options.disabled_plugins]
         ranges = _ranges(options.service_cidr, options.pod_ranges, options.node_ports)
-        # This comes before the store's threads, because the host may fork for it.
+        # Encode the kinds before the store starts its threads, because `compute` may fork.
         kinds = encoded_kinds.load(options.host.compute(lambda: encoded_kinds.dump(admission, ranges)))
         overlaps = OverlapCheck(options.host.pod_ranges) if options.host.pod_ranges else None
         kinds = overlaps.add_to(kinds) if overlaps else kinds
@@ -285,8 +288,8 @@ class ApiServer:
             raise OpenError(str(error), "docs/guides/scheduling.md lists the supported fields") from None
 
     def reload_certificates(self, options: Options) -> None:
-        """Use the current CAs, token keys and certificates in the files. Raises OSError, ValueError; then those that
-        could not be loaded stay as they were."""
+        """Use the current CAs, token keys and certificates in the files. Raises OSError, ValueError; whatever could
+        not be loaded then keeps its previous value."""
         pki = Path(options.pki_dir)
         with self._reload_lock:  # The lock keeps an earlier read from replacing a later one.
             ca = (pki / "ca.crt").read_bytes()

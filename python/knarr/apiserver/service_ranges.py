@@ -17,7 +17,10 @@ from knarr.kits.objects import Object, name_of
 
 
 class OverlapCheck:
-    """pod_ranges: gets the Namespace kube-system, and returns all ranges of pods."""
+    """Validates the new ranges of ServiceCIDRs.
+
+    pod_ranges: gets the Namespace kube-system, and returns all ranges of pods.
+    """
 
     local: Local | None = None  # Set once the server exists.
 

@@ -22,7 +22,7 @@ class _Totals(NamedTuple):
 
 
 class SyncWatch:
-    """One thread samples, and any thread may ask."""
+    """Keeps recent samples of the sync histogram. One thread calls `sample`, and any thread may call `slow_seconds`."""
 
     def __init__(self, histogram: Callable[[], str]) -> None:
         self._histogram = histogram

@@ -80,7 +80,7 @@ def finish(store: _core.Store, local: Local) -> None:
         raise StatusError.unavailable(f"the feature level may or may not have risen: {error}") from None
     if is_held(store):
         raise Conflict("the masters have just changed")
-    with suppress(StatusError):  # A later upgrade ignores the countdown of this level.
+    with suppress(StatusError):  # A leftover countdown is harmless, because a later upgrade ignores it.
         delete_countdown(local)
 
 
@@ -102,7 +102,7 @@ def read_countdown(local: Local) -> tuple[Countdown, str]:
 
 
 def write_countdown(local: Local, countdown: Countdown, version: str) -> None:
-    """Raises StatusError, also if the ConfigMap no longer has this resourceVersion."""
+    """Save the countdown. Raises StatusError, also if the ConfigMap no longer has this resourceVersion."""
     metadata = {"namespace": _NAMESPACE, "name": _NAME, "resourceVersion": version}
     data = {_KEY: json.dumps(asdict(countdown))}
     write = local.update if version else local.create
@@ -110,6 +110,6 @@ def write_countdown(local: Local, countdown: Countdown, version: str) -> None:
 
 
 def delete_countdown(local: Local) -> None:
-    """Raises StatusError."""
+    """Delete the countdown's ConfigMap. Raises StatusError."""
     with suppress(NotFound):
         local.request("delete", *_ADDRESS)

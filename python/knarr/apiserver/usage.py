@@ -1,11 +1,12 @@
 """Resource usage of nodes and pods, read from `/metrics/resource` of each node's agent (port 10250).
 
-Nodes are only read when a client requests their metrics, and not again while those are fresh. A request waits for a few
-nodes. Many are read in the background, and requests get their previous metrics meanwhile. No request waits for a
-node that was slow or failed to respond within the last minute. Such a node gets more time, in the background.
+Nodes are only read when a client requests their metrics, and not again while the metrics are fresh. If only a few nodes
+must be read, the request waits for them. If there are many, they are read in the background, and requests get the
+previous metrics meanwhile. No request waits for a node that was slow or failed to respond within the last minute. Such
+a node is read in the background, with a longer timeout.
 
-CPU usage is the difference between two samples: the previous one if it is recent enough, otherwise a second sample is
-taken one second later.
+CPU usage is the difference between a new sample and the previous one. If there is no recent previous sample, a second
+sample is taken one second later.
 
 Hollow nodes are not read. Their pods use what the annotations `knarr.dev/cpu` and `knarr.dev/memory` say, by default 1m
 and 8Mi per container.
@@ -68,7 +69,7 @@ class AgentRefused(OSError):
 
 
 class AgentUnreachable(OSError):
-    """No TCP connection to a node's server came about. A server that is only slow does not cause this, because its
+    """The TCP connection to a node's server failed. A server that is only slow does not cause this, because its
     kernel accepts connections for it."""
 
 

@@ -38,7 +38,7 @@ def volume_backup_metrics(local: Local) -> str:
 
 
 def _list_states(local: Local) -> Iterator[VolumeBackupState]:
-    """Raises StatusError."""
+    """The backup state of each local volume. Raises StatusError."""
     now = time.time()
 
     def read(query: Query) -> tuple[list[VolumeBackupState], str]:

@@ -1,4 +1,4 @@
-"""The id of an entry of the history among a command's arguments."""
+"""Finds the id of a history entry among a command's arguments."""
 
 from __future__ import annotations
 
@@ -10,7 +10,10 @@ ENTRY_ID: Final = re.compile(r"[0-9a-f]{10}")
 
 
 def split_entry_id(words: Sequence[str]) -> tuple[str, tuple[str, ...]]:
-    """The id or "", and the other words. The id comes first or after an object; in `KIND NAME`, it would be a name."""
+    """Split the words into the id (or "") and the rest.
+
+    The id comes first, or after an object. A word that follows only a KIND is a name, even if it looks like an id.
+    """
     if words and ENTRY_ID.fullmatch(words[0]):
         return words[0], tuple(words[1:])
     if words and ENTRY_ID.fullmatch(words[-1]) and "/" in "/".join(words[:-1]):

@@ -41,7 +41,7 @@ def arrange(context: click.Context, arguments: Sequence[str]) -> list[str]:
     Raises click.UsageError for a global flag that the command would not obey."""
     rest = list(arguments)
     levels = [_level(context, "", context.command)]
-    # Flags that the command before them does not declare. Each has its value, and the number of levels before it.
+    # The flags that the preceding command does not declare: (the flag and its value, the number of levels before it).
     strays: list[tuple[list[str], int]] = []
     while rest and rest[0] != "--":
         level = levels[-1]
@@ -61,7 +61,7 @@ def arrange(context: click.Context, arguments: Sequence[str]) -> list[str]:
             level.words.append(rest.pop(0))
         else:
             break
-    for flag, depth in reversed(strays):  # in front, so that the last of a repeated flag still wins
+    for flag, depth in reversed(strays):  # Each is prepended, so the last of a repeated flag still wins.
         _refuse_other_meaning(context, _flag_name(flag[0]), levels, depth)
         _place_flag(context, flag, levels)
     context.meta[COMMAND_WORDS] = [level.name for level in levels[1:]]
@@ -119,8 +119,9 @@ def _pop_flag(context: click.Context, rest: list[str], levels: Sequence[_Level])
 
 
 def _refuse_other_meaning(context: click.Context, name: str, levels: Sequence[_Level], depth: int) -> None:
-    """Refuse a global flag before a command whose own option has the same name, because there it has kubectl's
-    meaning.
+    """Refuse a global flag that stands before a command with an option of the same name.
+
+    In that position the flag has kubectl's meaning, so it must not be taken for the command's option.
     """
     owner = next((level for level in levels if name in level.options), None)
     if owner not in levels[depth:] or owner is None or context.resilient_parsing:

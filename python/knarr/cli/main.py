@@ -77,8 +77,8 @@ def _is_for_kubectl(arguments: list[str]) -> bool:
 
 
 def open_standard_files() -> None:
-    """If the caller closed standard input, output or error, open them. Otherwise one of our files could get that
-    number, and we and all children would write to it by mistake."""
+    """If the caller closed standard input, output or error, open /dev/null in its place. Otherwise one of our files
+    could get that file descriptor, and we and all children would write to the file by mistake."""
     while (descriptor := os.open(os.devnull, os.O_RDWR)) <= 2:
         os.set_inheritable(descriptor, True)
     os.close(descriptor)

@@ -99,6 +99,6 @@ def merge_settings(directory: str | None, flags: Mapping[str, Any]) -> startup.R
 
 def start_config(directory: str | None, flags: Mapping[str, Any]) -> Config:
     """The settings that the running command starts this host with. Raises Refusal."""
-    if notify.is_supervised():  # started by another knarr process, which has saved them
+    if notify.is_supervised():  # started by another knarr process, which has saved the settings
         return resolve_config(directory, flags)
     return startup.configure(merge_settings(directory, flags), warn)

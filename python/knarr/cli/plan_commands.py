@@ -118,7 +118,7 @@ def _command_of(action: str) -> Command:
 def _parse(arguments: list[str]) -> tuple[str, Command, Line]:
     """Split a command line.
 
-    Flags may stand before the action, and their values may look like one. Files alone mean `apply`.
+    Flags may stand before the action, and a flag's value may look like an action. Files without an action mean `apply`.
     """
     for at, action in enumerate(arguments):
         if action not in _ACTIONS:

@@ -43,7 +43,7 @@ COMMAND = Command("up [SERVICE...] [flags]", _SUMMARY, None, (*_flags(),))
 
 
 class ProjectPlan:
-    """Reads the project. Raises Refusal, UsageError."""
+    """The plan of `compose up`. The constructor reads the project. Raises Refusal, UsageError."""
 
     def __init__(self, session: Session, line: Line) -> None:
         if line.words[:1] != ["up"]:

@@ -28,7 +28,7 @@ GROUPS: Final = {
 }
 #: These commands work on any system, as kubectl's commands do. All others manage or measure a Linux host.
 CLIENT_VERBS: Final = ("compose", "dashboard", "envtest", "history", "plan", "tenant", "undo", "why")
-#: These commands run servers or controllers, whose writes are not one act of a user.
+#: These commands run servers or controllers, so their writes are not grouped into one history entry.
 _LONG_RUNNING: Final = (
     "agent",
     "controllers",

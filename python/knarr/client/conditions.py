@@ -55,7 +55,7 @@ def _has_condition(item: Mapping[str, Any], kind: str, expected: str) -> bool:
         if condition.get("type", "").casefold() == kind and "status" in condition:
             generation = (item.get("metadata") or {}).get("generation", 0)
             observed = condition.get("observedGeneration", status.get("observedGeneration", generation))
-            is_stale = isinstance(observed, int) and observed < generation  # some CRDs store a hash there
+            is_stale = isinstance(observed, int) and observed < generation  # some CRDs store a hash, not a number
             return not is_stale and str(condition["status"]).casefold() == expected
     return False
 

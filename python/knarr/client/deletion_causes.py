@@ -14,8 +14,8 @@ from knarr.kits.objects import uid_of
 
 _DEPTH_MAX: Final = 5  # owners of owners; references can form a cycle
 _OWNERS_MAX: Final = 3
-#: The longest time between the deletion of an owner and of its dependent. A reference names no resource, so the server
-#: scans this period.
+#: The longest time between the deletion of an owner and of its dependent. An owner reference names no resource to
+#: filter by, so the server scans all changes of this period.
 _COLLECTION_DELAY_MAX: Final = timedelta(hours=1)
 _CANDIDATES_MAX: Final = 100  # the most changes to read for one name
 #: Selects the changes of CustomResourceDefinitions.
@@ -27,7 +27,7 @@ DEFINITIONS: Final[Filters] = {
 
 
 def is_deletion(change: Change) -> bool:
-    """Whether the object went, or began to wait for its finalizers."""
+    """Whether the object was deleted, or began to wait for its finalizers."""
     return change.operation == "delete" or (change.operation == "update" and change.verb.startswith("delete"))
 
 
@@ -66,7 +66,7 @@ def _containers_of(change: Change) -> list[tuple[Filters, str]]:
 
 
 async def _deletion_before(client: Client, revision: int, filters: Filters, uid: str) -> Change | None:
-    """The first request to delete an object. Without a uid, this means the object that had the name at the revision."""
+    """The first request to delete the object with this uid or, without a uid, the one with that name at `revision`."""
     changes: list[Change] = []
     with suppress(Forbidden):
         for include in ("lasting", "all"):  # `lasting` skips status writes; `all` adds owned ReplicaSets.

@@ -23,7 +23,7 @@ from knarr.kits.text.timestamps import parse_time
 
 _MIRROR: Final = "kubernetes.io/config.mirror"
 _POLL_SECONDS: Final = 1.0
-_RETRY_POLLS: Final = 5  # Counted in sleeps of the wire, so that a plan can skip the time.
+_RETRY_POLLS: Final = 5  # Counted in polls, not by the clock, so that `knarr plan` can skip the sleeps.
 
 Print = Callable[[str], None]
 
@@ -128,7 +128,7 @@ async def _evict_pods(
 ) -> AsyncIterator[str]:
     end = time.monotonic() + (options.timeout or math.inf)
     polls = 0
-    attempts = [(0, pod) for pod in pods]  # Each pod, with the poll of its next attempt.
+    attempts = [(0, pod) for pod in pods]  # (the number of the poll at which to try next, the pod)
     leaving: list[Object] = []
     while attempts or leaving:
         due = [pod for when, pod in attempts if when <= polls]

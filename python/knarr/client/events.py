@@ -37,8 +37,8 @@ _MESSAGE_MAX: Final = 1024  # characters, the API's bound
 
 @dataclass(frozen=True, slots=True)
 class Event:
-    """An event about the ObjectReference `regarding`. In a plan, the message may contain `{name}` or `{error}`, which
-    are replaced after the write that it belongs to."""
+    """An event about the ObjectReference `regarding`. In a plan, the message may contain `{name}` or `{error}`. These
+    placeholders are filled in after the write that the event belongs to."""
 
     regarding: Object
     reason: str

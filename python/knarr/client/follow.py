@@ -1,4 +1,4 @@
-"""`Follower`: keeps a view of the core up to date, without passing the data through Python.
+"""`Follower`: keeps one of the core's views up to date, without passing the data through Python.
 
 The core lists, watches and resumes (rust/knarr-client/src/follow.rs). The follower is only notified that something
 has changed, once for all changes since the last notification.

@@ -1,7 +1,8 @@
 """Finds Helm's commands among the changes of the history. Pure.
 
-Helm sends no session header. So the server splits one command at each pause, and mixes those that run at the same time.
-But each command writes the records of its release, and also does so just before it creates a hook:
+Helm sends no session header. So the server splits a command into several entries at each pause, and mixes concurrent
+commands in one entry. But each command writes its release records in a known pattern, and also writes one just before
+it creates a hook:
 
     install     create pending-install ... deployed or failed. To roll back: uninstalling ... delete
     upgrade     delete the oldest, create pending-upgrade ... deployed or failed. To roll back: as a rollback
@@ -29,10 +30,11 @@ _STEP: Final = timedelta(seconds=3)
 #: How long a command may write before its first record, as when it installs CRDs, and after its last record, to clean
 #: up.
 _MARGIN: Final = timedelta(minutes=1)
-#: An install that rolls back looks like one that was killed and then uninstalled. Helm's default timeout is 5 minutes.
+#: An install that rolls back looks like one that was killed and then uninstalled. It counts as a rollback if the pause
+#: is shorter than this. Helm's default timeout is 5 minutes.
 _TIMEOUT_MAX: Final = timedelta(minutes=15)
-#: An id has the low bits of the revision of the command's first record, by which it is found again. The high bits are
-#: from that record's stored entry, so that an id of another cluster finds nothing.
+#: A command's id contains the low bits of its first record's revision, so the command can be found from its id. The
+#: high bits come from the id of that record's stored entry, so that an id of another cluster finds nothing.
 _REVISION_COUNT: Final = 2**28
 _ID_FACTOR: Final = 0x9E3779B97F  # Multiplying by an odd number is reversible, and keeps ids from looking alike.
 _ID_COUNT: Final = 16**10

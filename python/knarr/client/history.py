@@ -48,7 +48,7 @@ class Change:
     namespace: str = ""
     name: str = ""
     values_lost: bool = False  # a Secret whose values were not kept, or can no longer be decrypted
-    #: The uid of the deleted object that this creation by an undo has brought back. A master of 0.5 gives None.
+    #: If this change is an undo that recreates a deleted object: that object's uid. A master of 0.5 gives None.
     recreates: str | None = None
     before: Object | None = None
     after: Object | None = None
@@ -151,7 +151,7 @@ async def read_history(client: Client, *, limit: int | None = None, **filters: U
             break
     entries = group_entries(changes)
     kept = entries[:limit]
-    if page["next"]:  # a command may have begun long before the others, so ask for the rest of each
+    if page["next"]:  # A command may have begun long before the others, so fetch each entry's older changes.
         completed = [await _completed(client, entry, filters, page["next"]) for entry in kept]
         kept = [entry for entry, _ in completed]
         stale = stale or any(is_stale for _, is_stale in completed)
@@ -248,7 +248,8 @@ def _entry_of(changes: list[Change]) -> Entry:
 
 
 async def _completed(client: Client, entry: Entry, filters: Filters, before: int) -> tuple[Entry, bool]:
-    """The entry with its changes from before a revision, and whether those are stale. Another master may answer."""
+    """Add an entry's changes from before a revision. Returns the entry, and whether the response was stale, because it
+    may come from another master."""
     if not entry.id:
         return entry, False
     rest: Filters = {**filters, "entry": entry.id, "user": entry.user, "before": before}

@@ -27,7 +27,10 @@ class HelmEntry(Entry):
 
 
 async def read_commands(client: Client, *, limit: int | None = None, **filters: Unpack[Filters]) -> History:
-    """Like `read_history`. The id of a stored entry selects every command with a change in that entry, in full."""
+    """Like `read_history`, but with one entry for each command of Helm.
+
+    Filtering by a stored entry's id returns, in full, every command that has a change in that entry.
+    """
     if filters.get("entry"):
         return await _read_by_id(client, filters)
     size = limit

@@ -285,8 +285,8 @@ class HttpClient:
         return Written(*written)
 
     async def execute(self, steps: Sequence[Step]) -> Outcomes:
-        """Send requests that belong together: those of a group concurrently, and the groups one after another until one
-        has a failure. Returns the result of each; None if nothing was written, or nothing had to be."""
+        """Send groups of requests, one group after another, until a group has a failure. A group's requests are sent
+        concurrently. Returns each request's result, which is None if it wrote nothing or no write was needed."""
         outcomes: Sequence[Any] = await self.wire.do(self.transport.execute, steps)
         return [Written(*each) if isinstance(each, tuple) else each for each in outcomes]
 

@@ -177,15 +177,16 @@ class Informer:
         report_member_health(f"watch/{self.resource.group_resource}", self, reason)
 
     def _stream(self, params: dict[str, str]) -> AsyncIterator[bytes]:
-        if isinstance(self._client, HttpClient):  # Wait until the watch is open: this client retries a 429 silently.
+        # HttpClient retries a 429 silently, so count the watch as open only once the server has accepted it.
+        if isinstance(self._client, HttpClient):
             return self._client.stream(self._path, params=params, accept=self._accept, on_open=self._on_watch_opened)
         self._on_watch_opened()
         return self._client.stream(self._path, params=params, accept=self._accept)
 
     async def list(self) -> None:
-        """List all pages. Like in client-go's reflector, the first request accepts any revision from the server's cache
-        (resourceVersion 0). After an expiry that could lead to the same 410 again, so then the newest state is
-        requested."""
+        """List all pages. As in client-go's reflector, the first list accepts any revision from the server's cache
+        (resourceVersion 0). Later lists request the newest state, because a cached revision could lead to the same 410
+        again."""
         self._sink.begin()
         params = self._params(limit=str(self._page))
         if not self.synced.is_set() and not self._consistent:
@@ -307,7 +308,7 @@ class _ParsingSink(ABC):
         return revision
 
     def _apply_line(self, line: bytes) -> str:
-        """Apply one event, and return its revision. That is read first, because a handler may change the object."""
+        """Apply one event, and return its revision. Read the revision first, as a handler may change the object."""
         event: Object = self._decoder.decode(line.decode())
         if event["type"] == "ERROR":
             raise error_from_status(event["object"])

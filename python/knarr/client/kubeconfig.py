@@ -160,7 +160,8 @@ def _select_context(merged: Object, name: str, cluster: str, user: str, where: s
     name = name or merged["current-context"]
     if not name and not cluster:
         known = ", ".join(merged["contexts"]) or "none"
-        kind = ConfigError if user else NoContextError  # With NoContextError, --server would drop the user.
+        # After a NoContextError, --server would go on without the kubeconfig, and so ignore the named user.
+        kind = ConfigError if user else NoContextError
         raise kind(f"{where}: no current context; choose one of its contexts ({known})")
     chosen = _find_entry(merged, "contexts", name, where) if name else {}
     return chosen | {field: value for field, value in (("cluster", cluster), ("user", user)) if value}

@@ -25,7 +25,7 @@ Query = dict[str, str]
 
 PAGE_SIZE: Final = 500
 _JSON: Final = "application/json"
-#: A token has its own revision, and servers reject these beside it.
+#: A continue token contains its own revision, so servers reject these parameters together with a token.
 _FIRST_PAGE_ONLY: Final = ("resourceVersion", "resourceVersionMatch")
 
 

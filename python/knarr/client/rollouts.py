@@ -69,7 +69,8 @@ def _deployment_status(item: Object, revision: int) -> tuple[str, bool]:
 def standing_rollback(deployment: Object) -> Rollback | None:
     """The automatic rollback that ended the last rollout, unless a user has applied a template since.
 
-    A reverted commit applies the template that the Deployment has already. Only its managedFields show that.
+    After a user reverts the bad commit, the applied template equals the Deployment's current one. Only managedFields
+    show such an apply.
     """
     metadata = deployment["metadata"]
     rollback = noted_rollback(metadata.get("annotations"))
@@ -82,7 +83,8 @@ def standing_rollback(deployment: Object) -> Rollback | None:
     restored = _template_fields(own)
     for other in (each for each in writers if each is not own):
         fields = _template_fields(other)
-        # A server-side apply that changes no value keeps its time, but shares the restored fields from then on.
+        # A server-side apply that changes no value leaves its manager's time unchanged, but makes that manager a
+        # co-owner of the restored fields.
         if fields & restored or (fields and other.get("time", "") >= own.get("time", "")):
             return None
     return rollback

@@ -71,7 +71,7 @@ async def watch_object(
                 current = None if event.type == "DELETED" else event.object
                 yield current
             return
-        except Expired:  # the object is older than the server's history, but the revision of a list is recent
+        except Expired:  # The object's revision is too old to watch from, so list to get a recent one.
             listed = await retry_read(
                 http.wire, partial(http.list, resource, namespace, field_selector=fields), deadline
             )

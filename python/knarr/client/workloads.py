@@ -148,7 +148,7 @@ def exec_sort_key(pod: Object) -> tuple[Any, ...]:
 
 
 def _startup_rank(pod: Object, other_phases: int) -> tuple[bool, int, bool]:
-    """A key that puts scheduled pods first, among them running pods, and among those ready pods."""
+    """A sort key that prefers scheduled pods, then running pods, then ready pods."""
     phase = (pod.get("status") or {}).get("phase") or ""
     phase_rank = {"Running": 0, "Unknown": 1, "Pending": 2}.get(phase, other_phases)
     return not pod["spec"].get("nodeName"), phase_rank, _ready_since(pod) is None

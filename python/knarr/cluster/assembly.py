@@ -87,7 +87,7 @@ def temporary_folder() -> Iterator[Path]:
     """A folder that is deleted at the end, even if this process is killed."""
     parent = _TMPFS if os.access(_TMPFS, os.W_OK) else None
     folder = tempfile.mkdtemp(prefix="knarr-", dir=parent)
-    # The shell waits until the pipe is closed, which the kernel does however this process ends.
+    # The shell deletes the folder once the pipe is closed. The kernel closes it no matter how this process ends.
     watcher = subprocess.Popen(
         ["/bin/sh", "-c", 'read -r _; rm -rf "$1"', "sh", folder], stdin=subprocess.PIPE, start_new_session=True
     )
@@ -95,4 +95,4 @@ def temporary_folder() -> Iterator[Path]:
         yield Path(folder)
     finally:
         shutil.rmtree(folder, ignore_errors=True)
-        watcher.communicate(b"\n")  # a forked child may keep the pipe open
+        watcher.communicate(b"\n")  # Send a line, because a forked child may keep the pipe open.

@@ -52,7 +52,7 @@ def prepare(arguments: Sequence[str], scratch: Path) -> Invocation:
     Raises OSError.
     """
     file = arguments[0].removeprefix("--file=")
-    # buildah's plain --pull is its default, and leaves a local base image as it is.
+    # Use --pull=always, because buildah's plain --pull (its default) does not update a local base image.
     rest = ["--pull=always" if each == "--pull" else each for each in arguments[1:]]
     text = "" if file == "-" else Path(file).read_bytes().decode(errors="surrogateescape")
     plain = text

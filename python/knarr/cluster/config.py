@@ -132,7 +132,10 @@ def with_defaults(config: Config, fields: Sequence[str]) -> Config:
 
 
 def sticky_fields(joined: bool) -> list[str]:
-    """The fields that survive removal from the file. On a joined host, they include the cluster-wide ones."""
+    """The fields that keep their value when their key is removed from the configuration file.
+
+    On a joined host, they include the cluster-wide fields.
+    """
     scopes = ("synced", "cluster") if joined else ("synced",)
     return [each.field for each in declarations.HOST if each.sticky or each.scope in scopes]
 

@@ -26,7 +26,8 @@ def refuse_absent(directory: str) -> None:
     path = Path(os.path.realpath(directory))
     if not (mounted := _mount_points(MOUNTS)):
         return
-    # The table may name a link, such as /home. Only the directory's own parents are resolved: other mounts may hang.
+    # fstab may name a symbolic link, such as /home. Resolve only the entries that are this directory or its parents,
+    # because other mounts may hang.
     named = _mount_points(FSTAB) & {path, *path.parents, Path(directory), *Path(directory).parents}
     cures = {Path(os.path.realpath(point)): f"remove its line from {FSTAB}" for point in named}
     for point, record in _records(path).items():
@@ -58,9 +59,9 @@ def forget(directory: Path) -> None:
 
 
 def _records(directory: Path) -> dict[Path, Path]:
-    """The path of the record for each likely mount point.
+    """The path of the record for each likely mount point: the directory and its parent.
 
-    Mount points further up, such as /home, serve more than knarr.
+    Mount points further up, such as /home, get no record, because they are not only for knarr.
     """
     points = (each for each in (directory, directory.parent) if each.name and each not in _TEMPORARY)
     return {

@@ -104,7 +104,8 @@ def build(config: Config, recipe: Recipe, name: str, nodes: Sequence[str], say: 
     for unset in (each for each in recipe.arguments if "=" not in each and each not in os.environ):
         say(f"warning: --build-arg {unset} has no value; sudo drops variables, so write {unset}=VALUE")
     builder = _find_builder(config)
-    name = full_name(name)  # buildah would put `localhost/` before a short name, and Docker export all its tags.
+    # Use the full name. With a short one, buildah would prepend `localhost/`, and Docker would export all tags.
+    name = full_name(name)
     if builder == BUILDAH:
         with tempfile.TemporaryDirectory() as scratch:
             _run_buildah(buildah.prepare(arguments, Path(scratch)), buildah.DOCKER_FORMAT, "--tag", name)
@@ -143,7 +144,7 @@ def builder_images(config: Config) -> dict[str, set[str]]:
 
 
 def _build_repeatably_with_buildah(invocation: buildah.Invocation, say: Say) -> None:
-    """Build with buildah so that the image id repeats.
+    """Build with buildah so that the same input gives the same image id.
 
     buildah's cache fails on a base image without a history. Fixed timestamps then keep the id stable, if each step is
     repeatable.
@@ -161,7 +162,7 @@ def _build_repeatably_with_buildah(invocation: buildah.Invocation, say: Say) -> 
                 sys.stderr.write(line.decode(errors="replace"))
     if process.returncode != 0 and b"internal error: history lists" in output:
         say("the base image has no history, so buildah builds without its cache")
-        # Docker's format has the id of the working container, so each such build gives a new image.
+        # Avoid Docker's format if possible: it contains the working container's id, so each build gives a new image.
         _run_buildah(invocation, buildah.DOCKER_FORMAT if invocation.needs_docker_format else "--timestamp=1")
     elif process.returncode != 0:
         _fail("buildah", b"" if sys.stderr.isatty() else bytes(output), invocation.cure)

@@ -1,4 +1,4 @@
-"""The masters' side of `conventions/image_space.py`: removes unused loaded images for nodes whose disks are short.
+"""The masters' side of `conventions/image_space.py`: removes unused loaded images for nodes that are low on disk.
 
 The nodes may have the only copies. So the last build of each repository always stays, until `knarr image prune`.
 """
@@ -45,7 +45,7 @@ async def respond_to_nodes(client: HttpClient, recorder: Recorder) -> None:
 
 
 def _choose(unused: UnusedImages, node: Object) -> list[Entry]:
-    """The images that meet a node's request.
+    """The images to remove, to free the space that a node has requested.
 
     Their layers may be shared, so the node measures again and may ask for more.
     """
@@ -64,7 +64,7 @@ def _choose(unused: UnusedImages, node: Object) -> list[Entry]:
 def _sizes(node: Object, images: Iterable[Entry]) -> dict[Entry, int]:
     """The sizes of the images that the node has.
 
-    An entry has the size of its archive, which may have held other images too.
+    The node's figure is preferred, because an entry has the size of its archive, which may have held other images too.
     """
     listed = node.get("status", {}).get("images") or ()
     sizes = {name: image.get("sizeBytes", 0) for image in listed for name in image["names"]}

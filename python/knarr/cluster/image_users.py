@@ -1,4 +1,4 @@
-"""Says which pods will not get an image that was just loaded, why, and the command that changes it."""
+"""Warns of the pods that will not get a newly loaded image, with the reason and a command that fixes it."""
 
 from __future__ import annotations
 
@@ -108,7 +108,7 @@ class _User:
             if status["name"] == container and status.get("imageID")
         }
         if digests - {each.rpartition(":")[2] for each in (entry.digest, image_id)}:
-            from knarr.diagnosis.run import checked_restart_hint  # Most builds do without the diagnosis.
+            from knarr.diagnosis.run import checked_restart_hint  # Imported late: most builds do not need it.
 
             is_pod = self._resource == PODS
             restart = "delete the pod, and create it again" if is_pod else f"knarr rollout restart {self._target}"

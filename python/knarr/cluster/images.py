@@ -104,7 +104,8 @@ async def _remove_excess(client: HttpClient, say: Say) -> None:
     if (excess := len(entries(await read_image_list(client))) - ENTRIES_MAX) <= 0:
         return
     unused = await unused_images.find(client)
-    if chosen := unused.superseded[:excess]:  # The last build of a repository may be its only copy.
+    # Remove only superseded builds, because the nodes may have the only copy of a repository's last build.
+    if chosen := unused.superseded[:excess]:
         with suppress(Conflict):  # The next load tries again.
             await unused_images.remove(client, unused, chosen)
             names = ", ".join(entry.name for entry in chosen)

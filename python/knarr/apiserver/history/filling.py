@@ -1,9 +1,9 @@
 """`Filler`: copies what a master's history lacks from the other masters.
 
-A history lacks its gaps, and the time before it began. A round asks each other master for all of that. The next round
-comes when more is missing or the masters change, and, with a growing delay, as long as a master has not answered or a
-gap remains. Asking again helps, because the other master may still be copying. Also, its history ends at its last
-recorded change, so it covers a range of mere heartbeats only after the next change.
+The missing ranges are the history's gaps and the time before it began. A round asks each other master for all of them.
+A new round starts when more is missing or the masters change. Rounds also repeat, with a growing delay, while a master
+has not answered or a gap remains. Asking again helps, because the other master may still be copying. Also, its history
+ends at its last recorded change, so it cannot fill a range that has only heartbeats until the next change.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def earlier_range(state: Object) -> Range | None:
 
 
 class Filler:
-    """peers: returns the API addresses of the other masters."""
+    """Copies the missing ranges in a background thread. peers: returns the API addresses of the other masters."""
 
     def __init__(
         self,
@@ -117,7 +117,7 @@ class Filler:
         state = self._history.state()
         if state["problem"]:
             return []
-        # A new master's history begins later once its store has caught up.
+        # Track the history's beginning like a gap, because it moves forward when a new master's store catches up.
         gaps = {state["begins"]["revision"], *(gap.upto for gap in gaps_of(state))}
         now = self._clock()
         has_changed = peers != self._known_peers or not gaps <= self._known_gaps

@@ -98,7 +98,7 @@ def erase(context: RouteContext, request: Request) -> Response:
     access = _access(context, history, request.user)
     if not access.is_allowed(ERASE_HISTORY, ""):
         raise access.denial(ERASE_HISTORY, "")
-    if is_stale:  # A new object would look like a mistyped name.
+    if is_stale:  # A stale history may lack a new object, whose name would then look mistyped.
         raise StatusError.unavailable(f"the history cannot be erased now: {STALE}")
     _require_known(history, group, resource, namespace, name)
     try:
@@ -131,7 +131,7 @@ def _require_known(history: _core.History, group: str, resource: str, namespace:
 
 def export(context: RouteContext, request: Request) -> Response:
     """The oldest piece of a range of revisions, for another master. 204 if this master has none of it."""
-    if "system:masters" not in request.user.groups:  # A piece has everything, so no role may grant it.
+    if "system:masters" not in request.user.groups:  # A piece is unfiltered, so no RBAC role is enough to read it.
         raise StatusError.forbidden("", "", "", f"{request.user.name} is not a master")
     history = context.history.require()
     check_names(request.query, ("cluster", "after", "upto", "since"))

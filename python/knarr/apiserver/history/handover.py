@@ -1,7 +1,8 @@
 """Finds when a namespace was handed to a tenant, from the versions of its Namespace. No I/O.
 
 The time is derived and not stored, so this also works for a tenant that came from a manifest or from an undo. If the
-history lacks the hand-over itself, the oldest known version that names the tenant counts, which is never earlier.
+history lacks the hand-over itself, the oldest known version that names the tenant is used. That version is never
+earlier than the hand-over.
 """
 
 from __future__ import annotations
@@ -22,9 +23,9 @@ _ACCOUNTS: Final = "system:serviceaccount"
 
 
 def find_handover(versions: Iterable[tuple[Start, Object]], user: str, groups: Iterable[str]) -> Start | None:
-    """When this user last became a tenant of the namespace; None if it never had a tenant.
+    """When this user last became a tenant of the namespace; None if the namespace never had a tenant.
 
-    Any other user may have got a role from a tenant, and gets the last time that anybody became one.
+    A user who is not a tenant may have got a role from one. Then the result is when the last tenant was added.
     versions: oldest first.
     """
     added: dict[Subject, Start] = {}

@@ -39,7 +39,7 @@ class Page:
 def read_page(
     history: _core.History, access: Access, query: Query, clock: Callable[[], float] = time.monotonic
 ) -> Page:
-    """Raises StatusError (400, 403)."""
+    """Read one page of the matching changes that the user may see. Raises StatusError (400, 403)."""
     page = _scan(history, access, _narrowed(access, query), clock)
     if query.resource and query.home is not None and not (page.changes or page.next or query.before):
         # Checked last, because a user may have the right for only some names.

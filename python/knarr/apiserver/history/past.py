@@ -72,8 +72,8 @@ def parse_target(path: str) -> Target | None:
 
 
 def check_kind(target: Target, kinds: Iterable[Object]) -> None:
-    """Raises StatusError unless the kind is stored, and the path has its scope. With a wrong scope, the roles of a
-    namespace would give access to cluster-scoped objects."""
+    """Raises StatusError unless the kind is stored and the path matches the kind's scope. With a wrong scope, the roles
+    of a namespace would give access to cluster-scoped objects."""
     kind = next((each for each in kinds if (each["group"], each["version"], each["plural"]) == target[:3]), None)
     if kind is None:
         raise no_such_path()

@@ -17,7 +17,10 @@ _CREDENTIALS: Final = ("ca.crt", "admin.crt", "admin.key")  # The same as for al
 
 
 def fetch_piece(store: _core.Store, pki_dir: str, keep_seconds: int, address: str, missing: tuple[int, int]) -> bytes:
-    """The oldest piece of a range that has not expired here; empty if there is none. Raises OSError, ValueError."""
+    """Fetch the oldest piece of a range from another master, without the changes that are older than `keep_seconds`.
+
+    Returns b"" if there is no such piece. Raises OSError, ValueError.
+    """
     after, upto = missing
     since = max(0, int(clock.now().timestamp()) - keep_seconds)
     query = urlencode({"cluster": store.members()[0], "after": after, "upto": upto, "since": since})

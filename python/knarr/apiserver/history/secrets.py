@@ -21,7 +21,7 @@ def hide_values(before: Object | None, after: Object | None) -> None:
 def blank_values(document: Object) -> None:
     """Empty the values in a Secret, a list or a Table.
 
-    Unlike a mark, an empty value is valid base64, which clients decode.
+    Clients decode the values as base64. An empty value is valid base64, but the marks of `hide_values` are not.
     """
     rows = (row.get("object") for row in document.get("rows") or ())
     for secret in (document, *(document.get("items") or ()), *rows):

@@ -19,7 +19,7 @@ WAIT_SECONDS_MAX: Final = 30.0
 
 
 class Turns:
-    """Each user gets one turn at a time, so nobody can take all turns. Administrators never wait."""
+    """The slots for concurrent reads. A user gets one at a time, so nobody can take all. Administrators never wait."""
 
     def __init__(self, wait_seconds: float = WAIT_SECONDS_MAX) -> None:
         self._wait_seconds = wait_seconds
@@ -28,7 +28,7 @@ class Turns:
 
     @contextmanager
     def take(self, user: User) -> Iterator[None]:
-        """Raises StatusError (429) if the user's turn does not come in time."""
+        """Hold a slot during the `with` block. Raises StatusError (429) if the user gets no slot in time."""
         if "system:masters" in user.groups:
             yield
             return

@@ -37,9 +37,9 @@ _ERROR_BYTES_MAX: Final = 300
 
 
 class NodeList:
-    """The nodes to search: all but hollow ones, or the node named `only`. Raises StatusError if it is missing.
+    """The nodes to search: all but hollow ones, or the node named `only`. Raises StatusError if that node is missing.
 
-    without_store: those whose host lacks the setting `logs.store`. A host of release 0.5 does not tell.
+    without_store: the nodes whose host lacks the setting `logs.store`. A host of release 0.5 does not report this.
     """
 
     def __init__(self, local: Local, only: str) -> None:

@@ -35,7 +35,10 @@ def start(context: RouteContext, query: LogQuery) -> StreamedResponse:
 
 
 def _nodes_without_store(context: RouteContext, query: LogQuery) -> list[str]:
-    """All searches share one list, because the clusters that have an external store are the large ones."""
+    """The searched nodes that send no logs to the external store.
+
+    All searches share one cached node list, because clusters with an external store are large.
+    """
     if context.log_nodes is None:
         context.log_nodes = NodeList(context.local, "")
     context.log_nodes.refresh()

@@ -51,7 +51,7 @@ class StoreError(Exception):
 
 async def search(store: LogEndpoint, query: LogQuery, absent_nodes: Sequence[str] = ()) -> AsyncGenerator[bytes]:
     """Run a search, and yield chunks of whole records and then the end record. A failure is sent as a notice.
-    absent_nodes: those that send nothing to the store."""
+    absent_nodes: the nodes that send nothing to the store."""
     partial, left = bool(absent_nodes), query.limit
     for node in absent_nodes:
         yield Notice(node, "NodeUnavailable", "lines are missing: its host lacks the setting logs.store").encode()
@@ -90,7 +90,7 @@ class _Client:
 
         `size` limits the rows of the first page.
         VictoriaLogs scans a query's whole time range, and sorts slowly. So the density of the last page decides the
-        span of the next, and VictoriaLogs sorts only if that has too many rows.
+        time span of the next, and VictoriaLogs is asked to sort only if that span has too many rows for a page.
         """
         span, size = stop - start, min(size or PAGE_ROWS_MAX, PAGE_ROWS_MAX)
         while start < stop:
@@ -101,7 +101,8 @@ class _Client:
                 order = " desc" if backwards else ""
                 rows, fill = await self._fetch_page(f"{selection} | sort by (_time){order}", size)
             if fill >= 1:
-                # More rows may have the time of the last one. Those go into the next page, or fill one of their own.
+                # The limit may have cut off rows with the same time as the last row. So all rows with that time go into
+                # the next page, or get a page of their own.
                 first, last = rows[0][0], rows[-1][0]
                 if first == last:
                     low, high = last, last + 1
@@ -171,8 +172,8 @@ class _Client:
 
 
 class _Search:
-    """One search. With follow, it polls each second for new batches, and fetches them. VictoriaLogs' own live tail goes
-    by the time of the lines, and so loses those of a node that ships late."""
+    """One search. With follow, it polls each second for new batches, and fetches them. VictoriaLogs' own live tail
+    selects lines by their timestamps, so it would lose the lines that a node ships late."""
 
     def __init__(self, client: _Client, query: LogQuery) -> None:
         self._client, self._query = client, query

@@ -18,7 +18,7 @@ _PREFIX: Final = "#/definitions/"
 
 
 def check_depth(value: Any) -> None:
-    """Raises ValueError."""
+    """Raises ValueError if the value is nested more than DEPTH_MAX levels deep."""
     if any(depth > DEPTH_MAX for depth, _ in _containers(value)):
         raise ValueError(f"it is nested more than {DEPTH_MAX} levels deep")
 

@@ -29,7 +29,7 @@ def schema_name(kind: Mapping[str, Any]) -> str:
     """The name of a kind's schema, such as `com.example.stable.v1.CronTab`."""
     group = ".".join(reversed(kind["group"].split(".")))
     name = f"{group}.{kind['version']}.{kind['kind']}"
-    # Never replace a built-in schema. No group has an underscore, so the prefix is free.
+    # Never replace a built-in schema. No group has an underscore, so a name with this prefix cannot collide.
     return f"custom_{name}" if name.startswith(_BUILT_IN_PREFIXES) else name
 
 

@@ -28,7 +28,8 @@ def _cached_response(context: RouteContext, request: Request, form: str, build: 
     known = _cache.get(key)
     if known is None:
         kinds = context.registry.kinds
-        # A metrics server replaces all built-in versions. Otherwise clients would prefer one that it does not serve.
+        # A metrics server replaces all built-in versions of its group. Otherwise clients would prefer a version that
+        # the metrics server does not serve.
         if lacks_metrics or any(group == METRICS_GROUP for group, _ in snapshot.remote):
             kinds = [each for each in kinds if each["group"] != METRICS_GROUP]
         document = build(kinds, snapshot.registered)

@@ -50,9 +50,9 @@ def read_past(context: RouteContext, request: Request) -> Response | StreamedRes
 
 
 def _read_document(context: RouteContext, request: Request, path: str) -> Response | StreamedResponse | None:
-    """The present version, discovery or OpenAPI document.
+    """The current `/version`, discovery or OpenAPI document.
 
-    A request to the gateway could wait for the very thread that this request holds.
+    It calls the handler directly, because a request through the gateway could wait for the thread that runs this one.
     """
     if not context.gateway.authorize(request.user, {"verb": "get", "path": path})[0]:
         why = f'User "{request.user.name}" cannot get path "{path}"'

@@ -1,7 +1,8 @@
-"""/knarr/v1/images?namespace=NAME: gets a pod's images onto its nodes without creating it (POST).
+"""/knarr/v1/images?namespace=NAME: pulls a pod's images onto its nodes without creating the pod (POST).
 
 It needs the right to create pods in the namespace, and the pod must pass admission. The client repeats the request
-while an image is `pulling`. With `looksOnly` in the query, where an audit log shows it, nothing is pulled or changed.
+while an image is `pulling`. With `looksOnly`, nothing is pulled or changed. That flag is in the query, so that an audit
+log shows it.
 
 | field of the request | content |
 | --- | --- |
@@ -41,7 +42,8 @@ _LISTED_MAX: Final = 250
 _RESPONSE_SECONDS: Final = 10.0
 _ACCOUNT_WAITS: Final = (0.05, 0.1, 0.25, 0.5, 1.0, 2.0)
 _SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
-#: A quota may be full while the old pods run. Admission checks quotas after all other rules.
+#: Quota errors are ignored, because a quota may be full while the old pods run. They hide no other error, because
+#: admission checks quotas last.
 _QUOTA: Final = re.compile(r'pods "[^"]*" is forbidden: (exceeded quota|status unknown for quota)')
 
 
@@ -85,7 +87,8 @@ def _prepare(context: RouteContext, request: Request, namespace: str, asked: Obj
 
 
 def _admit(local: Local, request: Request, namespace: str, pod: Object) -> Object:
-    """The pod's spec as it would be stored. The release may yet create its namespace and its ServiceAccount."""
+    """The pod's spec as it would be stored. Its namespace and ServiceAccount may be missing, because the release may
+    still create them."""
     spec: Object = pod["spec"]
     if _find(local, "namespaces", "", namespace) is None:
         return spec
@@ -116,7 +119,8 @@ def _find(local: Local, plural: str, namespace: str, name: str) -> Object | None
 def _pull_secrets(local: Local, namespace: str, spec: Object, given: Sequence[Object]) -> list[Object]:
     """A pod's pull secrets.
 
-    A given Secret has no uid, because that would prove that the pod has an earlier pull's Secret.
+    A Secret from the request is passed on without its uid. A node would take the uid as proof that the pod has the
+    Secret of an earlier pull.
     """
     replacements = {name_of(each): {"data": each.get("data")} for each in given}
     names = dict.fromkeys(each.get("name", "") for each in spec.get("imagePullSecrets") or ())

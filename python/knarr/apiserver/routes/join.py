@@ -73,7 +73,7 @@ _OPTIONAL_FIELDS: dict[str, tuple[type, str]] = {
 
 
 def _check_optional_fields(body: Object) -> None:
-    """Raises StatusError for a null or a wrong type. Taken as absent, it could make a master join as a node."""
+    """Raises StatusError if a field is null or has the wrong type. Ignoring it could make a master join as a node."""
     for name, (wanted, description) in _OPTIONAL_FIELDS.items():
         value = body.get(name, wanted())
         items = value if isinstance(value, list) else ()
@@ -142,11 +142,13 @@ def _describe_ipv6(context: RouteContext) -> Object:
 
 
 def _settings_for(context: RouteContext, body: Object) -> Object:
-    """The cluster's settings that the host says it knows. Release 0.4 fails on any other one when it joins again."""
+    """The cluster's settings that the host says it knows. A host of release 0.4 fails on an unknown setting when it
+    joins again."""
     known = body.get("knownSettings")
     names = known if isinstance(known, list) else SETTINGS_OF_0_4
     settings = {name: value for name, value in context.settings.items() if name in names}
-    if "changed_at" in settings:  # A time without its value would make the default look like that change.
+    # Drop the change times of the omitted settings too, or the host would take their defaults for changed values.
+    if "changed_at" in settings:
         settings["changed_at"] = [each for each in settings["changed_at"] if each.partition("=")[0] in names]
     return settings
 
@@ -195,8 +197,8 @@ def renew_certificates(context: RouteContext, request: Request) -> Response:
 def leave(context: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/leave: revoke a host's credentials and delete its Node. A node may do this only for itself.
 
-    The Node goes last, or the host could register again without its taints. Kubernetes' node authorizer lets no node
-    delete its Node at all.
+    The Node is deleted last, or the host could register again without its taints. Kubernetes' node authorizer lets no
+    node delete its Node at all.
     """
     body = request.object("knarr.dev/v1", "Departure")
     name = required_string(body, "name")
@@ -205,11 +207,13 @@ def leave(context: RouteContext, request: Request) -> Response:
         raise StatusError.forbidden("", "", "", f"{request.user.name} cannot remove {name} from the cluster")
     is_master = CONTROL_PLANE in (get_node(context, name) or {}).get("metadata", {}).get("labels", {})
     is_revocable = _is_revocable(context, name)
-    # Only a node's certificate has a join time.
+    # A host may remove itself only if its credentials can be revoked. That needs a join time, which only a node's
+    # certificate has.
     if not is_administrator and not (is_revocable and hosts.JOIN_TIME_KEY in request.user.extra):
         cure = f"run `knarr host remove {name}` on a master"
         raise StatusError.forbidden("", "", "", f"the credentials of {name} cannot be revoked; {cure}")
-    with suppress(NotFound):  # If a webhook refuses the deletion, the host must be able to try again.
+    # Dry-run the deletion before revoking. If a webhook refuses it, the host must still be able to try again.
+    with suppress(NotFound):
         context.local.request("delete", "", "v1", "nodes", "", name, query={"dryRun": "All"})
     with suppress(NotFound):
         context.local.request("delete", *NODE_LEASES, name)

@@ -25,8 +25,10 @@ def search(context: RouteContext, request: Request) -> StreamedResponse:
 
 
 def _limit_to_namespace_lifetime(context: RouteContext, user: User, query: LogQuery) -> LogQuery:
-    """A right that comes only from a namespace reaches back to its creation, as in the history. An earlier namespace of
-    the same name may have had another owner. Raises StatusError."""
+    """Start the query at the namespace's creation, unless the user may read logs in all namespaces.
+
+    An earlier namespace of the same name may have had another owner. The history has the same rule. Raises StatusError.
+    """
     right = {"verb": "get", "group": "", "resource": "pods", "subresource": "log", "name": query.pod, "namespace": ""}
     if query.system or not query.namespace or context.gateway.authorize(user, {**right})[0]:
         return query

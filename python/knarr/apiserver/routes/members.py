@@ -88,7 +88,8 @@ def remove_member(context: RouteContext, request: Request) -> Response:
 
 
 def revoke_with_retry(context: RouteContext, name: str) -> None:
-    """Revoke a removed member's credentials. It may have led, so retry during the election. Raises StatusError."""
+    """Revoke a removed member's credentials. The member may have been the leader, so retry during the election.
+    Raises StatusError."""
     end = time.monotonic() + ELECTION_SECONDS_MAX
     while True:
         try:

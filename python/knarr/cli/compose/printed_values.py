@@ -1,4 +1,4 @@
-"""For `compose convert`: where the manifests have values that the Compose file does not, such as those of `.env`."""
+"""Warns if the output of `compose convert` reveals values that are not in the Compose file, such as those of `.env`."""
 
 from __future__ import annotations
 

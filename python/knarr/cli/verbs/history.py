@@ -91,7 +91,7 @@ def command(**given: Any) -> None:
 
 
 def _validate(request: _Request) -> None:
-    """Raises click.UsageError. An id among the arguments moves to `entry`."""
+    """Check the command line, and move an id among the arguments to `entry`. Raises click.UsageError."""
     if request.entry is None:
         entry, request.arguments = split_entry_id(request.arguments)
         request.entry = entry or None

@@ -8,7 +8,7 @@ import click
 class _Command(click.Command):
     """A command whose words belong to the planned command.
 
-    click must not judge them: its exit code 2 would mean harm.
+    click must not parse them: it exits with 2 on a usage error, and for `plan` that code means a harmful change.
     """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:

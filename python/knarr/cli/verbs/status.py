@@ -62,7 +62,7 @@ def command(data_dir: str | None, output: str | None, whole: bool) -> None:
     if whole:
         require_master(config)
     survey = Survey(config)
-    # The document comes first, so that the verdict knows of its failed reads.
+    # Build the report first, so that the verdict includes any reads that fail while it is built.
     report = host_status.describe(survey) if output == "json" or not whole else None
     verdict = judge(survey, Scope.ALL if whole else Scope.STATUS)
     if report is None:

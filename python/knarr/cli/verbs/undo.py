@@ -117,7 +117,7 @@ def _seconds(timeout: str) -> float:
 class _Screen:
     """Where the text goes.
 
-    With JSON on standard output, the text goes to standard error, and only if somebody is asked.
+    With JSON on standard output, the text goes to standard error, and only if the user is asked to confirm.
     """
 
     def __init__(self, wants_json: bool, is_confirmed: bool) -> None:

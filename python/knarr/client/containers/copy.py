@@ -51,8 +51,10 @@ def is_directory(container: Container, path: str) -> bool:
 
 
 def upload(container: Container, source: Path, path: str, *, preserve: bool = True) -> Session:
-    """Write `source` as `path`. preserve: owners and permissions. Returns tar's ended session. Raises OSError,
-    ApiError."""
+    """Copy the local `source` to `path` in the container. preserve: whether to keep owners and permissions.
+
+    Returns tar's ended session. Raises OSError, ApiError.
+    """
     path = posixpath.normpath(path)
     options = [] if preserve else ["--no-same-permissions", "--no-same-owner"]
     session = container.start(["tar", *options, "-xmf", "-", "-C", posixpath.dirname(path) or "."], True)
@@ -114,7 +116,7 @@ def download(
     retries: int = 0,  # how often to resume after a failure; -1 for no limit
     report: Callable[[str], None] = lambda _: None,  # gets a message for each retry
 ) -> Session:
-    """Write `path` as `target`, and return tar's ended session. Raises OSError, ApiError."""
+    """Copy the container's `path` to the local `target`, and return tar's ended session. Raises OSError, ApiError."""
     archive = _RemoteArchive(container, path, retries, report)
     try:
         with tarfile.open(fileobj=cast(IO[bytes], archive), mode="r|", bufsize=_BLOCK_BYTES) as opened:

@@ -1,7 +1,7 @@
 """Forwards local ports to a pod, in threads, so that it works with and without an event loop.
 
-Each connection uses a WebSocket of its own, because servers of all versions support that. Its protocol cannot say that
-the client has finished sending. So the WebSocket is closed when the pod has been silent for a while after that.
+Each connection uses a WebSocket of its own, because servers of all versions support that. The protocol has no
+half-close. So once the client has finished sending, the WebSocket is closed when the pod has been silent for a while.
 """
 
 from __future__ import annotations

@@ -151,7 +151,7 @@ class LogFollower:
     async def _catch_up(self) -> AsyncGenerator[bytes]:
         """Read from the position to the present end.
 
-        The status can be late, so the last line read identifies the run.
+        The pod's status can lag, so look for the last line read in the current and the previous log to find the run.
         """
         expected = self._is_previous()
         has_newer = False
@@ -200,8 +200,11 @@ class LogFollower:
             self._unfinished = bytes(unfinished)
 
     async def _read_tail(self, count: int) -> bytes:
-        """The last lines. The server counts the parts of a long line, and the position needs all lines that have the
-        last timestamp. So this asks for more until it has both."""
+        """Read the last `count` lines.
+
+        The server counts each part of a long line as a line, and the position needs all lines with the last timestamp.
+        So this asks for a longer tail until it has `count` whole lines, and all lines with that timestamp.
+        """
         params = self._params(previous=self._is_previous(), follow=False)
         records = count + 1
         size = 0

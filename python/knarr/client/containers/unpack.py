@@ -61,7 +61,7 @@ def _write_with_metadata(archive: tarfile.TarFile, member: tarfile.TarInfo, top:
         raise UnsafeArchiveError(f"{member.name} is not a file, directory or link")
     path.parent.mkdir(parents=True, exist_ok=True)
     if member.issym():
-        if path == root:  # the next copy to this destination would follow it
+        if path == root:  # the next copy to this destination would follow the link
             raise UnsafeArchiveError(f"{member.name} is a symbolic link: copy its target, {member.linkname}")
         # Normalized, because `..` after another link would not lead where it seems to.
         link = os.path.normpath(member.linkname)

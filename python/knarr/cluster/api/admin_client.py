@@ -1,5 +1,5 @@
-"""Requests from the command line to a running cluster. A master sends them as its administrator, a node as the node
-itself."""
+"""Requests from the command line to a running cluster. A master uses the administrator's certificate, and a node uses
+its own."""
 
 from __future__ import annotations
 

@@ -2,8 +2,8 @@
 (docs/maintainers/decisions/0028-group-record.md).
 
 Every recovery and restore starts a new group under the same CA. The record names the latest group that this host has
-belonged to, and on a master its store's applied index. The store's directory has a label with its own group, so that
-either of the two can be lost or rolled back.
+belonged to, and on a master its store's applied index. The store's directory has a label with its own group, because
+either the record or the store may be lost or rolled back.
 
 Replacing the record costs ext4 about 76 KiB, and the index changes with each write. So a running master notes the
 index in a file of its own, in place and without a sync. The kernel writes that to the disk about twice a minute.
@@ -28,7 +28,10 @@ LABEL_FILE = "group.json"  # in the store's directory
 
 @dataclass(frozen=True, slots=True)
 class Group:
-    """A group of masters. Groups are ordered by `founded`, because an old snapshot cannot count later recoveries."""
+    """A group of masters.
+
+    Groups are ordered by `founded`, not by `recoveries`, because an old snapshot does not know of later recoveries.
+    """
 
     id: str
     recoveries: int = 0  # How many recoveries and restores led to this group.
@@ -71,7 +74,7 @@ class GroupRecord:
     masters: dict[str, str] = field(default_factory=dict)  # The members' addresses, by name.
     former: tuple[str, ...] = ()  # The masters of earlier groups, which must stop if they return.
     removed: bool = False  # If set, this master must not serve again.
-    superseded_by: Group | None = None  # The group that replaced this one, which also stops the master.
+    superseded_by: Group | None = None  # The group that replaced this one. If set, this master stops too.
     # LEVEL/ID. The id is new whenever a release with another feature level has run. Earlier releases drop the field.
     installation: str = field(default="", compare=False)
 

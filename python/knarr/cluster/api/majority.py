@@ -32,7 +32,7 @@ def _other_voters(config: Config) -> dict[str, str]:
     """The API addresses of the other voting masters, by name; empty if this master does not vote."""
     try:
         listed = admin_client.call(config, "GET", admin_client.MEMBERS, seconds=PROBE_SECONDS)["members"]
-    except ApiError, Refusal:  # The server may only be slow, and still vote.
+    except ApiError, Refusal:  # This server may just be slow, so assume that it votes, and use the known addresses.
         return {each: each for each in known_addresses(config) if each != own_address(config)}
     voters = {each["name"]: api_address(each["address"]) for each in listed if each["voter"]}
     return voters if voters.pop(config.node_name, None) else {}

@@ -45,10 +45,10 @@ def probe(config: Config, addresses: Iterable[str], authority: bytes | None = No
 
 
 def try_connection(address: str) -> Literal["held", "closed", "unreachable"]:
-    """What happens to a connection.
+    """Open a TCP connection to the address, and report what happens to it.
 
-    The kernel holds it for a stalled master. It is closed by a host without a server, and by a proxy whose master is
-    gone. An unreachable host may be off, or only cut off from this one.
+    held: the kernel keeps it open, as it does for a stalled master. closed: the host runs no server, or is a proxy
+    whose master is gone. unreachable: the host may be off, or only cut off from this host.
     """
     host, _, port = address.rpartition(":")
     try:

@@ -89,7 +89,7 @@ class Bucket:
         """Upload a file as a new object, and read it back. An object that differs is deleted."""
         with file.open("rb") as content:
             expected = hashlib.file_digest(content, "sha256").digest()
-        # The library has no condition for an upload in parts, so an empty object takes the name first.
+        # The library cannot make a multipart upload conditional, so reserve the name with an empty object first.
         has_parts = file.stat().st_size > PART_BYTES
         self._create(url, b"" if has_parts else file.read_bytes())
         try:
@@ -107,7 +107,7 @@ class Bucket:
             raise
 
     def _create(self, url: Url, content: bytes) -> None:
-        """Write an object unless it exists. A server that has no conditional writes gets a plain one."""
+        """Write an object unless it exists. If the server lacks conditional writes, write unconditionally."""
         from obstore.exceptions import AlreadyExistsError, BaseError
 
         with self._translate_errors("cannot write", url):

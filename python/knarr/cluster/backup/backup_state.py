@@ -91,8 +91,8 @@ def move(source: Path, target: Path) -> None:
 
 
 def newest_path(config: Config) -> str | None:
-    """The path or URL of this master's last backup, for hints. It looks only at the data directory, because any other
-    place may not respond."""
+    """The path or URL of this master's last backup, for hints. Only files in the data directory are checked for
+    existence, because any other place may not respond."""
     recorded = (*read(config).backups, *read(config, fallback=True).backups)
     for each in reversed(sorted(recorded, key=lambda each: each.taken)):
         if not Path(each.path).is_relative_to(config.data_dir) or os.path.exists(each.path):
@@ -109,7 +109,7 @@ def is_intact(backup: Backup) -> bool:
 
 
 def require_mounted_disk(config: Config, state: BackupState) -> None:
-    """Raises Refusal if `snapshot-dir` had backups, and has neither them nor its marker now. Raises OSError."""
+    """Raises Refusal if the recorded backups and the marker file are all gone from `snapshot-dir`. Raises OSError."""
     directory = backup_settings.directory(config)
     marker = directory / DISK_MARKER
     recorded = [each for each in state.backups if Path(each.path).parent == directory]
@@ -137,7 +137,8 @@ def next_backup_time(config: Config, state: BackupState, started: float, now: fl
     earliest = started + min(INITIAL_DELAY_SECONDS, interval) + delay
     if state.succeeded is None or state.succeeded > now:  # the clock was set back
         return earliest
-    retry = state.failed + RETRY_SECONDS if state.error else float("inf")  # the user's attempt may have failed
+    # Retry soon after any failure, even if it was a backup that the user started.
+    retry = state.failed + RETRY_SECONDS if state.error else float("inf")
     if is_missing and not state.error:
         retry = state.succeeded + RETRY_SECONDS
     return max(earliest, min(after(state.succeeded - delay) + delay, retry))

@@ -8,7 +8,7 @@ For S3, the temp file is in the data directory, and the next backup removes an o
 
     write and verify it -> note name and size -> upload it -> read it back -> note it as good -> delete old ones
 
-While that fails, one backup for each scheduled time goes into the data directory instead.
+While backups to `snapshot-dir` fail, one backup for each scheduled time goes into the data directory instead.
 """
 
 from __future__ import annotations

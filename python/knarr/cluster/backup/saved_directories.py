@@ -85,7 +85,7 @@ def to_members(directories: list[Directory]) -> dict[str, bytes]:
 
 
 def from_members(members: Mapping[str, bytes]) -> list[Directory]:
-    """Raises Refusal."""
+    """Read the saved directories from a snapshot's members. Raises Refusal."""
     directories = []
     try:
         for each in json.loads(members.get(INDEX, b"[]")):

@@ -1,8 +1,8 @@
 """The file of a snapshot: a tar archive, optionally encrypted with age.
 
 Its members are `about.json`, the keys and settings that a new master needs, `store` (the data, in the store's own
-format), those of saved_directories.py, and `SHA256SUMS` of them all. Files of earlier releases have no checksums but
-those within `store`.
+format), the members that saved_directories.py adds, and `SHA256SUMS` of them all. Files of earlier releases have
+checksums only inside `store`.
 """
 
 from __future__ import annotations

@@ -45,8 +45,8 @@ def written_directories(config: Config) -> Iterator[Directory]:
 
 
 def directory_findings(config: Config) -> list[Finding]:
-    """The faults of this host's disks, whether knarr runs or not. A disk that looks healthy gets no write, because
-    monitoring may call this every minute."""
+    """The faults of this host's disks, whether knarr runs or not. It makes no test write to a disk that looks
+    healthy, because monitoring may call this every minute."""
     findings = _probe(config, write=False)
     if any(each.reason in (DISK_HANGING.code, DISK_FAILING.code) for each in findings):
         return findings

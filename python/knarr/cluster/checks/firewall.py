@@ -39,7 +39,8 @@ def check_firewall(config: Config, _host: Host) -> Iterator[Result]:
     yield from of_ufw
     if not problems and not of_ufw:
         yield ok("no rule is known to block the cluster")
-    if _is_ufw_denying(iptables):  # A warning would be repeated at each start, and no fix would end it.
+    # Report this as ok, because a warning would be repeated at each start, and no fix would end it.
+    if _is_ufw_denying(iptables):
         yield ok(
             "node ports, load balancers and hostPorts are open even if no ufw rule allows them;"
             " to restrict them, see docs/operating/networking.md"
@@ -47,7 +48,7 @@ def check_firewall(config: Config, _host: Host) -> Iterator[Result]:
 
 
 def iptables_rules(family: Family = IPV4) -> str:
-    """Raises OSError and SubprocessError."""
+    """The output of `iptables -S`; "" if iptables is not installed. Raises OSError and SubprocessError."""
     if shutil.which(family.iptables) is None:
         return ""
     command = [family.iptables, "-w", "-S"]

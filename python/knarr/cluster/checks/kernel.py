@@ -35,7 +35,7 @@ def check_system(config: Config, host: Host) -> Iterator[Result]:
 
 
 def check_nesting(_config: Config, host: Host) -> Iterator[Result]:
-    """Try what the runtime does for each container, in namespaces that end with the trial."""
+    """In an unprivileged container, try to create temporary PID and mount namespaces, as the runtime must do."""
     if not host.is_unprivileged_container:
         return
     command = ["unshare", "--pid", "--fork", "--mount-proc", "true"]

@@ -16,7 +16,7 @@ from knarr.conventions.node_faults import node_findings
 
 
 def check_running_node(config: Config, _host: Host) -> Iterator[Result]:
-    """Raises OSError if the Node cannot be read."""
+    """Report the faults in this host's Node, if the agent runs. Raises OSError if the Node cannot be read."""
     if not role_process(config, "agent"):
         return
     running = load(config.data_dir)  # The settings being checked may have another name or port.

@@ -46,7 +46,7 @@ def check_role_ports(config: Config, _host: Host) -> Iterator[Result]:
 
 def agent_port(config: Config) -> int:
     """The port of the node's API. A node that runs containers also listens at 127.0.0.1, so a hollow node at that
-    address yields the usual port to it. Clients read the port from the Node."""
+    address uses a second port if such a node is running. Clients read the port from the Node."""
     if not config.real and config.node_ip == "127.0.0.1" and listener_inodes(config.node_ip, HEALTHZ_PORT):
         return SECOND_AGENT_PORT
     return AgentConfig.port

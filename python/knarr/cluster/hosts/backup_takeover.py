@@ -1,4 +1,4 @@
-"""Gives this master the backups of volumes that a lost master has made. Its running service picks them up."""
+"""Makes this master take over the volume backups of a lost master. This master's running service picks them up."""
 
 from __future__ import annotations
 

@@ -312,7 +312,7 @@ def delete_after_leaving(config: Config, doomed: Collection[str], say: Say, spar
 
 
 def _refuse_mounts(data_dir: Path, kept: Collection[Path], deleted: Collection[Path] = ()) -> None:
-    """Refuse to delete a mount. deleted: the exceptions below `kept`."""
+    """Refuse if a mount point would be deleted. deleted: the paths below `kept` that are deleted nevertheless."""
     directory = data_dir.resolve()
     for point in map(Path, mount_points(directory)):
         path = data_dir / point.relative_to(directory)

@@ -102,7 +102,7 @@ class HostRestore:
         self._confirm = confirm
 
     async def run(self) -> None:
-        """Raises Refusal, ResticError, ApiError, OSError."""
+        """Run all steps of the removal and the restore. Raises Refusal, ResticError, ApiError, OSError."""
         client = self._client
         removal = self._removal
         membership.require_other_host(self._config, removal.name)
@@ -136,7 +136,7 @@ class HostRestore:
     async def _await_earlier_restores(self) -> None:
         """Wait for the restores that an interrupted command has started.
 
-        A volume does not exist for a moment during its restore.
+        A volume briefly does not exist during its restore, so listing the volumes earlier could miss it.
         """
         for task in await tasks.list_tasks(self._client):
             if task.request.options.get("lost_host") and not task.has_ended:
@@ -228,7 +228,7 @@ class HostRestore:
         claims = {each.claim for each in restores}
         for task in await tasks.list_tasks(self._client):
             if task.request.operation == "backup" and not task.has_ended and claims & set(task.request.claims):
-                with suppress(NotFound):  # The backup would wait ten minutes for the lost host.
+                with suppress(NotFound):  # Cancel the backup, or it would wait ten minutes for the lost host.
                     await tasks.cancel_task(self._client, task)
         turns = asyncio.Semaphore(PARALLEL_CLAIMS)
         failures: dict[str, Refusal] = {}

@@ -29,7 +29,7 @@ def find(data_dir: Path, config: Config | None) -> list[Path]:
 
 
 def listing(data_dir: Path, config: Config | None) -> list[Path]:
-    """The contents of the backup directories that `find` returns, and the backup files that it returns."""
+    """The result of `find`, with each directory replaced by its contents."""
     return [each for place in find(data_dir, config) for each in sorted(_contents(place)) or [place]]
 
 
@@ -42,7 +42,7 @@ def other_locations(config: Config) -> list[str]:
 
 
 def record(data_dir: Path, places: Iterable[Path]) -> None:
-    """Raises OSError."""
+    """Write the file that lists the kept backups. Raises OSError."""
     names = (os.fsencode(each.relative_to(data_dir)) for each in places)
     write_private(Paths(data_dir).kept_backups, b"\0".join(names))
 

@@ -91,7 +91,7 @@ def join(
         config = security.load_security_files(inherited, say)
         log_config.check_files(config, None)
         audit.check_log_path(config, None)
-        # The start below shows the warnings, and checks an external store, whose cluster id is not known yet.
+        # Skip the warnings and the external store, whose cluster id is not known yet. The start below covers both.
         lifecycle.run_preflight(dataclasses.replace(config, store=""), lambda _warning: None)
         response = (join_as_master if master else join_as_node)(config, url, authority, token, given, say)
     except BaseException:  # This includes KeyboardInterrupt.

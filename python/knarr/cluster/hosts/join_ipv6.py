@@ -19,7 +19,10 @@ if TYPE_CHECKING:
 
 
 def check_ipv6(own: Config, inherited: Config, cluster: JoinReply, say: Say) -> None:
-    """`own` has only this host's flags. A host without IPv6 may join, and is warned. Raises Refusal."""
+    """Check this host and its flags against the cluster's IPv6 ranges. Raises Refusal.
+
+    `own` has only this host's flags. A host without IPv6 may join, and is warned.
+    """
     if "settings" not in cluster:  # The request to join will report the reason.
         return
     listed = cluster.get("ipv6", {})

@@ -44,7 +44,7 @@ CLOCK_SECONDS_MAX = 60.0  # certificates and Leases need clocks that agree; cert
 RESPONSE_SECONDS_MAX = 60.0
 HANDSHAKE_SECONDS_MAX = 10.0
 BUSY_SECONDS_MAX = 120.0  # longer than an election, and than the Lease of a node that was reset
-# An older master does not send the settings that it lacks.
+# The defaults for the settings that an older master does not know, and so does not send.
 SHARED_DEFAULTS = {name: DEFAULTS[name] for name in (*SHARED, *FOLLOWED)}
 NO_RESPONSE_HINT = "check that a master runs there, and run `knarr check` on it to see whether its firewall is open"
 NEW_COMMAND_HINT = (

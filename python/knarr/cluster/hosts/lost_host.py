@@ -70,7 +70,7 @@ class LostHost(NamedTuple):
 
 
 async def find(client: Client, name: str, volumes: Iterable[Object]) -> LostHost:
-    """Raises Refusal, ApiError."""
+    """Read what is known of a host from its Node and Lease, or else from its volumes. Raises Refusal, ApiError."""
     node = await objects.find(client, NODES, name)
     lease = await objects.find(client, LEASES, name, node_leases.NAMESPACE)
     host = LostHost.of(node, lease) if node else LostHost.recorded(name, volumes)
@@ -138,7 +138,7 @@ class SilenceCheck:
             raise Refusal(f"{self._host.name} is not lost: it has just sent a heartbeat", _SWITCH_OFF)
 
     async def _pod_ports(self) -> dict[str, tuple[str, int]]:
-        """A port of each pod with a claim. It need not be open."""
+        """The address and port to probe for each pod with a claim. The port need not be open."""
         pods = [pod for pod in await pods_on(self._client, self._host.name) if objects.claims_of(pod)]
         running = [pod for pod in pods if at(pod, "status", "podIP") and not has_ended(pod)]
         return {

@@ -81,8 +81,10 @@ def require_other_host(config: Config, name: str) -> None:
 
 
 def require_removable(config: Config, name: str, force: bool) -> str:
-    """Returns a master's ADDRESS:PORT for Raft, else "". Raises Refusal if `expel` would, or if the host is unknown
-    and `force` is not set."""
+    """Check that a host can be removed. Returns its ADDRESS:PORT for Raft if it is a master, else "".
+
+    Raises Refusal if `expel` would, or if the host is unknown and `force` is not set.
+    """
     member = _require_known(config, name, force)
     if member is not None and not config.store:
         with translate_api_errors(f"{name} cannot be removed"):
@@ -99,7 +101,7 @@ def _require_known(config: Config, name: str, force: bool) -> Member | None:
 
 
 def expel(config: Config, name: str, say: Say) -> str:
-    """The removal itself, which can be repeated.
+    """Remove a host's membership, credentials and Node. The call can be repeated.
 
     Returns the host name by which volumes refer to the host. Raises Refusal.
     """

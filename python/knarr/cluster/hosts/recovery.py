@@ -29,7 +29,7 @@ def recover(config: Config, say: Say, confirm: Callable[[str], object] = lambda 
         raise Refusal("this host is a node, and has no copy of the data", "run it on one of the remaining masters")
     if config.store:
         raise Refusal("the data of this cluster is in etcd", "recover etcd with its own tools, then run `knarr up`")
-    check_key_file(config)  # the running server may have the last copy of the key
+    check_key_file(config)  # Check before stopping the server, which may have the last copy of the key.
     record = group_record.read(config)
     peer_list = peers.peer_addresses(config)
     responding = peers.probe(config, peer_list)

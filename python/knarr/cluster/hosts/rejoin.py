@@ -67,7 +67,8 @@ def rejoin(known: Config, cluster: JoinTarget, master: bool, given: Mapping[str,
         )
         raise Refusal(f"this host has already joined as a {known.role}", hint)
     say(f"this host is already the {known.role} {known.node_name} of that cluster, so the token is not checked")
-    with lock_directory(known.paths.data_dir):  # A start would repair ca.crt, but this host may be running.
+    # Repair ca.crt here. A start would do it too, but this host may be running already.
+    with lock_directory(known.paths.data_dir):
         keyring.apply_local_state(known.paths.pki, master)
     if not master:
         add_known_master(known, cluster, authority, say)

@@ -155,14 +155,15 @@ def restore_snapshot(
 def is_same_cluster(host: Config, contents: SnapshotContents) -> bool:
     """Whether a snapshot is of this host's cluster. A host that has lost its id accepts any."""
     record = group_record.read(host)
-    # A rotation by an earlier release has not saved the id, but the group has stayed the same.
+    # Accept the same group too, because an earlier release did not save the cluster's id before a CA rotation.
     is_same_group = record is not None and record.group.id == contents.about["cluster"]
     return is_same_group or identity.cluster_id(host) in ("", contents.cluster_id)
 
 
 def require_saving_host(config: Config, contents: SnapshotContents, responding: Sequence[peers.Peer]) -> None:
-    """Without a flag, only the host that saved the snapshot takes over, known by its name and its address. An
-    address alone is no proof, because a spare host in another network may have the same address.
+    """Raises Refusal unless this host saved the snapshot. Only that host may take over without a flag.
+
+    Both its name and its address must match, because a spare host in another network may have the same address.
     """
     if config.node_name != contents.about.get("by") or not replaces_saved_master(config, contents, responding):
         message = f"this host is not a master of cluster {contents.cluster_id}, which may still be in use"
@@ -175,8 +176,11 @@ def require_saving_host(config: Config, contents: SnapshotContents, responding: 
 
 
 def replaces_saved_master(config: Config, contents: SnapshotContents, responding: Sequence[peers.Peer]) -> bool:
-    """Whether this host has a saved master's address, and that master is gone from there. The settings alone do not
-    tell: they may be a copy of its file, or that master may run here, in another data directory."""
+    """Whether this host has the address of a master in the snapshot, and no master responds at that address.
+
+    The settings alone are no proof: they may be a copy of that master's configuration file, or that master may run
+    here, in another data directory.
+    """
     own = masters.own_address(config)
     is_free = all(each.address != own for each in responding)
     return own in contents.about.get("masters", []) and address.is_local(config.node_ip) and is_free

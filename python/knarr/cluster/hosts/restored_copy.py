@@ -20,11 +20,11 @@ from knarr.cluster.settings.setting import describe_value, flag_of
 from knarr.cluster.waiting import Say
 from knarr.errors import NotFound
 
-# With these settings, a copy would take the original's addresses, send its own clients there, or mix its logs with the
-# original's.
+# A copy resets these settings. Otherwise it would take the original's addresses, send its own clients to the original,
+# or mix its logs with the original's.
 ORIGINALS_FIELDS: Final = ("api_address", "load_balancer_pool", "control_plane_endpoint", "logs_store", "logs_forward")
-# A snapshot lacks these settings, but the original's configuration file has them. A copy would write to the original's
-# bucket, report to its receivers, and keep its heartbeat alive.
+# A snapshot lacks these settings, but the original's configuration file has them. A copy resets them too, or it would
+# write to the original's bucket, report to the original's receivers, and keep the original's heartbeat alive.
 FILE_FIELDS: Final = ("snapshot_dir", "notify_url", "notify_command", "heartbeat_url")
 # These objects name the original's masters. The copy's own master writes them anew.
 MASTER_LISTS: Final = (
@@ -48,8 +48,8 @@ def settings_of_copy(config: Config, saved: Mapping[str, Any], given: Mapping[st
         say(f"the copy does not use the {flag_of(name)[2:]} in its configuration file until you change that value")
     values["volume_backup_schedule_cron"] = NEVER
     say("the copy makes no backups of volumes; give it a --volume-backup-dir and a --volume-backup-schedule-cron")
-    # The file may be the original's. A synced setting in it counts only when it is edited, and the same must hold for
-    # the other settings.
+    # The configuration file may be the original's, so its values for the reset settings are ignored until they are
+    # edited. Synced settings work that way already; the others are marked as overridden.
     overridden = [name for name in values if name in config.file_fields and name not in FOLLOWED]
     values["file_fields"] = tuple(name for name in config.file_fields if name not in overridden)
     values["overridden"] = (*config.overridden, *(f"{name}={json.dumps(given[name])}" for name in overridden))
@@ -65,7 +65,7 @@ def separate_objects(objects: Local, say: Say) -> None:
         if node["metadata"].get("finalizers"):
             merge = "application/merge-patch+json"
             objects.request("patch", "", "v1", "nodes", "", name, body=no_finalizers, content_type=merge)
-        with suppress(NotFound):  # A Node that was being deleted is gone with its finalizers.
+        with suppress(NotFound):  # A terminating Node disappears as soon as its finalizers are removed.
             objects.request("delete", "", "v1", "nodes", "", name)
     for group, resource, namespace, name in MASTER_LISTS:
         with suppress(NotFound):

@@ -42,10 +42,12 @@ def _put_back(config: Config, saved: Directory, root: Path, is_copy: bool, say: 
     added = sorted(present.keys() - saved.files.keys())
     missing = [name for name in saved.files if not os.path.lexists(root / name)]
     changed = [name for name, content in saved.files.items() if name not in missing and present.get(name) != content]
-    # A copied cluster may share the directory with its original. A policy that has moved to another file would be
-    # defined twice, and no master starts with such a duplicate.
+    # A copied cluster leaves a directory with files alone, because it may share that directory with its original.
+    # An edited admission directory is left alone too: a policy that has moved to another file would be defined twice,
+    # and no master starts with such a duplicate.
     is_left_alone = bool(present) if is_copy else saved.is_admission and bool(added or changed)
-    if not saved.omitted or saved.files:  # An empty directory would lift the policies that could not be saved.
+    # If all files were omitted from the snapshot, create no directory: an empty one would disable their policies.
+    if not saved.omitted or saved.files:
         _make_directories(root)
     for name in () if is_left_alone else missing:
         _make_directories((root / name).parent)

@@ -21,8 +21,8 @@ RESTORED_HISTORY: Final = "history.restored"  # In `replaced/TIME`: the history 
 
 def move_store_and_keys_aside(config: Config) -> Path | None:
     """Empty `history`, `store` and `pki`, except for files that a setting names. Returns where their contents are now;
-    None if there were none. The record stays, so that a master does not start until it has a store again. Raises
-    OSError."""
+    None if there were none. The group record stays, so that a master does not start until it has a store again.
+    Raises OSError."""
     paths = config.paths
     folders = [each for each in (paths.history, paths.store, paths.pki) if is_dir(each) and any(_entries(each))]
     if not folders:
@@ -40,7 +40,7 @@ def move_store_and_keys_aside(config: Config) -> Path | None:
 
 
 def bring_back_history(paths: Paths, kept: Path) -> None:
-    """After the store has come back from `kept`, let its history follow. This can be repeated. Raises OSError."""
+    """After the store was moved back from `kept`, move its history back too. This can be repeated. Raises OSError."""
     restored, earlier = kept / RESTORED_HISTORY, Paths(kept).history
     if not exists(restored):
         moving = restored.with_suffix(".part")

@@ -29,9 +29,9 @@ NONCE_ATTEMPTS_MAX: Final = 20
 
 
 class _Network(client.ClientNetwork):
-    """The network client.
+    """A network client that retries a request several times after a `badNonce` error.
 
-    A server may reject any nonce, and expects the request again (RFC 8555, 6.5). The library repeats it once.
+    A server may reject any nonce, and expects the request again (RFC 8555, 6.5). The library alone retries only once.
     """
 
     def post(self, *args: Any, **kwargs: Any) -> Any:

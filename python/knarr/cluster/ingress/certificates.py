@@ -25,8 +25,8 @@ LIFETIME_USED: Final = 2 / 3  # A certificate is renewed after this share of its
 def requested_hosts(route: Object) -> dict[str, set[str]]:
     """The host names that an Ingress, a Gateway or a ListenerSet wants in each Secret.
 
-    A list that is too long is cut just above its limit. If the route names no class, the caller must check that Traefik
-    serves it.
+    Too many hosts or Secrets are cut off just above their limit, so the excess can still be detected. If the route
+    names no class, the caller must check that Traefik serves it.
     """
     spec = route.get("spec") or {}
     if not wants_certificate(route) or class_of(route) not in ("", NAME):

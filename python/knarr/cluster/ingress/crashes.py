@@ -18,7 +18,7 @@ _RESTARTS_MIN: Final = 3  # One or two crashes may be bad luck.
 
 
 def find_crash(config: Config) -> Refusal | None:
-    """The error to stop with. None if Traefik does not crash, or if that cannot be told."""
+    """The error to raise if Traefik keeps crashing. None if it does not, or if that is unknown."""
     try:
         return send_to_master(config, read_crash, seconds=SECONDS_MAX)
     except ApiError, Refusal:

@@ -78,7 +78,7 @@ async def _replace_pods(client: HttpClient, daemon_set: Object | None, pods: lis
     if not daemon_set or not is_own(daemon_set):
         return False
     present = _replaced_annotation(daemon_set["spec"]["template"])
-    # The other pods are replaced anyway.
+    # Consider only the pods of the current template, because the others are replaced anyway.
     lacking = health.nodes_without_ipv6(pod for pod in pods if _replaced_annotation(pod) == present)
     able = []
     for name in lacking:

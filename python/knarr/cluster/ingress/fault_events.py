@@ -104,7 +104,7 @@ def _event(name: str, route: Object, fault: Fault) -> Object:
 
 
 async def delete_all(client: HttpClient) -> None:
-    """Raises ApiError."""
+    """Delete all Events of route faults. Raises ApiError."""
     for event in (await client.list(EVENTS, params={"labelSelector": _SELECTOR}))["items"]:
         with suppress(NotFound):
             await client.delete(EVENTS, name_of(event), namespace_of(event))

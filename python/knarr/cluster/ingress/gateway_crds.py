@@ -82,7 +82,10 @@ def _lacking_kinds(crds: dict[str, Object], settings: IngressSettings) -> list[s
 
 
 def _may_upgrade(crd: Object) -> bool:
-    """Whether only knarr has written this CRD, and VERSION has all its fields. The experimental channel has more."""
+    """Whether only knarr has written this CRD, and an upgrade to VERSION would remove none of its fields.
+
+    A CRD of the experimental channel does not qualify, because it has additional fields.
+    """
     entries = crd["metadata"].get("managedFields") or ()
     managers = {each.get("manager") for each in entries if "f:versions" in each.get("fieldsV1", {}).get("f:spec", {})}
     is_standard = (crd["metadata"].get("annotations") or {}).get(f"{GROUP}/channel") == "standard"

@@ -66,7 +66,7 @@ async def load_settings(client: Client) -> IngressSettings:
 
 
 async def inspect_leftovers(client: Client) -> IngressStatus:
-    """The problem of an installation whose settings are gone without a copy; empty if there is no such installation."""
+    """Report an installation that has lost its settings and their copy; empty if there is no such installation."""
     own_class = await find(client, INGRESS_CLASSES, NAME)
     if not own_class or not is_own(own_class) or await find(client, CONFIG_MAPS, SETTINGS):
         return {}
