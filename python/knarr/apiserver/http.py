@@ -60,7 +60,7 @@ class Request:
             raise StatusError.bad_request(str(cause)) from None
         if not isinstance(value, dict):
             raise StatusError.bad_request("the body of the request is not an object")
-        for name in ("apiVersion", "kind"):  # As in Kubernetes, the path decides if the field is null or "".
+        for name in ("apiVersion", "kind"):  # As in Kubernetes, a null or "" value is taken from the path.
             if not isinstance(value.get(name), str | None):
                 raise StatusError.bad_request(f"{name} must be a string")
         version, found = value.get("apiVersion") or api_version, value.get("kind") or kind

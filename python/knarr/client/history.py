@@ -248,8 +248,10 @@ def _entry_of(changes: list[Change]) -> Entry:
 
 
 async def _completed(client: Client, entry: Entry, filters: Filters, before: int) -> tuple[Entry, bool]:
-    """Add an entry's changes from before a revision. Returns the entry, and whether the response was stale, because it
-    may come from another master."""
+    """Add an entry's changes from before a revision. Returns the entry, and whether the added changes are stale.
+
+    Staleness is checked again, because another master may answer this request.
+    """
     if not entry.id:
         return entry, False
     rest: Filters = {**filters, "entry": entry.id, "user": entry.user, "before": before}

@@ -59,7 +59,7 @@ def add(
             check_virtual_addresses(config, network)
             check_routes(config, network, warn)
         service_cidr = _new_service_cidr(added, service_cidrs) if added.services else None
-        if service_cidr:  # An admission policy may forbid the ServiceCIDR.
+        if service_cidr:  # Dry-run the ServiceCIDR first, because an admission policy may forbid it.
             call(config, "POST", f"{SERVICE_CIDRS}?dryRun=All", service_cidr)
         if added.pods:  # The pod ranges come first, because a Service with IPv6 needs pods that have it.
             confirm(list(_risks(config, added, stored, nodes)))
@@ -94,7 +94,8 @@ def check(added: Ipv6Ranges, stored: Ipv6Ranges, nodes: Sequence[Object], restor
     if not added.pods:
         return
     is_lost = _check_node_ranges(added, nodes, restore)
-    if stored.pods or is_lost:  # Hosts without IPv6 may have joined since the first range.
+    # Check the nodes only for the first range, because hosts without IPv6 may join later.
+    if stored.pods or is_lost:
         return
     problems = {node["metadata"]["name"]: problem for node in nodes if (problem := ipv6.node_problem(node))}
     if problems:
@@ -152,7 +153,7 @@ def _new_service_cidr(added: Ipv6Ranges, existing: Sequence[Object]) -> Object:
 
 
 def _write_unchanged(config: Config, name: str) -> None:
-    """Write a Node without changing it, because a Node gets its range with a write."""
+    """Write a Node without changing it, because a Node is assigned its range only when it is written."""
     with suppress(NotFound):
         send_to_master(config, lambda http: http.patch(NODES, name, {}))
 

@@ -15,7 +15,7 @@ _SYSTEM: Final = "/api/v1/namespaces?fieldSelector=metadata.name%3Dkube-system"
 def read_ranges(config: Config) -> Ipv6Ranges:
     """Read the ranges.
 
-    A node uses its service proxy's credentials, which may list both kinds. Raises ApiError, Refusal.
+    A node uses its service proxy's credentials, which may list Namespaces and ServiceCIDRs. Raises ApiError, Refusal.
     """
     systems, service_cidrs = (
         call(config, "GET", path, seconds=SECONDS_MAX, as_proxy=True)["items"] for path in (_SYSTEM, SERVICE_CIDRS)

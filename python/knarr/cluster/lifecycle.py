@@ -1,8 +1,8 @@
 """`up` and `down` as functions, which the subcommands call.
 
 `up --detach` waits until the cluster serves, so that the next command finds it. If the data directory has a systemd
-unit, that runs the supervisor, which leaves the reason for a failed start in a file. Otherwise `up --detach` forks a
-supervisor, which leaves the terminal's session and reports through a pipe, like a role (notify.py).
+unit, the unit runs the supervisor, which writes the reason for a failed start to a file. Otherwise `up --detach` forks
+a supervisor, which leaves the terminal's session and reports through a pipe, like a role (notify.py).
 """
 
 from __future__ import annotations
@@ -229,7 +229,7 @@ def refuse_abandoning_pods(config: Config) -> None:
 def update_running_settings(config: Config) -> None:
     """Pass new synced settings to the running master. Raises Refusal if other settings differ, OSError."""
     running = load(config.data_dir) if saved_settings(config.data_dir) else config
-    # A new value of the other synced settings needs the checks of a start.
+    # Only --disable may change while the master runs. The other synced settings need the checks that a start makes.
     if other := [flag for flag in config.differing_flags(running) if flag != "--disable"]:
         raise Refusal(
             f"the cluster in {config.data_dir} runs with another {', '.join(other)}",

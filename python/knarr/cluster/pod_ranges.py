@@ -117,7 +117,8 @@ def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> bool:
         texts = [each.get("address", "") for each in (node.get("status") or {}).get("addresses") or ()]
         if inside := [address for address in parse_each(parse_address, texts, ignore_warning) if address in network]:
             raise Refusal(f"{network} contains {inside[0]}, the address of node {name}", OTHER_RANGE_HINT)
-        # Earlier releases reserved a Node's subnet only within a known range, so other subnets could be assigned twice.
+        # Refuse an overlap with a Node's subnet, unless a lost range is being restored. Earlier releases reserved a
+        # subnet only if it was within a known range, so its addresses could be assigned twice.
         for own in (own for own in _node_ranges(node) if own.overlaps(network)):
             may_be_reserved = own.prefixlen == config.node_prefix
             if not (restore and may_be_reserved):

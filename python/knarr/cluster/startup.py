@@ -101,7 +101,10 @@ def merge_settings(data_dir: str | None, path: str | None, flags: Mapping[str, A
 
 
 def refuse_short_grace(given: Mapping[str, Any], saved: Mapping[str, Any]) -> None:
-    """Raises Refusal if a given grace period is too short. Once it is saved, it could pass for the default."""
+    """Raises Refusal if a given grace period is too short.
+
+    This must be checked before saving, because a saved value that equals the default is taken for the default.
+    """
     grace = given.get("node_monitor_grace_period")
     interval = given.get("node_lease_interval", saved.get("node_lease_interval"))
     if grace is not None and isinstance(interval, int):
@@ -109,7 +112,10 @@ def refuse_short_grace(given: Mapping[str, Any], saved: Mapping[str, Any]) -> No
 
 
 def refuse_emptied_file(file: ConfigFile, saved: Mapping[str, Any]) -> None:
-    """Raises Refusal if the file of the last start has nothing left, as after a full disk or a power cut in an edit."""
+    """Raises Refusal if the configuration file of the last start is empty now.
+
+    A full disk or a power cut during an edit can cause that.
+    """
     fields = saved.get("file_fields")
     if file.values or not fields or file.path != saved.get("config_file") or not os.path.isfile(file.path):
         return

@@ -10,7 +10,7 @@ from knarr.apiserver.log_search.records import time_of
 
 
 class LogLineMerger:
-    """Holds one batch of encoded lines for each node. A node's lines keep their order if sorted by time."""
+    """Holds one batch of encoded lines for each node. A node's lines keep their order if they arrive sorted by time."""
 
     def __init__(self, nodes: Iterable[str]) -> None:
         self._batches: dict[str, list[bytes]] = {node: [] for node in nodes}

@@ -95,7 +95,7 @@ async def _check_addresses(client: HttpClient, config: Config, addresses: list[s
 async def _check_listeners(client: HttpClient) -> None:
     """Refuse an upgrade from Traefik 3.7 if an Ingress would lose its requests to a listener.
 
-    In 3.7, listeners hid no Ingress.
+    In 3.7, a listener never took an Ingress's requests.
     """
     gateways: list[Object] = []
     with suppress(NotFound):
@@ -140,7 +140,7 @@ async def _disable(client: HttpClient) -> bool:
     settings, own_class = await health.load_settings(client), await health.find(client, INGRESS_CLASSES, NAME)
     doomed = [each for each in reversed(objects.base_objects()) if each["kind"] not in _KEPT_KINDS]
     existed = settings.enabled or await health.find(client, DAEMON_SETS, NAME) is not None
-    if settings.enabled:  # This comes first, or the masters would create the objects again.
+    if settings.enabled:  # Disable it in the settings first, or the masters would create the objects again.
         data = replace(settings, enabled=False).to_config_map()["data"]
         with suppress(NotFound):
             await client.patch(CONFIG_MAPS, names.SETTINGS, {"data": data}, NAMESPACE)

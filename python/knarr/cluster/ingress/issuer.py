@@ -62,9 +62,11 @@ class _Certificate:
     is_retried_early: bool = False  # whether the last order came before its time
 
     def hasten(self, now: float) -> None:
-        """Retry sooner, because Traefik has returned. The last order may have failed before its loss was known, so the
-        back-off ends. That happens only every other time, so that a flapping Traefik does not use up the ACME server's
-        limits."""
+        """Retry sooner, because Traefik is ready again.
+
+        The last order may have failed because Traefik was down before that was noticed, so end the back-off. Do so only
+        every other time, so that a flapping Traefik does not use up the ACME server's rate limits.
+        """
         self.check_at = 0
         if self.order_at > now and not self.is_retried_early:
             self.order_at = 0
@@ -244,7 +246,8 @@ class Issuer:
             return False
         secret["metadata"].setdefault("annotations", {})[certificates.SERVER_ANNOTATION] = self._server
         if certificate.unsaved is None:
-            await self._write(secret, {"tls.crt": "", "tls.key": ""}, dryRun="All")  # a quota must not waste an order
+            # Dry-run the write first, so that no order is wasted if a quota rejects the Secret.
+            await self._write(secret, {"tls.crt": "", "tls.key": ""}, dryRun="All")
             certificate.unsaved = await self._order(space, certificate, Orders.RENEWALS if renewal_time else Orders.ALL)
         await self._write(secret, certificate.unsaved)
         certificate.unsaved = None

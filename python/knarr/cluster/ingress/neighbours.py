@@ -21,7 +21,7 @@ PORTS: Final = (80, 443)
 
 
 async def choose_scope(client: Client, config: Config, settings: IngressSettings, say: Say) -> Scope:
-    """Raises Refusal if Traefik cannot run beside what is there."""
+    """Choose the classes and addresses that Traefik may use. Raises Refusal if it cannot run beside what is there."""
     for resource in (INGRESS_CLASSES, GATEWAY_CLASSES) if settings.gateway_api else (INGRESS_CLASSES,):
         if (found := await find(client, resource, NAME)) and not is_own(found):
             raise Refusal(f"the {resource.kind} {NAME} belongs to another installation", "use that one, or remove it")

@@ -105,13 +105,16 @@ def _proxy_arguments(settings: IngressSettings) -> list[str]:
 
 
 def _plugin_configuration(thumbprint: str) -> Object:
-    """The plugin precedes every route, so a challenge needs a router of its own only where no other one matches."""
+    """Traefik's configuration for the plugin that answers ACME challenges.
+
+    The plugin runs before every route, so a challenge needs its own router only where no other router matches.
+    """
     middlewares = {"challenge": {"plugin": {"challenge": {"thumbprint": thumbprint, "pause": BODY_PAUSE_MAX}}}}
     if not thumbprint:
         return {"http": {"middlewares": middlewares}}
     router = {"rule": "PathRegexp(`^/[.]well-known/acme-challenge/[-_A-Za-z0-9]+$`)", "service": "noop@internal"}
     routers = {
-        # A pod of release 0.4 that restarts during an update has the plugin only here.
+        # A pod of release 0.4 that restarts during an update gets the plugin only from this router's middleware.
         "challenge": router | {"entryPoints": ["web"], "priority": _PRIORITY_MAX, "middlewares": ["challenge"]},
         # A Gateway's connection has TLS options of its own, and any other router would answer it with 421.
         "secure-challenge": router | {"entryPoints": ["websecure"], "priority": 1},

@@ -15,7 +15,7 @@ DISCOVERY_SECONDS: Final = 30.0  # between two checks for a missing CRD
 
 
 async def is_served(client: Client, resource: Resource) -> bool:
-    """Raises ApiError."""
+    """Whether the server has this resource. Only Gateway API kinds are looked up. Raises ApiError."""
     if resource.group != GATEWAYS.group:
         return True
     try:
@@ -26,7 +26,7 @@ async def is_served(client: Client, resource: Resource) -> bool:
 
 
 async def watch_once_served(client: Client, informer: Informer) -> None:
-    """Runs until cancelled. Raises ApiError."""
+    """Wait until the informer's resource is served, then run the informer until cancelled. Raises ApiError."""
     while True:
         if await is_served(client, informer.resource):
             await informer.run()

@@ -25,7 +25,7 @@ _FILES: Final = "knarr.dev/files"  # a hash of the files that a pod has read
 
 
 class Orders(IntEnum):
-    """Which orders may be made."""
+    """Which ACME orders may be placed."""
 
     NONE = 0
     RENEWALS = 1
@@ -35,9 +35,9 @@ class Orders(IntEnum):
 class ChallengeGate:
     """Allows orders once a rollout has ended, because the ACME server may ask any node.
 
-    One stuck pod must not stop all orders, so the wait has a time limit. After that, the only ready pods may have older
-    files, without the present account. They did answer the challenges of the existing certificates, so those may still
-    be renewed.
+    One stuck pod must not stop all orders, so the wait has a time limit. After that, all ready pods may still have
+    older files, without the current account. Then only renewals are allowed, because those pods did answer the
+    challenges of the existing certificates.
     """
 
     def __init__(self) -> None:
@@ -45,7 +45,7 @@ class ChallengeGate:
         self.deadline: float | None = None  # the end of the present wait
 
     def update(self, objects: Mapping[Resource, Object], ready_pods: list[Object], now: float) -> None:
-        """objects: Traefik's ConfigMap, DaemonSet and Service, as far as they exist."""
+        """Update `allowed`. objects: Traefik's ConfigMap, DaemonSet and Service, as far as they exist."""
         possible = _possible_orders(objects, ready_pods)
         self.allowed = min(self.allowed, possible)
         if self.deadline is None:

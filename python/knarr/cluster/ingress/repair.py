@@ -1,7 +1,8 @@
 """Creates the objects of the ingress again when they are deleted while it is enabled.
 
-The Secret kube-system/knarr-ingress has a copy of each, which outlasts their namespace and a restart. So they come back
-as they were, with the options, the ACME account and the address, and no upgrade of knarr changes them.
+The Secret kube-system/knarr-ingress has a copy of each object. The copies survive a restart and the deletion of the
+objects' namespace. So the objects come back as they were, with the options, the ACME account and the address, and no
+upgrade of knarr changes them.
 
 Every master does this. `knarr ingress disable` changes the settings before it deletes anything, and this module reads
 the settings last. So nothing that the command has deleted comes back.
@@ -157,7 +158,7 @@ async def _save(client: HttpClient, secret: Object | None, copies: dict[str, Obj
 
 
 async def _create(client: HttpClient, resource: Resource, copy: Object) -> None:
-    """Apply a saved object as `knarr ingress enable` does, so that this command can later remove its fields."""
+    """Apply a saved object as `knarr ingress enable` does, so that `enable` can later remove its fields."""
     name = copy["metadata"]["name"]
     where = "/".join(filter(None, (resource.plural, copy["metadata"].get("namespace"), name)))
     try:

@@ -47,7 +47,7 @@ class IngressSettings:
 
     @classmethod
     def parse(cls, config_map: Object | None) -> IngressSettings:
-        """Raises Refusal if the ConfigMap is damaged."""
+        """Read the settings from their ConfigMap. Raises Refusal if it is damaged."""
         try:
             stored = dict(json.loads(((config_map or {}).get("data") or {}).get(SETTINGS, "{}")))
         except ValueError, TypeError:

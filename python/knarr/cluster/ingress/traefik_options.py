@@ -26,7 +26,8 @@ class TraefikOptions:
         self.entry_points = self._sections("entrypoints")
         self.resolvers = self._sections("certificatesresolvers")
         self.allows_external_names = self._ingress_option("allowexternalnameservices").lower() == "true"
-        # What further providers define is unknown. The provider for Ingresses defines nothing to refer to.
+        # The providers whose definitions are unknown. The files are read below, and the Ingress provider defines
+        # nothing that a route could refer to.
         self._other_providers = self._sections("providers") - {"file", "kubernetesingress"}
         files = [each for text in (config_map.get("data") or {}).values() for each in _parse(text)]
         self.names = {
@@ -45,7 +46,7 @@ class TraefikOptions:
         return name not in self.names[kind] and name.partition("@")[2] not in self._other_providers
 
     def serves(self, ingress: Object, traefik_classes: Collection[str]) -> bool:
-        """traefik_classes: the IngressClasses that name Traefik as their controller."""
+        """Whether Traefik serves this Ingress. traefik_classes: the IngressClasses whose controller is Traefik."""
         only, name = self._ingress_option("ingressclass"), class_of(ingress)
         if ingress["spec"].get("ingressClassName"):
             return name in traefik_classes and only in ("", name)

@@ -27,7 +27,10 @@ HINT: Final = "nothing was changed; correct --traefik-arg, or remove them all wi
 
 
 async def try_arguments(client: Client, daemon_set: Object, say: Say) -> None:
-    """Raises Refusal if a pod of this DaemonSet does not get ready. Tries nothing if no Traefik could be harmed."""
+    """Start a trial pod from this DaemonSet. Raises Refusal if the pod does not get ready.
+
+    Does nothing if Traefik is not installed yet, or if its image and arguments are unchanged.
+    """
     installed = await find(client, DAEMON_SETS, NAME)
     if installed is None or _command_of(installed) == _command_of(daemon_set):
         return

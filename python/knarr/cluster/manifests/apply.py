@@ -1,4 +1,4 @@
-"""Applies objects on the server side, in an order in which each finds what it needs."""
+"""Applies objects with server-side apply, each after the objects that it depends on."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ _DEFINITIONS, _ORDINARY, _WEBHOOKS = range(3)
 _PHASES: Final = {
     CRD: _DEFINITIONS,
     "Namespace": _DEFINITIONS,
-    # A webhook could reject the objects of its own server.
+    # Webhooks come last, because a webhook could reject the objects that run its own server.
     "MutatingWebhookConfiguration": _WEBHOOKS,
     "ValidatingWebhookConfiguration": _WEBHOOKS,
 }

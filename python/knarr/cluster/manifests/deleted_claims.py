@@ -56,7 +56,7 @@ def _claims_of(manifest: Manifest) -> list[str]:
         first = (spec.get("ordinals") or {}).get("start", 0)
         ordinals = range(first, first + min(spec.get("replicas") or 1, REPLICAS_MAX))
         templates = [each["metadata"]["name"] for each in spec.get("volumeClaimTemplates") or ()]
-    except AttributeError, LookupError, TypeError:  # The server names the mistake.
+    except AttributeError, LookupError, TypeError:  # A malformed spec: the server reports it on apply.
         return []
     return [f"{template}-{manifest.name}-{ordinal}" for template in templates for ordinal in ordinals]
 
@@ -64,6 +64,6 @@ def _claims_of(manifest: Manifest) -> list[str]:
 async def _exists(client: HttpClient, resource: Resource, name: str, namespace: str) -> bool:
     try:
         await client.get(resource, name, namespace)
-    except NotFound, BadRequest:  # An invalid name is a mistake of that object alone.
+    except NotFound, BadRequest:  # An invalid name must fail only its own object, not the others.
         return False
     return True

@@ -19,7 +19,7 @@ _IGNORED_PREFIXES: Final = (".", "#", "~")  # hidden files, and the locks and co
 
 
 def scan(root: Path) -> dict[str, str]:
-    """The stamp of each manifest, by relative path. A directory that is not listed is included like a file."""
+    """The stamp of each manifest, by relative path. A directory that cannot be listed is included like a file."""
     stamps: dict[str, str] = {}
     visited = set()
 
@@ -40,7 +40,7 @@ def scan(root: Path) -> dict[str, str]:
             continue
         if _is_protected(root, str(relative)):
             visited.add(real)
-        else:  # Links of other users must neither hide a directory, nor lead through the whole disk.
+        else:  # Follow no links that other users control: they could hide a directory, or lead through the whole disk.
             directories[:] = [each for each in directories if not os.path.islink(os.path.join(parent, each))]
         directories[:] = sorted(each for each in directories if not each.startswith(_IGNORED_PREFIXES))
         for name in names:
@@ -79,7 +79,7 @@ def open_for_writing(paths: Iterable[Path]) -> set[Path]:
 
 
 def read_file(root: Path, name: str) -> bytes:
-    """Raises OSError or ValueError."""
+    """Read a manifest. Raises OSError, or ValueError if it is unsafe, too large or not a regular file."""
     path = root / name
     if exposure := find_exposure(root, name):
         raise ValueError(exposure)

@@ -127,7 +127,8 @@ class DirectoryFollower:
             if not file.errors:
                 log.info("manifest applied", extra={"file": name, "objects": file.object_count})
             for error in file.errors:
-                if (name, str(error)) not in known:  # The message may quote a Secret, and logs may be shipped.
+                # Do not log the error's text, because it may quote a Secret, and logs may be shipped.
+                if (name, str(error)) not in known:
                     log.warning("manifest not applied: see `knarr status`", extra={"file": name, "line": error.line})
 
     def _read(self, files: dict[str, _File]) -> None:

@@ -29,7 +29,7 @@ class Record(NamedTuple):
 
     @property
     def conflict(self) -> str:
-        """The problem of a copy with another digest."""
+        """The error message for a copy whose digest differs from this record's."""
         return (
             f"a different copy is in force, that of {' and '.join(self.masters)};"
             " copy it here, remove this one, or `touch` this one to apply it"

@@ -31,7 +31,8 @@ CPU_SECONDS_MAX: Final = 1.5  # A check that costs more stretches the intervals,
 HEARTBEAT_SECONDS_MIN: Final = 40.0  # healthchecks.io accepts five pings a minute, and masters may share a URL.
 MESSAGES_PER_CHECK_MAX: Final = 5  # per receiver, because services limit bursts
 DELIVERY_SECONDS_MAX: Final = 20.0  # After this time, a receiver gets no further message in this check.
-UNFINISHED: Final = Sighting(lasting=(NOT_CHECKED,), gaps=frozenset({-1}), is_blind=True)  # No verdict has this gap.
+# The result of a check that did not finish. No real verdict has the gap -1.
+UNFINISHED: Final = Sighting(lasting=(NOT_CHECKED,), gaps=frozenset({-1}), is_blind=True)
 log = logging.getLogger("knarr.notifier")
 
 
@@ -62,7 +63,7 @@ class Check:
         self._peers: Sequence[Peer] = ()
 
     def run(self) -> float:
-        """Returns the seconds until the next check."""
+        """Run the check, and return the seconds until the next one."""
         state, host = self._state, self._host
         began = host.now()
         sighting = host.judge()
@@ -105,7 +106,8 @@ class Check:
         if not self._host.receivers:
             return None
         failures = [self._state.report.failures.get(each) for each in self._host.receivers]
-        is_failing = [each is not None and each.seconds > 0 for each in failures]  # One failed attempt is repeated.
+        # A single failed attempt does not count, because this master retries it.
+        is_failing = [each is not None and each.seconds > 0 for each in failures]
         return 4 * all(is_failing) + 2 * (not is_sound) + any(is_failing)
 
     def _is_sender(self, is_sound: bool) -> bool:
@@ -125,12 +127,14 @@ class Check:
         failure = state.report.failures.get(setting)
         if waiting:
             self._deliver(setting, receiver, waiting)
-        elif failure is not None and failure.has_rejected:  # Another master has delivered the message.
+        # Another master has delivered the rejected message. Only a delivery clears this failure, so send a notice.
+        elif failure is not None and failure.has_rejected:
             notice = Message(f"knarr on {state.host}: its {setting} works again", format_time(time.time()))
             self._attempt(setting, partial(receiver.send, notice), self._elapsed, is_message=True)
         else:
             self._attempt(setting, receiver.probe, self._elapsed)
-        if is_sender and state.ledger.outbox:  # Another master may have made the message's last delivery.
+        # Prune the outbox even if nothing was sent here, because another master may have finished a delivery.
+        if is_sender and state.ledger.outbox:
             state.ledger = ledger.without_delivered(state.ledger, self._host.receivers)
 
     def _deliver(self, setting: str, receiver: Receiver, waiting: Sequence[Message]) -> None:

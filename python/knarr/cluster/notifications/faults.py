@@ -112,7 +112,7 @@ class Fault:
     def track(self) -> str:
         """The name under which the fault's duration is counted.
 
-        A workload's trouble goes on while its reason changes.
+        A workload's faults share one name, so the duration keeps counting when the reason changes.
         """
         return self.subject if self.is_of_workload else self.key
 

@@ -54,8 +54,8 @@ def _escape_for_slack(line: str) -> str:
 
 
 def _shorten_to_fit(message: Message, bytes_max: int, escape: Callable[[str], str]) -> str:
-    """The longest form that fits. The last hints go first, then the last entries. No line is cut: a part of a command
-    could do harm."""
+    """The longest form of the message that fits. Hints are dropped from the end, and then entries. No line is cut,
+    because a part of a command could do harm."""
     entries = [(escape(_neutralize_markup(line)), escape(_neutralize_markup(hint))) for line, hint in message.entries]
     shown = hinted = len(entries)
     while True:

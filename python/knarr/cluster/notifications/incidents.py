@@ -94,7 +94,7 @@ def _find_incident(incidents: Sequence[Incident], fault: Fault, shown: set[str])
 
 
 def _with_fault(incident: Incident, fault: Fault, *, is_named: bool) -> Incident:
-    """Add a fault, or the workloads that it affects by now.
+    """Add a fault to an incident. If the incident has it already, add the workloads that it newly affects.
 
     The fault's first hint stays, because a hint may name a pod.
     """

@@ -1,7 +1,7 @@
 """What the owner has been told, and what is yet to be delivered. All masters keep a copy, and merge their copies.
 
-A merge must tell an entry that the other copy has not seen yet from one that it has removed. So each entry's id is its
-author and a serial number, and a ledger records the highest number that it has seen of each author.
+If the other copy lacks an entry, a merge must know whether that copy has removed it or has not seen it yet. So each
+entry's id is its author and a serial number, and a ledger records the highest number that it has seen of each author.
 """
 
 from __future__ import annotations
@@ -95,7 +95,7 @@ class Ledger:
 
     @classmethod
     def from_dict(cls, value: Mapping[str, Any]) -> Ledger:
-        """Raises one of DAMAGED."""
+        """Parse a ledger. Raises one of the exceptions in DAMAGED."""
         return cls(
             incidents=tuple(map(Incident.from_dict, value["incidents"])),
             outbox=tuple(map(Message.from_dict, value["outbox"])),

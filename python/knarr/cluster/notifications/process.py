@@ -35,7 +35,8 @@ log = logging.getLogger("knarr.notifier")
 def main(data_dir: str) -> NoReturn:
     for number in (signal.SIGTERM, signal.SIGALRM):
         signal.signal(number, lambda _number, _frame: sys.exit(1))
-    signal.alarm(int(CHECK_SECONDS_MAX))  # The supervisor may be killed before it ends a hanging check.
+    # Set our own timeout, because the supervisor may be killed before it can end a hanging check.
+    signal.alarm(int(CHECK_SECONDS_MAX))
     log_format.log_to_stderr()
     status = 1
     try:
@@ -52,7 +53,7 @@ def main(data_dir: str) -> NoReturn:
 
 
 def run_check(config: Config, memory: Path) -> float:
-    """Returns the seconds until the next check."""
+    """Run one check on this host, and return the seconds until the next one."""
 
     def save(state: State) -> None:
         notifier_memory.write(memory, state.encode())

@@ -42,7 +42,7 @@ class State:
 
     @classmethod
     def decode(cls, content: bytes) -> State:
-        """Raises one of DAMAGED."""
+        """Parse a state from JSON. Raises one of the exceptions in DAMAGED."""
         value = json.loads(content)
         parts = {
             "report": DeliveryReport.from_dict(value["report"]),

@@ -36,7 +36,10 @@ class Response(NamedTuple):
 
 
 def within[T](seconds: float, work: Callable[[], T]) -> T:
-    """The result of `work`. Raises TimeoutError, and then leaves its thread to the end of this short-lived process."""
+    """Run `work` in a thread with a time limit, and return its result.
+
+    Raises TimeoutError. The thread then keeps running until this short-lived process ends.
+    """
     result: Future[T] = Future()
 
     def run() -> None:

@@ -42,7 +42,10 @@ class Track(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Watch:
-    """tracks: by `Fault.track`. ended: the tracks of reported faults that are over, while they may relapse."""
+    """The courses of the faults that this master has seen.
+
+    tracks: by `Fault.track`. ended: the tracks of reported faults that are over, while they may relapse.
+    """
 
     seconds: float = 0.0
     tracks: Mapping[str, Track] = field(default_factory=dict)
@@ -94,7 +97,8 @@ def _with_more_absence(track: Track, seconds: float) -> Track:
 def _unsettled_tracks(sighting: Sighting, reported: Iterable[Fault]) -> set[str]:
     """The tracks of the faults that do not show as lasting, but are not cured either.
 
-    A container that is killed again and again has only a warning while it runs. For a disk, a warning is a cure.
+    A workload with a warning is not cured, because a container that is killed again and again has only a warning while
+    it runs. But a disk's fault counts as cured once it is only a warning.
     """
     reported_keys = {each.key for each in reported}
     reported_tracks = {each.track for each in reported}

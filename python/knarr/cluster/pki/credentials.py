@@ -53,7 +53,7 @@ def signing_authority(pki: Path) -> tuple[x509.Certificate, ec.EllipticCurvePriv
 
 
 def check_dates(path: Path, certificate: x509.Certificate, hint: str) -> None:
-    """Raises Refusal if a certificate is not valid now. The files cannot tell whether it or the clock is wrong."""
+    """Raises Refusal if a certificate is not valid now. Either the certificate or the clock may be wrong."""
     now = datetime.datetime.now(datetime.UTC)
     if certificate.not_valid_before_utc > now:
         what = f"is not valid before {certificate.not_valid_before_utc:%Y-%m-%d %H:%M}, but"

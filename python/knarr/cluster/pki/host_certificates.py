@@ -171,7 +171,7 @@ def ensure_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePr
 
 
 def keep_replaced_admin(folder: Path) -> None:
-    """Keep the present admin.crt, so that `knarr status` can say when copies of admin.conf end.
+    """Keep the present admin.crt, so that `knarr status` can say when copies of admin.conf expire.
 
     A certificate that was kept before stays until it has expired.
     """
@@ -231,7 +231,8 @@ def ensure_certificate(
         keep_replaced_admin(folder)
     new_key = make_key()
     signed = sign(spec, new_key.public_key(), authority, authority_key)
-    # Users give admin.conf to their own clients, and the Java client fabric8 takes every PKCS #8 key for RSA.
+    # Write the admin key as SEC 1: users give admin.conf to their own clients, and the Java client fabric8 assumes that
+    # every PKCS #8 key is RSA.
     write_private(key, pem_of_key(new_key, sec1=spec.file == "admin"))
     write_private(certificate, pem_of(signed).encode())
 

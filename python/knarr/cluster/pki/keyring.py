@@ -1,8 +1,8 @@
 """The cryptography of a key rotation: makes its stages, and brings a host's keys and CA files in line with a stage.
 
 Only the holder of a trusted CA's key can write a state that hosts follow. The old CA also signs the new CA's key, and
-servers show that certificate behind their own. So a client that read the old CA once, as client-go does, still trusts
-them. Nothing leads from the new CA to the old one.
+servers send that cross-signed certificate after their own. So a client that read the old CA once, as client-go does,
+still trusts them. The reverse does not hold: the new CA does not sign the old CA's key.
 """
 
 from __future__ import annotations
@@ -177,7 +177,7 @@ def _is_list_of_texts(value: object) -> bool:
 
 
 def _has_signed(authority: x509.Certificate, signed: SignedRotation) -> bool:
-    """Raises ValueError if the signature is not base64."""
+    """Whether this CA's key has signed the state. Raises ValueError if the signature is not base64."""
     key = authority.public_key()
     if not isinstance(key, ec.EllipticCurvePublicKey):
         return False

@@ -127,8 +127,8 @@ def make_data_dir(paths: Paths) -> None:
 
 
 def may_hold_cluster(paths: Paths, entries: list[str]) -> bool:
-    """Whether a directory with these entries is empty or knarr's. `knarr reset` deletes all that is in it, and many
-    other directories have a `pki` or a `config.json` too."""
+    """Whether a directory with these entries is empty or knarr's. The test is strict, because `knarr reset` deletes
+    everything in the directory, and many other directories have a `pki` or a `config.json` too."""
     names = set(entries) - {LOST_AND_FOUND, *_kept_names(paths)}
     if not names or saved_settings(str(paths.data_dir)) or has_only_kept_data(paths.data_dir):
         return True
@@ -180,7 +180,8 @@ def certificates_current(config: Config) -> bool:
 
 
 def may_need_renewal(config: Config) -> bool:
-    """False if `prepare` has found that this node's certificates are not due. That saves a process at its start."""
+    """False if `prepare` has found that this node's certificates are not due for renewal. The node then skips the
+    renewal process when it starts."""
     try:
         stamp: CertificateStamp = json.loads((config.paths.pki / STAMP).read_bytes())
         return stamp["due"]

@@ -135,8 +135,8 @@ def virtual_addresses(config: Config) -> VirtualConfig | None:
 
 
 def cluster_servers(config: Config) -> tuple[tuple[str, int], ...]:
-    """The host and port of each server that this host depends on. The masters must reach a new member before its
-    address is known here, so the port for replication counts on all hosts."""
+    """The host and port of each server that this host depends on. The replication port is listed for any host (""),
+    because the masters must reach a new member before its address is known here."""
     named = (
         config.join,
         config.control_plane_endpoint,

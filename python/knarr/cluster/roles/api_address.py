@@ -74,7 +74,7 @@ class ApiAddress:
     def _listen(self) -> None:
         """Listen on the API address.
 
-        A socket can be bound only while the host has the address, but stays bound when it is gone.
+        A socket can be bound only while the host has the address, but stays bound after the address is gone.
         """
         address, pki = self._config.api_address, self._config.paths.pki
         if address not in self._listening:

@@ -24,7 +24,7 @@ def run_for_cluster(config: Config) -> None:
 
     def configure() -> tuple[RunConfig, Coroutine[Any, Any, None]]:
         nonlocal config
-        # Read the serial first, so that the files are at least as new.
+        # Read the rotation's serial first, so that the key files read afterwards are at least as new.
         serial = key_followers.loaded_serial(config, "server")
         config = settings_followers.with_changes(config, synced.read_copy(config.paths))
         return _run_config(config, serial), admin_tasks.run_until(config, lambda: _await_change(config, serial))

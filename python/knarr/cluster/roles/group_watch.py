@@ -125,7 +125,7 @@ class GroupWatch:
         if self._config.store:  # etcd lists only the masters that run
             self._update_record(masters=self._record.masters | listed)
             return
-        # A new member replays the group's history, in which it is not a member at first.
+        # The member list may be outdated: a new member replays the group's log, in which it is not a member at first.
         is_current = standing["serves"] or (not self._record.masters and self._config.node_name in listed)
         applied = max(self._record.applied, standing["applied"])
         self._update_record(applied=applied, masters=listed if is_current else self._record.masters)

@@ -3,8 +3,8 @@
     master:  server (writes the files) --> controllers --> agent --> annotation of the Node
     node:                                  agent (writes the files) --> annotation of the Node
 
-On a master, each process leaves the serial that it has loaded in `run`, for the next process. The agent's part is in
-`node_key_follower.py`.
+On a master, each process writes the serial that it has loaded to a file in `run`, which the next process in the chain
+reads. The agent's part is in `node_key_follower.py`.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ def apply_rotation_document(config: Config, document: str) -> None:
 
 
 def _has_lower_serial(document: str, other: str) -> bool:
-    """Compare two documents' serials. After a start, a master's store briefly lags behind its files."""
+    """Whether `document` has a lower serial than `other`. After a start, the store briefly lags behind the files."""
     try:
         return rotation_state.parse(document).serial < rotation_state.parse(other).serial
     except ValueError, TypeError:
@@ -121,7 +121,8 @@ class ServerKeyFollower:
             step()
             self._failure = ""
         except Exception as error:  # noqa: BLE001 - the thread must go on
-            # On an embedded store a rotation waits for all members, so the state must be from an old snapshot.
+            # Only on etcd can a master miss a rotation. With an embedded store, a rotation waits for all members, so
+            # the error means that the state is from an old snapshot.
             if isinstance(error, MissedRotation) and self._config.store:
                 self._missed = error
             elif str(error) != self._failure:

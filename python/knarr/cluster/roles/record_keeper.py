@@ -1,4 +1,4 @@
-"""Creates the objects in which knarr keeps state again, with their last content, as soon as they are deleted.
+"""Recreates knarr's own state objects with their last content, as soon as they are deleted.
 
 Every master does this for the deletions that it sees. The first master to write wins.
 """
@@ -53,7 +53,7 @@ class RecordKeeper:
         body = {"apiVersion": "v1", "kind": self._resource.kind, "metadata": {"name": self._name}, "data": lost}
         try:
             await self._client.create(self._resource, body, NAMESPACE)
-        except AlreadyExists:  # Whoever recreated the record may know only a part of it.
+        except AlreadyExists:  # Merge the data, because whoever recreated the record may know only a part of it.
             current = await self._client.get(self._resource, self._name, NAMESPACE)
             data = lost | (current.get("data") or {})
             if data == current.get("data"):

@@ -132,9 +132,8 @@ def run(config: Config) -> None:
         if supervised:  # Without a supervisor, no agent will register.
             label_new_node(server, config, stop)
         while not stop.wait(until_tick(POLL_SECONDS)):
-            is_migrated = is_migrated or finish_raft_ca_migration(
-                server, config
-            )  # A repeat could recreate deleted files.
+            # Finish the migration only once, because a repeat could recreate deleted files.
+            is_migrated = is_migrated or finish_raft_ca_migration(server, config)
             is_range_confirmed = is_range_confirmed or service_range.confirm_service_cidr(server.local, config)
             master_node.reconcile(server.local, config)
             countdown.advance(time.monotonic())
@@ -170,7 +169,7 @@ def announce_lease_interval(server: ApiServer, config: Config) -> None:
 
 
 def notifier_state(config: Config) -> bytes:
-    from knarr.cluster.status.delivery_status import current_state  # Most servers are never asked.
+    from knarr.cluster.status.delivery_status import current_state  # Imported late: it is rarely needed.
 
     return current_state(config)
 

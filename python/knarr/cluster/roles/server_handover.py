@@ -40,7 +40,8 @@ class ServerHandover:
         finally:
             with suppress(OSError):
                 self._marker.unlink()
-        # A hand-over cannot be undone. If the supervisor was killed meanwhile, the next one must start a new server.
+        # A hand-over cannot be undone, so stop even if the supervisor was killed before it could stop this server. The
+        # next supervisor then starts a new server.
         self._stop.wait(sum(STOP_SECONDS_MAX.values()))
         self._stop.set()
 

@@ -43,7 +43,7 @@ def confirm_service_cidr(local: Local, config: Config) -> bool:
 
 def pod_ranges(config: Config, system: Object) -> list[str]:
     """The ranges that an added ServiceCIDR must not overlap. system: the Namespace kube-system."""
-    from knarr.conventions import ipv6  # Few servers are ever asked.
+    from knarr.conventions import ipv6  # Imported late, because few servers ever need it.
     from knarr.network.pod_routes.pod_ranges import added_ranges
 
     return [config.cluster_cidr, *map(str, (*added_ranges(system), *ipv6.pod_ranges(system)))]

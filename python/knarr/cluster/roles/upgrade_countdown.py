@@ -1,11 +1,13 @@
 """Finishes an upgrade once all masters have run the new release for three days.
 
-The leader adds up the time by its monotonic clock, so no wrong date can shorten it, and a cluster that was switched off
-has not used it up. It saves the sum in steps. A restart or a change of leader loses only the step that has begun.
+The leader adds up the time by its monotonic clock. So a wrong date cannot shorten the countdown, and the time while the
+cluster is off does not count. The leader saves the sum in steps, so a restart or a change of leader loses only the
+current step.
 
-The countdown restarts after a master is downgraded. Other masters see that happen. If none of them did, the master
-notices it when it returns: the older release has dropped the installation's id from its group record. Release 0.3 and
-earlier ones have no such record, but each start of a single master uses up a term.
+The countdown restarts after a master is downgraded. Usually the other masters see the downgrade. Otherwise the master
+notices it once it runs the new release again, because the older release has dropped the installation's id from the
+group record. Releases up to 0.3 have no group record. But each start of a single master uses up a Raft term, so a
+skipped term reveals the downgrade.
 """
 
 from __future__ import annotations

@@ -28,7 +28,7 @@ class VerdictRunner:
         self._places = {scope: threading.Semaphore(REQUESTS_MAX) for scope in self._turns}
 
     def __call__(self, scope: str) -> Object:
-        """Raises StatusError."""
+        """Compute the verdict for a scope, `all` or `host`. Raises StatusError."""
         if not self._places[scope].acquire(blocking=False):
             raise StatusError.too_many_requests("too many verdicts are being computed", 1)
         try:

@@ -179,9 +179,9 @@ def issuers_with_open_names(configuration: bytes) -> list[str]:
 
 
 def _parts_chosen_by_token(provider: Object) -> Iterator[str]:
-    """The mappings by which a token can choose a reserved name.
+    """The claim mappings by which a token can choose a reserved name.
 
-    A mapping that spells out `system:` does so on purpose.
+    A mapping that spells out `system:` is left out, because it gives such names on purpose.
     """
     for part in _RESERVED_NAME_RULES:
         mapping = provider["claimMappings"].get(part, {})

@@ -82,7 +82,7 @@ def require_free_bytes(path: Path, count: int) -> None:
 
 def check_key_exposure(config: Config, uploading: bool = False) -> None:
     """Raises Refusal if the key of Secrets is kept outside the data directory, and an unencrypted backup or an upload's
-    temporary file would copy it there."""
+    temporary file would copy the key into the data directory."""
     key, data_dir = config.encryption_provider_config, config.paths.data_dir.resolve()
     moved = key is not None and not Path(key).resolve().is_relative_to(data_dir)
     if moved and not config.snapshot_recipients and (uploading or directory(config).resolve().is_relative_to(data_dir)):

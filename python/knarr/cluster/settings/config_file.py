@@ -200,7 +200,10 @@ def parse_value(setting: Setting, node: YamlNode, directory: str) -> Any:
 
 
 def check_new_paths(file: ConfigFile, flags: Mapping[str, Any], saved: Mapping[str, Any]) -> None:
-    """Raises Refusal for a path that was not meant as one. A path that the host already uses stays valid."""
+    """Raises Refusal for a value that would be mistaken for a path: `none`, or text with a $VARIABLE in the file.
+
+    A path that the host already uses stays valid.
+    """
     for setting in (each for each in KEYS.values() if each.type in ("path", "location")):
         name = setting.field
         text, path = flags.get(name, file.texts.get(name)), flags.get(name, file.values.get(name))

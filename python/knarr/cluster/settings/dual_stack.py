@@ -44,7 +44,7 @@ def split_families(given: Mapping[str, Any]) -> dict[str, Any]:
         elif text is not None:
             values.setdefault(ipv6_name, "")
     halves = [values.get(IPV6_FIELDS[name]) for name in _RANGE_FIELDS]
-    if "" in halves and not any(halves):  # The two ranges go together.
+    if "" in halves and not any(halves):  # Clearing one IPv6 range clears both, unless the other is given.
         values |= dict.fromkeys((IPV6_FIELDS[name] for name in _RANGE_FIELDS), "")
     return values
 
@@ -61,8 +61,9 @@ def _split_pair(name: str, text: str) -> tuple[str, str]:
 
 
 def resolve_masks(values: dict[str, Any], given: Mapping[str, Any]) -> None:
-    """Update the saved and given `values`: the IPv4 prefix length has two names, and the IPv6 prefix length belongs to
-    its range.
+    """Make the node prefix lengths in `values`, the merged saved and given settings, consistent.
+
+    The IPv4 prefix length has two flags, which must agree. The IPv6 prefix length is reset when its range is cleared.
     """
     plain, ipv4 = given.get("node_cidr_mask_size"), given.get("node_cidr_mask_size_ipv4")
     if ipv4 is not None and plain not in (None, ipv4):
@@ -226,6 +227,6 @@ def describe_exposure(addresses: str) -> str:
 
 
 def warn_of_public_address(config: Config, say: Callable[[str], None]) -> None:
-    """For a host that is about to get IPv6. A NAT that hides its IPv4 address does not hide this one."""
+    """Warn a host that is about to get IPv6 if its IPv6 address is public. An IPv4 NAT does not hide that address."""
     if address := public_address(config):
         say(f"warning: {describe_exposure(f'the public address {address}')}")

@@ -47,7 +47,10 @@ def updated(present: bytes, wanted: bytes) -> bytes | None:
 
 
 def copy_path(path: Path, present: bytes, wanted: bytes) -> Path | None:
-    """Where to save the file before `updated` replaces the entries of another cluster, which has no CA in common."""
+    """Where to back up the file if its entries belong to another cluster, before `updated` replaces them; else None.
+
+    The cluster counts as another one if it has no CA in common with `wanted`.
+    """
     before = _authorities(present)
     if not before or not before.isdisjoint(_authorities(wanted)):
         return None
@@ -69,7 +72,7 @@ def _authorities(content: bytes) -> set[str]:
 def _parse_own(content: bytes) -> dict[str, Any] | None:
     """The kubeconfig, if it has knarr's cluster and user.
 
-    Other tools name their user alike, so if the file has contexts, one must join that cluster and user.
+    Other tools use the same user name. So if the file has contexts, one of them must name both that cluster and user.
     """
     try:
         (document,) = documents(content)

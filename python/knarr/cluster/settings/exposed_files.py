@@ -1,5 +1,5 @@
-"""Warns of files that give control of this host or the cluster, and that other users could replace. A start goes on,
-because a refusal would take a running cluster down at its upgrade."""
+"""Warns if other users could replace a file that gives control of this host or the cluster. It is only a warning,
+because refusing to start would take a running cluster down when it is upgraded."""
 
 from __future__ import annotations
 

@@ -1,7 +1,8 @@
-"""The settings that protect the API: those with the scope `security`. A master that lacks one would be a way around it.
+"""The settings that protect the API: those with the scope `security`.
 
-So a joining master inherits them, and `knarr status` compares them with those of the other masters. A start reads the
-files that they name, and saves their contents with the settings. Roles use only those contents.
+A client could bypass such a setting through a master that lacks it. So a joining master inherits these settings, and
+`knarr status` compares them between the masters. A start reads the files that they name, and saves the contents with
+the settings. Roles use only the saved contents.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
-"""The settings that a change on one master spreads to all hosts.
+"""The synced settings: changing one on any master changes it on all hosts.
 
-Each value carries the time of its change, and the later one wins wherever two meet: in config.json, in this host's
-copy of the cluster's values, and in the store. So no restart and no lost copy brings an earlier value back.
+Each value carries the time of its change. The later value wins in every merge: in config.json, in this host's copy of
+the cluster's values, and in the store. So no restart and no lost copy brings an earlier value back.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ def decode(document: str | bytes) -> Changes:
     except ValueError, TypeError, KeyError, AttributeError, OverflowError:
         return {}
     whole = changes.pop(_POOL_WITH_IPV6, None)
-    # Otherwise release 0.4 has changed the pool since.
+    # Use the pool with IPv6 only if both entries have the same time. Otherwise release 0.4 has changed the pool since.
     if whole and _POOL in changes and whole.time_ms == changes[_POOL].time_ms:
         changes[_POOL] = whole
     return changes

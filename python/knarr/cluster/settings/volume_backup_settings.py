@@ -63,7 +63,7 @@ def _check_directory(config: Config, directory: Path) -> None:
 
 
 def read_password_file(path: str) -> str:
-    """Raises Refusal."""
+    """Read the password of the backups from a file. Raises Refusal."""
     try:
         return parse_password(Path(path).read_bytes(), path)
     except OSError as cause:

@@ -50,7 +50,7 @@ def _service_entries(service: dict[str, Any]) -> Iterator[VirtualAddress]:
         if condition := find_condition(service.get("status", {}).get("conditions"), name):
             address, nodes = parse_assignment(service, family)
             entry = _entry(address, "Service {namespace}/{name}".format_map(service["metadata"]), list(nodes))
-            # A state that a tenant can cause does not count as a fault of the cluster.
+            # An address without nodes is only waiting, not a fault of the cluster, because a tenant can cause that.
             if not nodes:
                 entry["waiting"] = condition["message"]
             yield entry

@@ -42,7 +42,7 @@ _SHOWN_MAX: Final = 10
 
 
 def same_host(survey: Survey) -> list[Finding]:
-    """Raises ApiError, Refusal."""
+    """Warn of volumes whose backups are on the same host as the volume. Raises ApiError, Refusal."""
     if not survey.is_ready_master or not survey.volumes.volumes:
         return []
     from knarr.cluster.volumes import masters, tasks  # `knarr status` starts faster without these imports
@@ -52,7 +52,7 @@ def same_host(survey: Survey) -> list[Finding]:
 
 
 def unscheduled(survey: Survey) -> list[Finding]:
-    """The volumes without any backup that the schedule has missed, so that they never become overdue.
+    """Report the volumes that have no backup and none scheduled. They would never show as overdue.
     Raises ApiError, Refusal."""
     config = survey.config
     if not survey.is_ready_master or not config.volume_backup_dir or config.volume_backup_schedule_cron == NEVER:
@@ -94,7 +94,7 @@ def _find_unusable_backups(config: Config, location: str, volumes: Sequence[Obje
         except password.PasswordUnknown as error:
             message = f"no backup of a volume can be made or restored: {error.message}"
             yield PASSWORD_UNKNOWN.finding(host, message, error.hint)
-    elif is_url(location):  # The scheduler watches only a directory.
+    elif is_url(location):  # Check a bucket here, because the backup scheduler watches only a directory.
         known = target.known_id(config)
         if known and any(BackupResult.of(each).target == known for each in volumes):
             hint = (
@@ -174,7 +174,7 @@ def _describe(finding: Finding) -> str:
 
 def lines(findings: Sequence[Finding]) -> list[str]:
     shown = [each for each in findings if each.reason in _SHOWN]
-    # Many findings about tenants' intervals must not hide the others.
+    # Sort by reason, so that many findings about tenants' backup intervals cannot push the others off the list.
     shown.sort(key=lambda each: _SHOWN.index(each.reason))
     texts = list(map(_describe, shown[:_SHOWN_MAX]))
     if len(shown) > _SHOWN_MAX:

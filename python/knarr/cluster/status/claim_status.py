@@ -18,7 +18,7 @@ _DELETED: Final = "Finalizer"
 
 
 def faults(survey: VolumeSurvey) -> list[Finding]:
-    """All faults of volumes, for a master. Deleted claims come first, because other cures may stop their pods.
+    """All faults of volumes, for a master. Deleted claims come first, because fixing another fault may stop their pods.
     A deletion that endangers no data is left to `knarr why`."""
     deleted = [each for each in survey.findings if each.fields.get("losesData") == "true"]
     others = [each for each in survey.findings if each.reason != _DELETED]

@@ -14,7 +14,10 @@ _PAGE_SIZE: Final = 500
 
 
 def status(config: Config) -> Counts:
-    """The `total` of each kind and, if it fits a page, how many are `ready` and `completed`. A node counts its pods."""
+    """The `total` of nodes and of pods and, if the list fits in one page, how many are `ready` and `completed`.
+
+    On a node, only that node's pods are counted.
+    """
     counts: Counts = {}
     if config.master:
         counts["nodes"] = _count(read(config, f"/api/v1/nodes?limit={_PAGE_SIZE}"))

@@ -39,7 +39,10 @@ class Failure(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class DeliveryReport:
-    """due_at: when the next check should begin, on this host's monotonic clock. failures: by setting."""
+    """What the notifier's last check reports about itself and its receivers.
+
+    due_at: when the next check should begin, on this host's monotonic clock. failures: by setting.
+    """
 
     due_at: float = 0.0
     failures: Mapping[str, Failure] = field(default_factory=dict)

@@ -79,9 +79,9 @@ def of_host(config: Config) -> list[Expiring]:
 
 
 def of_cluster(config: Config, nodes: Count | None, failed_secrets: Sequence[str]) -> list[Expiring]:
-    """Like `of_host`.
+    """The ACME certificates and the certificates of silent nodes that expire soon, in the same form as `of_host`.
 
-    nodes: their `counts`. failed_secrets: the Secrets that ACME could not renew, as NAMESPACE/NAME.
+    nodes: the node count from `counts`. failed_secrets: the Secrets that ACME could not renew, as NAMESPACE/NAME.
     """
     may_have_silent_nodes = nodes is not None and nodes.get("ready") != nodes["total"]
     silent = _silent_nodes(config) if may_have_silent_nodes else ()
@@ -139,7 +139,8 @@ def _authorities(config: Config, now: datetime) -> Iterator[Expiry]:
         end = authority.not_valid_after_utc
         cure = RENEW if end <= now else _rotation_hint(state)
         yield Expiry("the cluster's CA", end, CA, cure if config.master else f"on a master, {cure}")
-    if config.master and state and state.chain:  # The earlier CA vouches for the present one only until its own end.
+    # Once the earlier CA expires, its cross-signature of the present CA is no longer valid.
+    if config.master and state and state.chain:
         for link in parse_certificates(state.chain[0].encode()):
             yield Expiry("the CA from before the last rotation", link.not_valid_after_utc, REMINDER, RESTART_PODS)
 
@@ -203,7 +204,7 @@ def _acme_certificates(config: Config, failed_secrets: Sequence[str]) -> Iterato
 def _silent_nodes(config: Config) -> Iterator[Expiry]:
     """The expiries of nodes that are off, and so cannot renew their certificates.
 
-    A master signs its own when it starts.
+    Masters are left out, because a master signs its own certificates when it starts.
     """
     for node in list_all(config, "/api/v1/nodes", labelSelector=f"!{CONTROL_PLANE}"):
         name = node["metadata"]["name"]

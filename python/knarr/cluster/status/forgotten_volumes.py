@@ -14,7 +14,7 @@ VOLUMES_MAX: Final = 50
 
 
 def status(survey: VolumeSurvey) -> list[ForgottenVolume]:
-    """Raises ApiError, Refusal."""
+    """List the forgotten volumes. Raises ApiError, Refusal."""
     findings = survey.findings
     held = {(each.object.namespace, each.object.name) for each in findings if each.reason == "EarlierVolumeFound"}
     volumes: list[ForgottenVolume] = [

@@ -108,7 +108,8 @@ def _saved_refusals(config: Config, is_running: bool) -> Iterator[Refusal]:
         message, hint = saved[name].message, saved[name].hint
         if is_running:
             yield Refusal(f"{name} cannot start: {message}", hint)
-        elif str(config.paths.pki) not in message:  # The files in `pki` have a check of their own, which sees a repair.
+        # Skip a saved error about `pki`. Those files have a check of their own, which notices when they are repaired.
+        elif str(config.paths.pki) not in message:
             cure = f"{hint}; then, if it does not run yet, {START_HINT}" if hint else START_HINT
             yield Refusal(f"the last start failed: {message}", cure)
             return  # The roles' errors would only repeat the error of `up`.

@@ -132,8 +132,8 @@ def clock_problem(config: Config) -> Refusal | None:
 
 
 def refuse_unverified(config: Config, asked: Iterable[str], verified: Iterable[peers.Peer]) -> list[str]:
-    """Raises Refusal if a master failed the probe but accepts connections. It is slow or its certificate is not
-    trusted, so it may still work, and no new group must be founded.
+    """Raises Refusal if a master failed the probe but accepts connections. That master is slow, or its certificate is
+    not trusted. It may still work, so no new group must be founded.
 
     Returns the masters that cannot be reached. They cause no refusal, because a lost host looks the same.
     """
