@@ -1,7 +1,7 @@
 """`knarr store copy`: moves a cluster between its embedded store and an external etcd.
 
-It runs on one stopped master, and changes its settings at the end. The old data stays where it was until then, and
-afterwards as well: embedded data in `store.old`, and data in etcd under its prefix.
+The command runs on one stopped master, and changes that master's settings at the end. Until then, the old data stays
+where it was. Afterwards it is still kept: embedded data in `store.old`, and data in etcd under its prefix.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Finds the loaded images that no workload names, and takes them off the cluster's list. The nodes then delete them.
 
-A loaded image may exist nowhere else. So every pod template counts, also that of a workload without pods or of a kept
-revision, and so does every custom resource. Nothing is removed unless all of them could be read.
+A loaded image may exist nowhere else. So an image counts as used if any pod template or custom resource names it. That
+includes workloads without pods, and kept revisions. Nothing is removed unless all these objects could be read.
 """
 
 from __future__ import annotations

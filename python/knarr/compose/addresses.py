@@ -41,7 +41,8 @@ class Addresses:
     def _wait_for_site_url(self, ingress: Object) -> str:
         """A site's URL, after a short wait for its certificate.
 
-        The name may not lead here yet, and a failed order of a certificate is retried automatically.
+        A missing certificate is only a warning, because the DNS name may not point to this cluster yet, and a failed
+        certificate order is retried automatically.
         """
         (tls,) = ingress["spec"]["tls"]
         url = f"https://{tls['hosts'][0]}"

@@ -32,9 +32,9 @@ class _Record(NamedTuple):
 
 
 def record(config: Config, build: Build, name: str, digest: str | None, image: str) -> None:
-    """Record a build.
+    """Record a build. Errors are ignored, because without the record a plan merely expects a new image.
 
-    digest: the digest of the inputs before the build. If this fails, plans merely expect a new image.
+    digest: the digest of the inputs before the build.
     """
     with suppress(*_ERRORS):
         if digest:

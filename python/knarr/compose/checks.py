@@ -40,7 +40,7 @@ def create_namespace(stored: Stored) -> None:
     """Raises Refusal, ApiError."""
     try:
         finish(stored.client.create(resources.NAMESPACES, {"metadata": {"name": stored.namespace}}))
-    except AlreadyExists as error:  # In a plan, the deletion has ended only in the copy.
+    except AlreadyExists as error:  # In a plan, a namespace that is gone from the copy may still be terminating.
         if "is being deleted" in error.message:
             raise _terminating_namespace_error(stored.namespace) from None
 

@@ -105,7 +105,7 @@ def convert_service(service: Service, awaited: set[str]) -> Component:
     serves = bool(declared or site or (health and health.is_stated))
     restarts = read_restarts(service, awaited, serves=serves, is_public=bool(open_ports))
     if health and not health.is_stated and restarts.is_job and not restarts.serves and HEALTHY not in awaited:
-        health = None  # A task may share its image with a server.
+        health = None  # A task ignores its image's health check, which may be meant for a server with the same image.
     is_exclusive = mounts.has_writable_data or has_host_network or any(port.address for port in published)
     updates = read_updates(service, restarts.is_job, starts_first=bool(open_ports) and not is_exclusive)
     mounts.warn_of_downtime(stops_first=bool(open_ports) and not updates.starts_first and not restarts.is_job)
@@ -224,7 +224,7 @@ def _name_services(service: Service) -> list[Object]:
 
 
 def _names(service: Service) -> Iterator[tuple[Keys, str, str]]:
-    """Each name by which Docker's DNS finds the service, as a pair of the Compose key and the name."""
+    """Each name by which Docker's DNS finds the service, as the Compose mapping, the key in it, and the name."""
     keys = service.keys
     yield keys, "", service.title
     if name := keys.get("container_name"):

@@ -72,7 +72,8 @@ def image_fields(service: Service) -> Object:
     known = service.context.target.images.get(service.title)
     reference = known.reference if known else name
     is_built = keys.values.get("build") or (known and known.name != name)
-    if is_built or (policy == "always" and reference != name):  # A restart needs no registry.
+    # A built or pinned image is pulled only if it is missing, so that a restart needs no registry.
+    if is_built or (policy == "always" and reference != name):
         policy = "missing"
     return without_empty(image=reference, imagePullPolicy=PULL_POLICIES.get(policy))
 
@@ -161,7 +162,7 @@ def resources(keys: Keys) -> Object:
     section = keys.section("deploy").section("resources")
     limits = _amounts(section.section("limits"), keys.get("cpus"), keys.get("mem_limit"))
     requests = _amounts(section.section("reservations"), None, keys.get("mem_reservation"))
-    # Kubernetes would reserve the whole limit, and Docker reserves nothing.
+    # Requests default to 0, because Docker reserves nothing, while Kubernetes would reserve the whole limit.
     return without_empty(limits=limits, requests=dict.fromkeys(limits, "0") | requests)
 
 

@@ -20,8 +20,8 @@ NAMESPACE_DELETED: Final = "it would start empty, because its namespace was dele
 class Binned(NamedTuple):
     """The names of one namespace's claims whose data is in a bin.
 
-    discarded: those whose volume went there without a deletion of the claim, as with `knarr down --purge`.
-    inherited: those of `deleted` that belonged to an earlier namespace with the present one's name.
+    discarded: the claims whose volume went into the bin although the claim was not deleted, as by `knarr down --purge`.
+    inherited: the claims in `deleted` that belonged to an earlier namespace of the same name.
     """
 
     deleted: frozenset[str] = frozenset()
@@ -34,9 +34,9 @@ class Binned(NamedTuple):
 
 
 def find(client: HttpClient, namespace: str, new_claims: Sequence[str], warn: Callable[[str], object]) -> Binned:
-    """What the bins have of a namespace, if it gets new claims. The client must be a blocking one.
+    """The namespace's claims that have data in a bin; none without `new_claims`. The client must be a blocking one.
 
-    A bin that cannot be read gets a warning and no refusal, which would stop a tenant's every new volume.
+    A bin that cannot be read causes only a warning, because a refusal would block every new volume of a tenant.
     Raises ApiError.
     """
     if not new_claims:
@@ -53,7 +53,7 @@ def find(client: HttpClient, namespace: str, new_claims: Sequence[str], warn: Ca
 
 
 def _read_bins(client: HttpClient, namespace: str) -> tuple[Binned, str]:
-    """What the bins have, and why there may be more, or ""."""
+    """The namespace's claims in the bins, and why that list may be incomplete ("" if it is complete)."""
 
     def own(full_names: Collection[str]) -> frozenset[str]:
         return frozenset(each.partition("/")[2] for each in full_names if each.startswith(f"{namespace}/"))

@@ -45,7 +45,7 @@ def is_running(pod: Object) -> bool:
 
 
 class Deployed:
-    """All methods raise ApiError."""
+    """A project's services as they are in the cluster. All methods raise ApiError."""
 
     def __init__(self, stored: Stored, project: Project | None) -> None:
         """project: None if the user has given only the project's name."""
@@ -92,7 +92,7 @@ class Deployed:
         return [self.workloads[name] for name in names]
 
     def terms_of_dependents(self, name: str) -> dict[str, Mapping[str, Any]]:
-        """What `depends_on` says about this service, by the name of the service that says it."""
+        """Each dependent's `depends_on` entry for this service, by the dependent's name."""
         entries = {object_name(title): keys.get("depends_on") or {} for title, keys in self._services.items()}
         return {other: each[self.title(name)] for other, each in entries.items() if self.title(name) in each}
 

@@ -187,9 +187,9 @@ class Differences:
                 yield component.title, obstacle
 
     def _has_filled_volumes(self, workload: Object) -> bool:
-        """Whether a workload is a finished task whose volumes pass to a server with the same name.
+        """Whether a workload is a finished task whose volumes are taken over by a server with the same name.
 
-        The task's own paths do not count then.
+        The paths at which the task mounted them are then left out of the search for hidden data.
         """
         spec = workload["spec"]["template"]["spec"]
         server = next((each for each in self.components if each.name == name_of(workload)), None)

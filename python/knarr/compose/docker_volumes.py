@@ -20,7 +20,7 @@ _HOW_TO_COPY: Final = 'To copy that, see "Data from Docker" in docs/start/compos
 
 
 def find(project: Project, new_claims: Collection[str], warn: Callable[[str], object]) -> dict[str, str]:
-    """An objection to each new claim whose volume in Docker has files, unless a service mounts those to copy them.
+    """An objection to each new claim whose Docker volume has files, unless a service bind-mounts them to copy them.
 
     warn: is told about the volumes that this user may not read.
     """

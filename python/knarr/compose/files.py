@@ -36,7 +36,7 @@ def read_copy(path: Path, target: str) -> Copy:
         data = file.read(COPIES_BYTES_MAX + 1)
     mode = stat.S_IMODE(status.st_mode) & 0o777
     is_private = not mode & stat.S_IROTH or ".env" in path.name or b"PRIVATE KEY" in data
-    # A copy belongs to root, so the file's owner needs the permissions for others.
+    # The copy belongs to root, so the original's owner can use it only through the permissions for others.
     if status.st_uid != 0:
         mode |= _READABLE | (_EXECUTABLE if mode & stat.S_IXUSR else 0)
     return Copy(target, data, mode, is_private)

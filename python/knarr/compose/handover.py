@@ -58,8 +58,8 @@ def widened(policy: Object, present: Object | None) -> Object:
 def predecessors(component: Component, present: Object | None, leaving: Sequence[Object]) -> list[Object]:
     """The leaving workloads that must stop before a component starts, as when a service with a volume is renamed.
 
-    Something that both already share does not count. Nor does a task, which shares its volume with running services
-    anyway.
+    A volume or port that the component already shares with a leaving workload is no conflict. Nor is the volume of a
+    task, because a task shares it with running services anyway.
     """
     is_task = component.restarts.is_job and not component.restarts.serves
     gained = (

@@ -44,7 +44,7 @@ def _claims(workloads: Sequence[Object]) -> set[str]:
 def _as_running_deployments(workloads: Sequence[Object]) -> list[Object]:
     """The workloads as if they were running Deployments.
 
-    A service's paths count also while it does not run, and if it turns from a Job into a Deployment.
+    This way a service's data paths are compared even if it is stopped, or changes from a Job into a Deployment.
     """
     return [
         {

@@ -133,7 +133,7 @@ def _stop_command(move: Move) -> str:
 def _refuse_loss(http: HttpClient, move: Move, pods: Sequence[Object]) -> None:
     """Refuse a move that would lose data.
 
-    Several replicas cannot share one claim, and a new image may have its VOLUME elsewhere.
+    That can happen with several replicas, which cannot share one claim, or if the new image has its VOLUME elsewhere.
     """
     earlier = _declared_volumes(move.workload)
     if _declared_volumes(move.component.workload) is None:

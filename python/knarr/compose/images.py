@@ -85,7 +85,8 @@ def foresee_images(components: Sequence[Component], connection: Connection, data
             if image := known_image(config, build, name):
                 return image
         repository = re.sub(r"(:[^/@]*)?(@.*)?$", "", name)
-        return f"{repository.removeprefix('localhost/')}:{UNBUILT_TAG}"  # A plan expects nodes to have localhost/.
+        # Drop `localhost/`, because a plan expects an image with that prefix to be on the nodes already.
+        return f"{repository.removeprefix('localhost/')}:{UNBUILT_TAG}"
 
     _set_images(components, image_of)
 

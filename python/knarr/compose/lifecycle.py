@@ -63,7 +63,7 @@ def _has_no_replicas(workload: Object) -> bool:
 
 
 class Lifecycle:
-    """All methods raise Refusal and ApiError."""
+    """Stops, starts and restarts a project's services. All methods raise Refusal and ApiError."""
 
     def __init__(self, deployed: Deployed, show: Show, say: Say, seconds: float, grace_seconds: int | None = None):
         """seconds: how long to wait. grace_seconds: a shorter time for stopping than `stop_grace_period`."""
@@ -122,7 +122,7 @@ class Lifecycle:
     def _check_image_volumes(self, workload: Object) -> None:
         """Check for files in an image's VOLUME.
 
-        Release 0.5 gave that path no claim, so they would go with the container.
+        Release 0.5 gave that path no claim, so the files would be lost with the container.
         """
         title = self._title(workload)
         for pod in filter(is_running, self._deployed.pods([name_of(workload)])):

@@ -58,7 +58,8 @@ def _describe(pod: Object, title: str, ports: Sequence[str], now: float) -> Cont
         state, text = "removing", "Stopping"
     elif is_running(pod):
         state, text = "running", f"Up {_age(at(status, 'state', 'running', 'startedAt'), now)}"
-        if "readinessProbe" in container or not is_ready(pod):  # A pod is not ready either if its node is down.
+        # Even a pod without a probe is not ready if its node is down.
+        if "readinessProbe" in container or not is_ready(pod):
             health = "healthy" if is_ready(pod) else "unhealthy"
             text += " (healthy)" if is_ready(pod) else " (not healthy)"
     elif ended:

@@ -108,7 +108,7 @@ class Mounts:
 
     def _add_volume(self, owner: Service, volume: Keys, target: str, is_read_only: bool) -> None:
         options = volume.section("volume")
-        volume.section("bind").get("selinux")  # With `:z`. A claim gets the pod's label.
+        volume.section("bind").get("selinux")  # `:z` needs no action: a claim gets the pod's SELinux label.
         part = options.get("subpath")
         named = volume.get("source")
         if not named and self._replicas > 1:
@@ -152,8 +152,8 @@ class Mounts:
     def _image_claim_title(self, owner: Service, path: str) -> str:
         """The title of the claim for an image's volume.
 
-        It is the title of an anonymous volume at this path, so that listing that volume changes nothing. A named volume
-        takes precedence.
+        An anonymous volume at this path gets the same title, so adding the path to `volumes` changes nothing. If a
+        named volume already has that title, `-image` is appended.
         """
         context = owner.context
         declared = context.top.section("volumes").values
@@ -199,7 +199,7 @@ class Mounts:
             return
         is_system = any(path.is_relative_to(each) for each in _SYSTEM_PATHS)
         if not is_system and self._copy_file(volume, path, target, is_read_only):
-            options.get("selinux")  # A copy gets the pod's label.
+            options.get("selinux")  # No action is needed: a copy gets the pod's SELinux label.
             return
         if options.get("selinux"):
             options.warn("selinux", "has no effect; on a host with SELinux, label the directory yourself")

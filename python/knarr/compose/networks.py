@@ -49,7 +49,7 @@ def network_labels(service: Service) -> dict[str, str]:
 def project_policy(context: Context) -> Object:
     """The policy that keeps other namespaces out.
 
-    In a divided project, each service's own policy lets its neighbours in.
+    If the project's networks isolate some services, each service's own policy admits those that share its networks.
     """
     declared = context.top.section("networks")
     for network in map(declared.section, declared):

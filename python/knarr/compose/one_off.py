@@ -1,7 +1,7 @@
 """The Job of `compose run`: a service's container with another command. No Service selects it.
 
-The container first waits for a line from the client, because Kubernetes can only attach to a running container. What
-it printed before that would come from its log, which changes line ends and mixes in standard error.
+The container first waits for a line from the client, because Kubernetes can only attach to a running container.
+Earlier output would have to be read from the container's log, which changes line ends and mixes in standard error.
 """
 
 from __future__ import annotations

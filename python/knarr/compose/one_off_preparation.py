@@ -64,7 +64,8 @@ def with_overrides(project: Project, title: str, overrides: Overrides) -> Projec
     targets = {each["target"] for each in added}
     keys["volumes"] = [*(each for each in keys.get("volumes") or () if each["target"] not in targets), *added]
     written = copy.deepcopy(dict(project.written))
-    for key in ("command", "entrypoint"):  # Words of unknown origin go into a Secret.
+    # Remove overridden keys from `written`, so that the new words count as coming from outside, and go into a Secret.
+    for key in ("command", "entrypoint"):
         if getattr(overrides, key) is not None:
             ((written.get("services") or {}).get(title) or {}).pop(key, None)
     return replace(project, config=config, written=written)
@@ -111,7 +112,7 @@ def prepare(stored: Stored, project: Project, title: str, request: Request) -> t
     used = {name for each in (*application.components, *application.inactive) for name in each.claims}
     if not checks.has_namespace(stored):
         claims = list(map(name_of, application.claims))
-        # The search below warns about unread bins, for the claims that this command creates.
+        # No warning here: the second search warns about unreadable bins, for the claims that this command creates.
         binned = deleted_volumes.find(stored.client, stored.namespace, claims, warn=lambda _: None)
         _refuse_empty_volumes(deleted_volumes.objections(binned, stored.namespace, claims, used, has_namespace=False))
         checks.create_namespace(stored)

@@ -24,7 +24,8 @@ class ProjectChange:
     before: Sequence[Object] = ()
     after: Sequence[Object] = ()
     hidden_data: Sequence[tuple[Object, str]] = ()  # what `up` warns of
-    moved: Sequence[str] = ()  # the workloads that first get a claim for a VOLUME, which only `hidden_data` knows
+    # The workloads that get a claim for a VOLUME before the release. Only `hidden_data` takes that move into account.
+    moved: Sequence[str] = ()
 
     def complete(self, report: PlanReport) -> PlanReport:
         """The report with one harm for each cause."""
@@ -90,7 +91,7 @@ class ProjectChange:
         written = {owners.get((each.kind, each.name), "") for each in report.objects} - {""}
         services = [self._change_of(each) for each in sorted(written)]
         others = [each for each in map(renamed, report.objects) if each.kind != "service"]
-        if services:  # The services' Secrets, ConfigMaps and the project's policy follow from their keys.
+        if services:  # Omit Secrets, ConfigMaps and NetworkPolicies, because they follow from the services' keys.
             others = [each for each in others if each.kind not in (*DATA, "NetworkPolicy")]
         return replace(
             report,

@@ -1,8 +1,8 @@
 """Knows the proxies that resolve a service's name only at their start. Pure.
 
-Under Docker, a replaced container usually gets its predecessor's address, so few files ask for their restart. A new pod
-always gets a new address. A trial would not be enough to notice that, because the proxy may serve `/` from its own
-files.
+Under Docker, a replaced container usually gets its predecessor's address, so few Compose files ask to restart these
+proxies. But a new pod always gets a new address. A test request might not reveal the stale address, because the proxy
+may serve `/` from its own files.
 """
 
 from __future__ import annotations

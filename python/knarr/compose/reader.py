@@ -123,7 +123,7 @@ def _with_profiles_of(
 ) -> Selection:
     """The selection with the profiles of some services.
 
-    --profile overrides COMPOSE_PROFILES, so it also gets the profiles of the services that are active already.
+    The profiles of the services that are already active are added too, because --profile overrides COMPOSE_PROFILES.
     """
     profiles = [
         profile

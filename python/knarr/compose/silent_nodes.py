@@ -28,9 +28,10 @@ def _is_silent(stored: Stored, node: str) -> bool:
 
 
 def give_up(stored: Stored, pods: Sequence[Object]) -> list[Object]:
-    """Remove the pods without a volume at once, and return them. The others may still write. Raises ApiError.
+    """Force-delete the pods without a volume, and return them. Raises ApiError.
 
-    The eviction would replace them within minutes too, and their node stops them when it returns."""
+    Pods with a volume stay, because they may still write to it. The deleted pods would have been evicted within minutes
+    anyway, and their node stops them when it returns."""
     stateless = [pod for pod in pods if not any(map(_has_data, pod["spec"].get("volumes") or ()))]
     for pod in stateless:
         only_this = Preconditions(uid=uid_of(pod))

@@ -92,7 +92,8 @@ class Steps:
         elif is_replaced:
             stored.create(component.workload)
             action = "running again"
-        if not is_replaced:  # The cause may be gone, and the node would try again only after minutes.
+        # Delete the pods in back-off: the cause may be gone, but the node would try again only after minutes.
+        if not is_replaced:
             stored.delete(pod for pod in stored.pods() if service_of(pod) == component.name and is_backing_off(pod))
         self._set_expectations(component, present)
         self._output.show(component.title, action if present else "creating")
@@ -155,7 +156,7 @@ class Steps:
     def _stop_predecessors(self, component: Component, present: Object | None) -> bool:
         """Stop the workloads that a service replaces.
 
-        They stay until every migration has passed that can run without their successors.
+        They keep running until all migrations have completed, except migrations that need one of the successors.
         """
         if not (predecessors := handover.predecessors(component, present, self._leaving)):
             return True
@@ -211,7 +212,7 @@ class Steps:
         return bool(handover.public_addresses(self._differences.present_of(route)) - handover.public_addresses(route))
 
     def remove(self) -> None:
-        """Routes go first, so that no request reaches a pod that is stopping."""
+        """Delete the leaving objects. Routes go first, so that no request reaches a pod that is stopping."""
         stored = self._stored
         self._delete_routes([each for each in self._leaving if each["kind"] != "NetworkPolicy"])
         workloads = [each for each in self._leaving if each["kind"] in WORKLOADS]

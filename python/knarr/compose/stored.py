@@ -50,7 +50,7 @@ def service_of(item: Object) -> str:
 
 
 class Stored:
-    """The client must be a blocking one. All methods raise ApiError."""
+    """Reads and writes a project's objects. The client must be a blocking one. All methods raise ApiError."""
 
     def __init__(self, client: HttpClient, namespace: str, labels: dict[str, str]) -> None:
         self.client = client

@@ -31,7 +31,7 @@ def data_directory(kubeconfigs: Sequence[Path]) -> str | None:
 
 
 def examine(client: HttpClient, project: Project, data_dir: str | None) -> Target:
-    """Raises ApiError."""
+    """Ask the cluster for the facts that the conversion of a project needs. Raises ApiError."""
     configs = (project.config, project.every_profile or {})  # Only `project.config` has the mounts of `run -v`.
     services = [each for config in configs for each in (config.get("services") or {}).values()]
     has_binds = any(volume["type"] == "bind" for each in services for volume in each.get("volumes") or ())

@@ -46,9 +46,10 @@ _IDLE_SLEEP_SECONDS: Final = 5.0
 
 
 def release_project(stored: Stored, prepared: Prepared, request: Request, output: Output, options: Options) -> Up:
-    """Raises ReleaseFailed, Refusal, ApiError.
+    """Run `up` as a release. Raises ReleaseFailed, Refusal, ApiError.
 
-    A move of an image's VOLUME restarts its service, so the release must first pass its checks as if that were done."""
+    Moving the data of an image's VOLUME restarts its service. So before any move, the release must pass its checks as
+    if the move were done."""
     if prepared.moves:
         draft = prepared._replace(application=copy.deepcopy(prepared.application))  # `Up` changes its objects.
         check(stored.client, Up(stored, draft, request, Output()), options)
@@ -80,7 +81,7 @@ class Up(Change):
 
     @cached_property
     def differences(self) -> Differences:
-        """The differences from the cluster. They are read at the first use, when it is this release's turn."""
+        """The differences from the cluster. They are read at the first use, once earlier releases have ended."""
         found = Differences(self._stored, self._prepared, self._request)
         for text in found.placements.warnings:
             self._output.warn(text)
@@ -90,7 +91,7 @@ class Up(Change):
         return found
 
     def scope(self) -> list[ObjectRef]:
-        """Only the project's NetworkPolicy, so that all releases of a project take turns."""
+        """The scope is just the project's NetworkPolicy, so that all releases of a project run one at a time."""
         policy = self._prepared.application.policy
         return [ObjectRef(policy["apiVersion"], policy["kind"], self.namespace, name_of(policy))]
 
@@ -110,7 +111,8 @@ class Up(Change):
         wanted = set(map(reference_to, differences.objects()))
         leaving = (each for each in differences.leaving if reference_to(each) not in wanted)
         writes += [Write(RESOURCES[each["kind"]], self.namespace, name_of(each), each, None) for each in leaving]
-        self.is_strict = not any(map(is_changed, writes))  # A dead port must not take back an unrelated change.
+        # Be strict only if nothing changes, because a dead port must not roll back an unrelated change.
+        self.is_strict = not any(map(is_changed, writes))
         return writes
 
     def note_earlier_data(self, real: HttpClient) -> None:

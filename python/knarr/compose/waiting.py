@@ -156,14 +156,18 @@ class Follower:
     def _must_keep_running(self, component: Component) -> bool:
         """Whether a service must keep running.
 
-        A task's own result is known here, with its exit code. A new service without `restart` may be a task too.
+        False for a task, because this class checks the task's exit code itself. Also false for a new service without
+        `restart`, which may be a task too.
         """
         restarts = component.restarts
         is_server = not restarts.is_job and (restarts.is_stated or component.title in self._required)
         return is_server and component.title not in self._tolerated
 
     def _progress_of_job(self, component: Component, job: Object, pods: Sequence[Object]) -> Progress:
-        """The state of a Job. A task that nothing waits for may be a worker that never ends."""
+        """The state of a Job.
+
+        A task that nothing waits for counts as done after TASK_SECONDS, because it may be a worker that never ends.
+        """
         if component.title in self._settled:
             running = progress.of_job(component, job, pods, frozenset()).running
             return progress.of_job(component, job, pods, running)

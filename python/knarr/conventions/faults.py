@@ -169,8 +169,8 @@ def is_lasting(finding: Finding) -> bool:
 
 
 def by_turns[T](items: Iterable[T], namespace: Callable[[T], str]) -> list[T]:
-    """The first item of each namespace, then the second of each, and so on. If the list is cut, one tenant's many
-    faults then push out nobody else's."""
+    """The first item of each namespace, then the second of each, and so on. So if the list is truncated, a tenant with
+    many faults does not crowd out the faults of other tenants."""
     groups: dict[str, list[T]] = {}
     for item in items:
         groups.setdefault(namespace(item), []).append(item)

@@ -124,7 +124,8 @@ def difference(wanted: Ipv6Ranges, stored: Ipv6Ranges) -> str:
 
 def obstacle(added: Ipv6Ranges, stored: Ipv6Ranges, nodes: Sequence[Object]) -> str:
     """The first reason why a cluster cannot get its first pod range; "" if there is none."""
-    # If Nodes have ranges, the range was only lost, and comes back whichever hosts have joined.
+    # If some Nodes have IPv6 ranges, the cluster has only lost its pod range. It may then get the range back even if
+    # hosts without IPv6 have joined.
     if not any(map(node_ranges, nodes)):
         for node in nodes:
             if problem := node_problem(node):

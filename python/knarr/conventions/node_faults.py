@@ -1,7 +1,8 @@
 """The faults that a Node object shows, and their sentences. `why`, `status` and `check` all call `node_findings`.
 
 Kubernetes' conditions say whether a node is ready or under pressure. The agent's reports (`node_reports`) add facts to
-these, and name the faults that have no condition. The agent reports only what has lasted, so none has a grace period.
+these, and name the faults that have no condition. The agent reports only faults that have lasted for a while, so these
+faults need no grace period here.
 """
 
 from __future__ import annotations
@@ -125,7 +126,8 @@ def not_ready_findings(node: Object, now: float) -> list[Finding]:
     else:
         text = f"node {name} does not report its status"
         hint = "check that the machine and its agent or kubelet run, and reach the API server"
-        if annotations_of(node).get(_AGENT_ANNOTATION):  # Deleting the Node would not revoke its credentials.
+        # For a knarr node, suggest `host remove`, because deleting the Node would not revoke its credentials.
+        if annotations_of(node).get(_AGENT_ANNOTATION):
             hint += "; `knarr status` on it names the cure if the master's address changed or certificates expired"
             hint += "; if it is gone for good, run on a master: " + command("knarr host remove {}", name)
             if listed_volumes(annotations_of(node)):

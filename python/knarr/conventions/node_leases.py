@@ -71,5 +71,5 @@ def interval_of(lease: Mapping[str, Any] | None) -> int:
 
 
 def renewal_seconds_max(interval: int) -> float:
-    """The time within which a working node renews its Lease again. The interval leaves out the request itself."""
+    """The time within which a working node renews its Lease again: the interval, plus time for the request itself."""
     return interval + RETRY_SECONDS

@@ -28,7 +28,7 @@ def task_fields(message: str) -> Fields:
 
 
 def pod_traffic(node: Object) -> tuple[str, str] | None:
-    """The message and the hint."""
+    """The message and the hint of a node's report that it cannot reach other nodes' pods; None if there is none."""
     try:
         text = str(json.loads(annotations_of(node)["knarr.dev/conflicts"])[POD_TRAFFIC])
     except ValueError, KeyError, TypeError:

@@ -59,6 +59,9 @@ def volume_message(report: VolumeReport, cure: str) -> str:
 
 
 def volume_report_in(message: str) -> VolumeReport | None:
-    """The report in a message that contains a `volume_message`. The cure is left out: anybody may write Events."""
+    """The report in a message that contains a `volume_message`.
+
+    The advice after "to fix:" is left out. It cannot be trusted, because anybody may write Events.
+    """
     found = _VOLUME_REPORT.search(message)
     return VolumeReport(cause_in(message) or PodCause.VOLUME_UNAVAILABLE, found[1], found[2]) if found else None

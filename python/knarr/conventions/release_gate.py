@@ -108,7 +108,8 @@ class Hold(NamedTuple):
 def is_bad_status(status: int, status_max: int) -> bool:
     """Whether an HTTP status fails the gate.
 
-    A login or a rate limit may be just what a release adds. 400 is Django's answer to an unknown host.
+    Statuses such as 401 and 429 pass, because a login or a rate limit may be just what the release adds. 400 can fail
+    the gate, because it is Django's answer to an unknown host.
     """
     return status > status_max and (status >= 500 or status in (400, 404, 410, 421, LOOP_STATUS))
 
@@ -175,7 +176,8 @@ def hold_of(pod: Object) -> Hold | None:
 def has_answered(pod: Object) -> bool:
     """Whether the pod has passed a gate.
 
-    If a ready pod of a gated template has not, it was never checked, because its agent or controller knows no gates.
+    False for a ready pod of a gated template means that the pod was never checked, because its agent or controller
+    does not support gates.
     """
     return condition(pod, ANSWERING).get("status") == "True"
 

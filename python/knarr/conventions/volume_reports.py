@@ -5,7 +5,8 @@
 
 Usually that takes a moment. But a restore also rolls the list back, so the agent marks each volume that is newer than
 the snapshot, and that mark stays. A volume whose PersistentVolume was deleted on purpose was confirmed long before.
-A restore away from an unreachable node takes the volume off its list, so its old directory is marked when it returns.
+Restoring a volume away from an unreachable node takes the volume off that node's list, so the old directory is marked
+when the node returns.
 """
 
 from __future__ import annotations

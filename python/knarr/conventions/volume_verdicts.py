@@ -27,7 +27,7 @@ State = Literal["present", "missing", "stranded", "restore-failed", "diverged"]
 MISSING: Final = FaultType("VolumeMissing", grace_seconds=30, explained_by=("VolumesDiskAbsent",))
 NODE_MISSING: Final = FaultType("VolumeNodeMissing")
 NODE_NOT_READY: Final = FaultType("VolumeNodeNotReady", grace_seconds=300, explained_by=("NodeNotReady",))
-# During the grace period, the command marks a refusal as seen.
+# The grace period gives the command time to mark a refused restore as seen.
 RESTORE_FAILED: Final = FaultType("VolumeRestoreFailed", grace_seconds=5)
 RESTORE_REFUSED: Final = FaultType("VolumeRestoreRefused", "warning")
 DIVERGED: Final = FaultType("VolumeDiverged")
@@ -119,7 +119,10 @@ def _affinity_terms(volume: Object) -> list[Object]:
 
 
 def _node_name_requirements(volume: Object, term: Object) -> Iterator[Object]:
-    """The expressions that name nodes. A network volume's zone may have no node until an autoscaler adds one."""
+    """The expressions of a node affinity term that name nodes.
+
+    A network volume's zone does not count, because the zone may have no node until an autoscaler adds one.
+    """
     is_local = bool(volume["spec"].keys() & {"local", "hostPath"})
     for each in term.get("matchExpressions") or ():
         if each["operator"] == "In" and (is_local or each["key"] == _HOST_NAME):
@@ -189,7 +192,8 @@ def _missing_directory_finding(claim: ObjectRef, volume: Object, facts: VolumeFa
     if (report := facts.reports[host].get(name)) is None:
         if name in facts.listed[host] or _CREATED not in annotations_of(volume) or not _lists_volumes(node):
             return None
-        # The node has forgotten the volume, as after the restore of a snapshot. A new Node's list takes a moment.
+        # The node has forgotten the volume, as after the restore of a snapshot. Compute the fault's age, because a new
+        # Node needs a moment to list its volumes.
         report = DirectoryReport("absent")
         age = now - max(seconds_or_zero(each["metadata"].get("creationTimestamp")) for each in (node, volume))
     if report.state == "present":
@@ -233,7 +237,7 @@ def _missing_hint(claim: ObjectRef, report: DirectoryReport) -> str:
 
 
 def _divergence_finding(claim: ObjectRef, volume: Object, facts: VolumeFacts, is_available: bool) -> Finding | None:
-    """The findings about old copies of a claim's data that were written later.
+    """The finding about old copies of a claim's data that have writes which the claim lacks.
 
     is_available: whether the claim's own directory can be used.
     """
@@ -242,7 +246,8 @@ def _divergence_finding(claim: ObjectRef, volume: Object, facts: VolumeFacts, is
     if not copies:
         return None
     backup_times = left_behind(volume)
-    if _full_name(claim) in facts.switching:  # The task's own copy is in place before the volume names its node.
+    # Ignore a running task's own copy, which is in place before the PersistentVolume names its new node.
+    if _full_name(claim) in facts.switching:
         copies = [each for each in copies if each.host in backup_times]
     created = seconds_or_zero(volume["metadata"].get("creationTimestamp"))
     newer = [each for each in copies if each.written > backup_times.get(each.host, created)]

@@ -153,7 +153,8 @@ class Api:
 
     def _findings(self, resource: Resource, namespace: str) -> tuple[dict[Key, Finding], str]:
         """The worst finding of each object, and why some may be missing."""
-        # Every page lists the namespaces, which must not start a diagnosis. The cells of pods show their health.
+        # Skip namespaces, because every page lists them and that must not start a diagnosis. Skip pods, because their
+        # cells already show their health.
         if resource.group_resource in ("namespaces", "pods") or not (has_check(resource) or is_custom(resource.group)):
             return {}, ""
         source = self._problems.diagnosis(namespace)

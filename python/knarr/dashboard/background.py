@@ -1,7 +1,7 @@
-"""Runs a diagnosis beside the event loop, so that the dashboard responds and stops while it computes.
+"""Runs a diagnosis beside the event loop, so that the dashboard can still respond or exit meanwhile.
 
-The diagnosis is a coroutine that computes between its requests. Each such stretch runs in a thread, and each request
-in the event loop. So a cancellation ends it at its next request, and nobody has to wait for that.
+The diagnosis is a coroutine that computes between its requests. Each computation runs in a thread, and each request in
+the event loop. So a cancelled diagnosis ends at its next request, and the caller does not have to wait for that.
 """
 
 from __future__ import annotations

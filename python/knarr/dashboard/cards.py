@@ -42,7 +42,10 @@ _NAME_KINDS: Final = {
 
 
 def value(content: object, **style: object) -> Object:
-    """style: `tone` for a badge, `code` for preformatted text, `percent` for a meter, `to` for a link."""
+    """A value to display.
+
+    style: `tone` for a badge, `code` for preformatted text, `percent` for a meter, `to` for a link.
+    """
     text = content if isinstance(content, str) else json.dumps(content)
     if len(text) > TEXT_CHARACTERS_MAX:
         text = text[:TEXT_CHARACTERS_MAX] + "…"

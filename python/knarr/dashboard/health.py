@@ -88,7 +88,7 @@ def _readiness_tone(cells: Mapping[str, str]) -> Tone:
 
 
 def cell_tones(row: Mapping[str, str]) -> dict[str, Tone]:
-    """The tones of a row's cells, by column. Custom resources name their columns alike, in any case."""
+    """The tones of a row's cells, by column. Custom resources use the same column names, in upper or lower case."""
     cells = {column.lower(): text for column, text in row.items()}
     readiness = _readiness_tone(cells)
 

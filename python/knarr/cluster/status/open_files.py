@@ -17,7 +17,7 @@ _SECONDS_MAX: Final = 1.0  # the timeout for each master
 
 
 def require_no_last_copies(config: Config) -> None:
-    """Raises Refusal if a pod holds such a last copy.
+    """Raises Refusal if a pod's open files may be the last copy of a deleted volume's data.
 
     A failed read is ignored, because a host must be able to stop without the API.
     """

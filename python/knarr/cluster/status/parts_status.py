@@ -36,7 +36,7 @@ AWAITS_CLOUD: Final = FaultType("AwaitsCloudController")
 
 
 def of_settings(config: Config) -> Parts:
-    """What is known without the API."""
+    """The status of the parts as far as the settings show it, without asking the API."""
     return {
         "disabled": list(config.disable),
         "conflicts": {},
@@ -48,7 +48,7 @@ def of_settings(config: Config) -> Parts:
 
 
 def reporting_nodes(config: Config, own: Object) -> list[Object]:
-    """The Nodes whose agents report a conflict or a fault. A node knows only its `own`."""
+    """The Nodes whose agents report a conflict or a fault. A host that is no master checks only its `own` Node."""
     if not config.master:
         return [own] if own else []
     found = (each for label in (CONFLICTS, node_reports.KEY) for each in list_all(config, _NODES, labelSelector=label))

@@ -28,9 +28,9 @@ def await_ready(
 ) -> None:
     """Wait for /readyz, the default ServiceAccount and the Ready node, and report the progress. Raises Refusal.
 
-    announced: whether the supervisor says that all roles serve; raises Refusal if it has ended. Roles that survived
-    another supervisor may already serve, and their Node may be Ready, but only the present supervisor knows whether it
-    adopts them.
+    announced: returns whether the supervisor says that all roles serve, and raises Refusal if the supervisor has ended.
+    Roles that survived an earlier supervisor may already serve, and their Node may be Ready. That is not enough,
+    because only the present supervisor knows whether it will adopt them.
     """
 
     checked_at, needs_add_on = time.monotonic(), False
@@ -41,7 +41,8 @@ def await_ready(
 
     def wait(what: str, pending: Callable[[], str]) -> None:
         def cause() -> str:
-            # Once all roles have served, the supervisor does not end when one refuses to start, but retries it.
+            # Once all roles have served, the supervisor does not exit when a role refuses to start, but retries it.
+            # So the refusal must be raised here.
             if announced() and read_state(config).get("announced"):
                 for refusal in saved_refusals(config).values():
                     raise refusal

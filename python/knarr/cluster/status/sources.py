@@ -1,5 +1,4 @@
-"""The one list of the sources of faults. `knarr status`, `knarr check`, the dashboard and notifications take theirs
-from it.
+"""The list of all sources of faults, shared by `knarr status`, `knarr check`, the dashboard and notifications.
 
 `knarr why` works on any cluster, with a kubeconfig alone. All that it finds is one source here, `_objects`.
 """
@@ -46,7 +45,8 @@ from knarr.conventions.node_faults import PODS_UNREACHABLE, node_findings
 from knarr.kits.objects import name_of
 
 _LIST_SECONDS_MAX: Final = 30.0  # for each request of `why`
-#: A page of pods has fewer objects than this, and no cycles. At Python's default, a third of the CPU time goes to GC.
+#: The GC threshold. A page of pods has fewer Python objects than this, and no reference cycles. At Python's default
+#: threshold, a third of the CPU time goes to GC.
 _ALLOCATIONS_BETWEEN_COLLECTIONS: Final = 200_000
 
 
@@ -67,7 +67,7 @@ class Source(NamedTuple):
 
     subject: its name in the list of what was "not checked".
     checks: its checks for `knarr check`, by name. That command has settings, but perhaps no running host to survey.
-    covered_by: if the whole verdict does not ask this source, the sources that report its faults there.
+    covered_by: for a source that `knarr status --all` skips, the sources that report the same faults in its place.
     """
 
     subject: str
@@ -102,7 +102,8 @@ def _objects(survey: Survey) -> Iterator[Finding]:
         return
     from knarr.diagnosis import diagnose_all  # `knarr status` starts faster without this import
 
-    gc.set_threshold(_ALLOCATIONS_BETWEEN_COLLECTIONS)  # Each whole verdict has a process of its own.
+    # Changing the global threshold is safe, because each whole verdict runs in a process of its own.
+    gc.set_threshold(_ALLOCATIONS_BETWEEN_COLLECTIONS)
     diagnosis = send_to_master(survey.config, diagnose_all, seconds=_LIST_SECONDS_MAX)
     survey.unchecked += diagnosis.unchecked
     survey.checked = diagnosis.checked
@@ -140,7 +141,7 @@ SOURCES: Final = (
     Source("this host's processes", _HOST, host_faults.processes),
     Source("the API", _HOST, host_faults.api),
     Source("this host's Node", _HOST, host_faults.deleted_node),
-    # The volumes come early: the cures of other faults may stop a pod whose claim is deleted.
+    # The volumes come early, because fixing another fault first may stop a pod whose claim is deleted.
     Source(VOLUMES, Scope.STATUS, _volumes, covered_by=(_objects,)),
     Source("the store", _CLUSTER, host_faults.store),
     Source("the store's disk", _HOST, host_faults.slow_disk),

@@ -35,7 +35,7 @@ class _Source(NamedTuple):
 
 
 def supplied_certificates(config: Config) -> Iterator[Supplied]:
-    """The certificate that decides how long each file works.
+    """For each supplied file, the certificate that determines when the file expires.
 
     A chain expires with its earliest certificate. A bundle of CAs expires with its latest, because it often keeps
     expired CAs beside their successors.
@@ -92,7 +92,7 @@ def _registry_files(config: Config) -> Iterator[_Source]:
 def _security_files(config: Config) -> Iterator[_Source]:
     """The certificates of the security settings, as the server has loaded them.
 
-    It reads the files only at its start.
+    The server reads the files only when it starts.
     """
     for (field, path), content in config.file_contents().items():
         found = [(content.encode(), True)] if field == "oidc_ca_file" else _embedded(json.loads(content))

@@ -48,7 +48,7 @@ VOLUMES: Final = "the volumes"
 
 
 class Survey:
-    """A part that cannot be read is empty, and is named in `unchecked`.
+    """The state of a host and its cluster. A part that cannot be read is empty, and is named in `unchecked`.
 
     While the API is not ready, requests that need the store are not sent.
     """

@@ -94,7 +94,7 @@ def _stopped_masters(survey: Survey) -> set[ObjectRef]:
 
 
 def _stopped_hosts(survey: Survey, findings: Sequence[Finding]) -> set[ObjectRef]:
-    """The absent hosts that were stopped on purpose, masters that are just joining, and nodes that are back by now."""
+    """The hosts whose absence is no fault: those stopped on purpose, joining masters, and nodes that are back."""
 
     def is_planned(host: ObjectRef) -> bool:
         node = find(survey.config, NODES.path("", host.name))
@@ -113,7 +113,7 @@ def _stopped_hosts(survey: Survey, findings: Sequence[Finding]) -> set[ObjectRef
 def excuse_planned_stops(findings: Sequence[Finding], stopped: Collection[ObjectRef]) -> list[Finding]:
     """Count the absence of the stopped hosts as a change in progress.
 
-    So do the faults that this absence explains, unless another host is absent.
+    The faults that this absence explains are counted the same way, unless another host is absent too.
     """
     absences = [each for each in findings if each.reason in planned_stops.ABSENCES]
     is_only_absence = bool(stopped) and all(each.object in stopped for each in absences if is_lasting(each))

@@ -25,7 +25,8 @@ PROGRESS_POLL_SECONDS = 0.2
 def request_handover(server: Process, marker: Path) -> None:
     """Let the server pass its leadership and its nodes to other masters, and wait for that."""
     try:
-        if marker.read_bytes().partition(b"\n")[0] != b"%d" % server.pid:  # The signal would kill the server.
+        # A server that has not written its pid cannot hand over, and the signal would kill it.
+        if marker.read_bytes().partition(b"\n")[0] != b"%d" % server.pid:
             return
         server.signal(SIGNAL)
         silence, end = Deadline(SILENCE_SECONDS_MAX), time.monotonic() + SECONDS_MAX
@@ -37,9 +38,9 @@ def request_handover(server: Process, marker: Path) -> None:
 
 @contextmanager
 def showing_progress(marker: Path, say: Callable[[str], None]) -> Iterator[None]:
-    """Pass on the server's lines while the block stops the server.
+    """Pass the server's progress lines to `say` while the `with` block stops the server.
 
-    The open file keeps the lines even after it is deleted.
+    The marker file is kept open, so its lines can be read even after it is deleted.
     """
     import threading
 

@@ -23,7 +23,7 @@ from knarr.network import claim
 
 
 def check_available(config: Config) -> None:
-    """Refuse to start a node if another one uses this namespace, or if this node uses another one. Raises Refusal."""
+    """Raises Refusal if another node uses this network namespace, or if this node uses another namespace."""
     here, inode = netns.own_inode(), recorded_inode(config)
     if inode not in (None, here) and (there := find(config)) is not None:
         os.close(there)

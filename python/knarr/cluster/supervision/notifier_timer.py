@@ -1,7 +1,7 @@
 """Starts the notifier's checks (cluster/notifications). It runs in the supervisor, which outlives a failing server.
 
-Each check is a process of its own, so the supervisor loads none of its libraries. The check gets the notifier's state
-as its standard input, and prints the seconds until the next one.
+Each check is a process of its own, so the supervisor loads none of the notifier's libraries. The check gets the
+notifier's state as its standard input, and prints the seconds until the next check.
 """
 
 from __future__ import annotations

@@ -227,7 +227,7 @@ class Supervisor:
         self.announce()
 
     def release_held_roles(self) -> None:
-        """Let the held roles continue once the server serves. If it fails at a restart, they run without it."""
+        """Let the held roles continue once the server is ready, or without the server if its restart has failed."""
         server = self.roles.get("server")
         if not self.holding or server is None or not (server.ready or (self.announced and server.process is None)):
             return
@@ -369,8 +369,8 @@ class Supervisor:
             self.notifier.poll(has_started=self.announced)
 
     def check_progress(self, role: Role) -> None:
-        """Report a role whose start has stalled. Raises Refusal for the first start of the server. The others may be
-        waiting for masters, which can come back at any time."""
+        """Report a role whose start has stalled. Raises Refusal only for the first start of the server, because other
+        roles may be waiting for masters, which can come back at any time."""
         if role.ready or role.deadline is None or not role.deadline.expired():
             return
         log_file = self.config.paths.log(role.name)

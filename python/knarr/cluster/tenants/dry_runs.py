@@ -55,7 +55,8 @@ def pod_enforcement_problem(client: HttpClient, tenant: Tenant) -> str:
 
     if "violates PodSecurity" not in (reason := refusal(hostPID=True)):
         return f"cannot test Pod Security: {reason}" if reason else "the server does not enforce Pod Security there"
-    # The administrator's own policies may refuse these pods first. The quota is checked last.
+    # Any refusal counts, because the administrator's own policies may refuse these pods first. But the server checks
+    # the quota last, so a refusal by the quota means that every policy has admitted the pod.
     if not (reason := refusal(priorityClassName="system-node-critical")) or _OVER_QUOTA in reason:
         return "the server does not enforce the policy for pods"
     too_much = {"requests": {"cpu": f"{milli_value(quantity(tenant.cpu)) + 1}m"}}
@@ -69,7 +70,7 @@ def broken_rules(client: HttpClient, resource: Resource, existing: list[Object])
     """
     for each in existing:
         refusal = _refusal(client, resource, each["metadata"]["namespace"], _as_new(resource, each))
-        if refusal and _OVER_QUOTA not in refusal:  # The object would count twice.
+        if refusal and _OVER_QUOTA not in refusal:  # The quota counts both the existing object and its copy.
             yield refusal
 
 

@@ -36,7 +36,8 @@ def _names_taken(grant: str, route: Object) -> Iterator[str]:
     offered = [listener.get("hostname") for listener in spec.get("listeners") or ()]
     offered += [host for entry in spec.get("tls") or () for host in entry.get("hosts") or ()] if is_ingress else []
     yield from (host for host in routed + offered if host and covers(grant, host))
-    # A wider listener or certificate serves nothing by itself, but a wider route does.
+    # A route whose wildcard covers the grant conflicts too. A listener or a certificate with such a wildcard does not,
+    # because it serves nothing by itself.
     for host in routed:
         # The wildcard of an Ingress stands for one label.
         if host and covers(host, grant) and (not is_ingress or host.count(".") == grant.count(".")):

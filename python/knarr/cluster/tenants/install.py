@@ -109,7 +109,7 @@ def _host_conflicts(client: HttpClient, name: str, wanted: Sequence[str], route_
 def _require_enforced_hosts(client: HttpClient, name: str, existing: Object | None) -> None:
     """Test that the server enforces a tenant's host names.
 
-    The test needs a Namespace with the annotation. If it fails, the Namespace is left as it was.
+    The test needs a Namespace with the annotation. If the test fails, the Namespace is left as it was.
     """
     before = (existing["metadata"].get("annotations") or {}).get(HOSTS) if existing else None
     metadata = {"name": name, "annotations": {HOSTS: before or ""}}
@@ -172,7 +172,8 @@ def _without_new_subjects(client: HttpClient, bindings: list[Object]) -> Iterato
     for binding in bindings:
         name, namespace = binding["metadata"]["name"], binding["metadata"]["namespace"]
         present = _find(client, ROLE_BINDINGS, name, namespace)
-        # The tenant can replace the binding, and no update can change its role.
+        # The tenant may have replaced the binding with one for another role. `roleRef` is immutable, so that binding
+        # must be deleted.
         if present and present["roleRef"] != binding["roleRef"]:
             finish(client.delete(ROLE_BINDINGS, name, namespace))
         elif present:

@@ -49,7 +49,7 @@ def excessive_rights(tenant: Tenant, bindings: Iterable[Object], roles: Iterable
 def _is_account(tenant: Tenant, subject: Object, binding_namespace: str) -> bool:
     """Whether this is a ServiceAccount of the namespace.
 
-    The tenant can act as any of those, even one that it must create first.
+    The tenant can act as any ServiceAccount there, and can create one that does not exist yet.
     """
     if subject["kind"] == "ServiceAccount":
         return bool((subject.get("namespace") or binding_namespace) == tenant.namespace)

@@ -170,7 +170,7 @@ async def join_channels(first: Channel, second: Channel) -> None:
     """Copy in both directions, until one side ends."""
 
     async def copy(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        with suppress(OSError):  # The jobs on both sides notice it.
+        with suppress(OSError):  # The jobs on both sides notice a broken connection.
             while piece := await reader.read(BUFFER_BYTES):
                 writer.write(piece)
                 await writer.drain()

@@ -135,7 +135,7 @@ class _GroupBackup:
             outcome, snapshots = await self._run_job(agent, target)
         except TargetFull:
             for repository in self._repositories.values():
-                with suppress(Refusal):  # Free what this attempt has written, for the sake of smaller volumes.
+                with suppress(Refusal):  # Free this attempt's data, so that backups of smaller volumes still fit.
                     await repository.prune()
             raise
         as_of = format_micro_time(outcome["as_of"]) if "as_of" in outcome else ""
@@ -221,7 +221,7 @@ class _GroupBackup:
     async def _tags(self, claim: str) -> list[str]:
         """The tags that a new cluster needs to create the claim again, and to find its group.
 
-        A comma would split a tag.
+        Lists are joined with "+", because restic would split a tag at a comma.
         """
         spec = self._volumes[claim]["spec"]
         tags: dict[Tag, str] = {

@@ -46,7 +46,7 @@ async def ensure_claim(client: Client, claim: str, source: Source, volume_name: 
     Raises Refusal, ApiError.
     """
     namespace, name = objects.split_claim(claim)
-    # A copy under another name is not part of the original's release.
+    # A copy under another name gets none of the original's metadata, because it is not part of the same release.
     metadata = claim_metadata.decode(source.details.get("metadata", "")) if source.claim == claim else {}
     while True:
         existing = await objects.find_claim(client, claim)

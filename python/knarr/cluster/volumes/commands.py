@@ -35,7 +35,9 @@ async def run(client: Client, request: Request, agrees: Callable[[str], bool] | 
     while True:
         task = await follow.run_to_end(client, request)
         if request.operation == "restore" and task.state.error:
-            with suppress(ApiError):  # The restore's own error matters more. Without the mark, `status` repeats it.
+            # The restore's own error matters more than an error here. If the task is not marked as seen, `knarr status`
+            # only reports the failed restore again.
+            with suppress(ApiError):
                 await tasks.mark_seen(client, task)
         plan = task.read_plan()
         has_source = isinstance(plan, RestorePlan) and plan.source is not None
@@ -45,7 +47,8 @@ async def run(client: Client, request: Request, agrees: Callable[[str], bool] | 
         if answer is None or ("options" in answer and not (agrees and agrees(f"{task.state.error}.\nGo on?"))):
             follow.raise_if_failed(task)
             return
-        await tasks.cancel_task(client, task)  # This outcome is no failure that `status` should report.
+        # Cancel the task that asked the question, so that `knarr status` does not report it as a failure.
+        await tasks.cancel_task(client, task)
         options = task.request.options | answer.get("options", {})
         request = Request(request.operation, answer.get("claims", task.request.claims), options)
 

@@ -42,7 +42,7 @@ async def measure(context: Context, source: Source, node: str) -> Amount:
 
 
 async def require_restic(context: Context, node: str) -> None:
-    """Raises Refusal if a node cannot fetch backups, and NodeUnreachable."""
+    """Raises Refusal if a node cannot fetch backups. Also raises NodeUnreachable."""
     with suppress(UnknownJob):  # On release 0.5, only the fetch itself finds out.
         await (await context.agent(node)).sparse()
 
@@ -71,7 +71,7 @@ async def fetch_backup(context: Context, receiver: Agent, source: Source, claim:
     except Refusal as refusal:
         if refusal.hint:
             raise
-        # restic cannot say whether the repository or the node's disk is the cause.
+        # restic cannot say whether the repository or the node's disk is the cause, so check the repository.
         damage = repository.damage_error(refusal.message) if isinstance(refusal, RepositoryDamaged) else None
         if damage is None:
             context.show("checking the repository")

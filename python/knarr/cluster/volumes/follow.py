@@ -52,7 +52,7 @@ async def run_to_end(client: Client, request: Request) -> Task:
 def _is_same(task: Task, request: Request) -> bool:
     """Whether a task does what a request asks for.
 
-    The answers to questions do not count, and neither do the claims that a restore has taken along.
+    The comparison ignores the user's answers to questions, and all claims of a restore except the first.
     """
 
     def essence(each: Request) -> tuple[object, ...]:

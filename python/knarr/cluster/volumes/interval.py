@@ -56,7 +56,7 @@ def choose_interval(text: str | None, floor: int, result: BackupResult) -> Inter
 
 
 def pause_after(result: BackupResult) -> int:
-    """The seconds, in whole minutes, that make up for the freeze of a backup."""
+    """The pause in seconds that keeps a volume's frozen time within FROZEN_FRACTION_MAX, rounded up to minutes."""
     with suppress(ValueError, OverflowError):
         return min(math.ceil(float(result.frozen) / FROZEN_FRACTION_MAX / 60) * 60, SECONDS_MAX)
     return 0

@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from knarr.cluster.volumes.documents import BinItem, Item
 
 NODE_MARKS: Final = (LIST_ANNOTATION, "knarr.dev/bin-entries")
-NODES_ALWAYS_ASKED_MAX: Final = 20  # In a larger cluster, only nodes with one of those annotations are asked.
+NODES_ALWAYS_ASKED_MAX: Final = 20  # In a larger cluster, only nodes with one of `NODE_MARKS` are asked.
 PARALLEL_NODES: Final = 32
 NODE_SECONDS_MAX: Final = 60.0
 
@@ -84,7 +84,7 @@ async def read_inventory(client: Client, with_sizes: bool = True, without_host: 
 
 
 def require_no_twin(directories: Iterable[Directory], node: str, volume: Object) -> None:
-    """Raises Refusal if the node that is to get a volume has another directory of it, which would go into the bin."""
+    """Raises Refusal if the target node already has a directory of this volume, which would end up in the bin."""
     name, claim = name_of(volume), objects.claim_of(volume)
     if any(each["name"] == name and each["is_present"] for each in directories):
         hint = (

@@ -65,7 +65,8 @@ def describe(inventory: Inventory, config_maps: list[Object], is_wanted: Callabl
 def _facts(inventory: Inventory, config_maps: list[Object]) -> VolumeFacts:
     """The facts for a listing.
 
-    They use the agents' fresh answers. A Node shows the same only some seconds later, and never for an agent of 0.5.
+    The facts come from the agents' fresh answers. The Node objects lag some seconds behind, and an agent of release 0.5
+    never reports this data on its Node.
     """
     facts = VolumeFacts(inventory.nodes.values(), volume_tasks.summarize(config_maps))
     binned = {(entry["node"], entry["volume"]) for entry in inventory.bin}

@@ -1,5 +1,5 @@
 """Which master runs the tasks. Each master with `volume-backup-dir` lists itself in a ConfigMap, and the first of them
-that serves the API acts. If there is none, the leader does, and can move volumes and restore from the bin.
+that serves the API acts. If there is none, the leader acts. It can still move volumes and restore from the bin.
 
 Two masters may both act for a moment. That is safe, because a task has one runner at a time.
 """
@@ -90,13 +90,13 @@ def policy_of(entry: str) -> dict[str, Any]:
 
 
 async def is_acting(client: Client, config: Config, listed: Mapping[str, str]) -> bool:
-    """Raises ApiError."""
+    """Whether this master is the one that runs the tasks. Raises ApiError."""
     if list(listed) == [config.node_name]:
         return True
     endpoints = await objects.find(client, ENDPOINTS, "kubernetes", "default") if listed else None
     subsets = (endpoints or {}).get("subsets") or ()
     serving = {address["ip"] for subset in subsets for address in subset.get("addresses") or ()}
-    # Masters on loopback addresses have no endpoints.
+    # Masters on loopback addresses have no endpoints. So if there are no endpoints, all listed masters count.
     if working := [name for name, address in listed.items() if address in serving or not serving]:
         return min(working) == config.node_name
     leadership = await client.request("GET", "/knarr/v1/leadership", params={"known": _UNKNOWN_TERM})

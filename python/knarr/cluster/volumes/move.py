@@ -60,7 +60,8 @@ class Move:
             await binding.publish(self._client, volume)
         await pods.replace_stranded(context, self._claims, self._node)
         for name, claim in self._plan.claims.items():
-            with suppress(NodeUnreachable):  # The hold lapses, and the record only makes a pod wait.
+            # A failure is harmless: the hold expires by itself, and the old node's record only makes a pod wait.
+            with suppress(NodeUnreachable):
                 old = await context.agent(plan.old_node)
                 await old.release({"volume": name, "claim": claim, "forget": True})
             context.say(
@@ -134,7 +135,8 @@ class Move:
         ]
         async with copies.keeping(new, [each.entry for each in transfers]):
             first = [await transfer.measure() for transfer in transfers]
-            if not self._plan.is_checked:  # A later attempt finds a part of its copies on the disk already.
+            # Check the room only once, because on a later attempt the partial copies already use some of it.
+            if not self._plan.is_checked:
                 await self._secure_room(old, first, copied=())
                 self._plan.is_checked = True
             for transfer, measured in zip(transfers, first, strict=True):

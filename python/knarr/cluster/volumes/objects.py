@@ -56,7 +56,7 @@ def is_excluded(claim: Object) -> bool:
 
 def is_ephemeral(claim: Object) -> bool:
     owners = claim["metadata"].get("ownerReferences") or ()
-    # A StatefulSet also makes a pod the owner of a claim, just before a scale-down deletes the pod.
+    # Check the name too, because a StatefulSet also makes a pod the owner of a claim just before a scale-down.
     return any(each["kind"] == "Pod" and name_of(claim).startswith(f"{each['name']}-") for each in owners)
 
 

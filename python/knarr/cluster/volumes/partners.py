@@ -64,7 +64,8 @@ async def find_partners(context: Context, inventory: Inventory, choice: SourceCh
     unchanged = {each["claim"] for each in inventory.claimed.values() if each.get("pod_uid") == source.group != ""}
     excluded = {claim for claim, each in bound.items() if annotations_of(each).get(DUE_ANNOTATION) == EXCLUDED}
     local = neighbors & {*bound, *(each.claim for each in local_sources)}
-    if source.note == "deleted":  # No pod has used both claims since, or the other claim would name that pod.
+    # A claim in `unchanged` needs no warning: if a later pod had used both claims, the claim would name that pod.
+    if source.note == "deleted":
         local -= unchanged
     if left := sorted(local - excluded - {each.claim for each in partners}):
         choice.warnings.append(f"its pods also use {', '.join(left)}, for which no data of the same moment is known")
@@ -82,7 +83,8 @@ async def _neighbors(context: Context, inventory: Inventory, choice: SourceChoic
         known = (*choice.backups.readable, *local_sources, *map(Source.of_directory, inventory.claimed.values()))
         same_data = (each for each in known if (each.claim, each.origin) == (source.claim, source.origin))
         recorded.update(*(each.group_claims for each in same_data))
-    # A claim that two pods share names only the later pod, but the other claims of the earlier pod name it.
+    # If two pods shared a claim, its record names only the later pod. So also look for the earlier pod's other claims,
+    # whose records name the shared claim.
     near = (each for each in local_sources if _is_same_deletion(source, each))
     return {*group, *recorded, *(each.claim for each in near if source.claim in each.group_claims)} - {source.claim}
 

@@ -37,7 +37,8 @@ def confirm(config: Config, copy: str) -> str:
     if password.is_file_beside_backups(config):
         hint = "copy it to another directory, name that in volume-backup-password-file, and restart this master"
         raise Refusal(f"this master reads the password from {config.volume_backup_password_file}", hint)
-    if beside is None and note.secret and not config.volume_backup_password_file:  # This cluster may lack the Secret.
+    # If the password has moved to a Secret, this cluster may lack that Secret. So try the copy on a repository first.
+    if beside is None and note.secret and not config.volume_backup_password_file:
         target = Target(location, "", storage, copy, "your input")
         try:
             is_proven = asyncio.run(_opens_a_repository(config, target))

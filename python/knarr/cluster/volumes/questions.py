@@ -1,4 +1,4 @@
-"""A task cannot talk to its user. So it ends with a question, and the command starts another with the answer."""
+"""A task cannot talk to its user. So it ends with a question, and the command starts a new task with the answer."""
 
 from __future__ import annotations
 

@@ -27,7 +27,8 @@ if TYPE_CHECKING:
 
 CHECKED_DATA: Final = "2%"  # Each check also reads this much of the data, chosen at random.
 _ID: Final = re.compile("[0-9a-f]{64}")
-_CLAIM: Final = re.compile("[-a-z0-9]+/[a-z0-9][-a-z0-9.]*")  # A node writes the tags, and they name directories.
+# Claim names from tags are checked, because a node writes the tags and the names become directory paths.
+_CLAIM: Final = re.compile("[-a-z0-9]+/[a-z0-9][-a-z0-9.]*")
 
 
 class ResticFailed(Refusal):

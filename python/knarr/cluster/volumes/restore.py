@@ -3,8 +3,8 @@
     make the plan --> copy the data into the node's bin --> make each claim name a volume --> stop their pods
     --> rename the copies into place --> if the node is new: retire the old directories, move the volumes
 
-Nothing that a pod sees changes before all copies are whole. Several claims lose all their old directories before any
-gets its new directory. So even if their hold lapses, a pod waits, and never starts with data of two moments.
+Nothing that a pod sees changes before all copies are whole. With several claims, all old directories are removed before
+any new one is installed. So even if the hold expires, a pod waits, and never starts with data from two points in time.
 
 Options: `of` (the claim whose data it is), `from`, `node`, `stop_pods`, `only`, `again`, `accept`,
 `lost_host`.
@@ -189,7 +189,7 @@ class Restore:
     async def _publish(self, parts: Sequence[Part]) -> None:
         """Publish the restored volumes.
 
-        The last steps need only the API, so that no lost node can keep the task from its end.
+        The last steps need only the API, so that a lost node cannot keep the task from finishing.
         """
         context = self._context
         for part in parts:
@@ -231,7 +231,7 @@ class Restore:
             old = await self._context.agent(part.plan.old_node)
             await old.release({"volume": part.name, "claim": part.claim, "forget": True})
         if source.kind == "directory" and source.node != node:
-            try:  # The directory would stay on that node as an outdated twin.
+            try:  # Otherwise the source directory would stay on its node as an outdated copy of the volume.
                 await short_tasks.discard_directory(self._context, self._plan, source.id, source.node)
             except Refusal as refusal:
                 self._context.say(f"warning: {source.id} stays on node {source.node}: {refusal.message}")

@@ -65,7 +65,7 @@ def _part(context: Context, index: int, source: Source, plan: ClaimPlan) -> Part
 
 
 async def make_plan(context: Context) -> None:
-    """Raises Refusal, Question, ResticError, NodeUnreachable, ApiError."""
+    """Choose the restore's sources and node. Raises Refusal, Question, ResticError, NodeUnreachable, ApiError."""
     client = context.client
     claims = context.task.request.claims
     volumes = [await _find_restorable_volume(context, claim) for claim in claims]
@@ -134,7 +134,7 @@ async def secure_room(context: Context, parts: Sequence[Part], node: str, amount
 async def _other_sources(context: Context, inventory: Inventory, choice: SourceChoice, first: Source) -> list[Source]:
     """The sources of the other claims. Raises Question unless the request names all claims.
 
-    The request must name them, because tasks with a common claim take turns.
+    The request must name all claims, because that is what keeps two tasks from working on one claim at the same time.
     """
     is_only = context.options.get("only")
     if is_only or (is_only is None and first.kind != "backup"):

@@ -2,7 +2,7 @@
 
 With the retention N, a claim keeps its N newest backups. It also keeps the first backup in each of its N newest hours,
 half days and periods of the schedule. Only periods with a backup count, and the present time plays no part. So neither
-a pause nor a clock that jumps ahead deletes more than a single backup does.
+a pause in the backups nor a clock that jumps ahead makes more backups expire than any one new backup would.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ def periods_of(cron: str) -> list[Period]:
     if cron == NEVER:
         return periods
     schedule = parse_schedule(cron)
-    if "@every" in cron:  # `@every` counts from any time that it is given.
+    if "@every" in cron:  # `@every` has no fixed times, only an interval, so use periods of that length.
         return [*periods, _fixed_period(schedule.after(0) or 1)]
     return [*periods, lambda time: schedule.after(int(time)) or 0]
 
@@ -38,15 +38,15 @@ def select_expired(
 ) -> list[Snapshot]:
     """The snapshots that expire now that the snapshot `newest` exists.
 
-    Only similar snapshots expire: those of the same series that match it in being empty and in being consistent. So an
-    accident cannot delete the backups from before it.
+    Only snapshots similar to `newest` expire: they are of the same series, and agree with it on whether they are empty
+    and whether they are consistent. So backups made after an accident cannot push out those made before.
     """
     by_id = {snapshot.id: snapshot for snapshot in snapshots}
     if (made := by_id.pop(newest, None)) is None:
         return []
     alike = sorted((each for each in by_id.values() if _comparison_key(each) == _comparison_key(made)), key=_order)
-    # If some snapshots seem newer than the new one, a clock was or is wrong. Apply the retention to both sets
-    # separately.
+    # If some snapshots seem newer than the new one, a clock was or is wrong. Apply the retention to the earlier and the
+    # later snapshots separately.
     earlier = [each for each in alike if each.moment <= made.moment]
     later = alike[len(earlier) :]
     kept = _select_kept([*earlier, made], retention, periods) | _select_kept(later, retention, periods)
@@ -75,9 +75,12 @@ def _select_kept(oldest_first: Sequence[Snapshot], retention: int, periods: Sequ
 def select_expired_together(
     snapshots: Mapping[str, Sequence[Snapshot]], newest: Mapping[str, str], retention: int, periods: Sequence[Period]
 ) -> dict[str, list[Snapshot]]:
-    """The expired snapshots of the claims in `newest`. Snapshots that were made together stay while any claim keeps its
-    part, because a restore needs all. snapshots: by claim, oldest first, also of the other claims that they name. A
-    claim that is missing there could not be read, and counts as keeping everything.
+    """The expired snapshots of the claims in `newest`.
+
+    Snapshots that were made together all stay as long as one of them is kept, because a restore needs them all.
+
+    snapshots: by claim, oldest first. It also covers the other claims that these snapshots name. A claim that is
+    missing from it could not be read, and is assumed to keep all its snapshots.
     """
     expired = {
         claim: select_expired(own, newest.get(claim) or own[-1].id, retention, periods) if own else []

@@ -183,8 +183,9 @@ async def _subtract_other_tasks(context: Context, node: str, report: Disks) -> s
 
 
 async def _estimate_disk(context: Context, node: str, report: Disks) -> None:
-    """An agent of release 0.5 reports only the disk of its data directory, so assume that it has everything there.
-    That agent itself refuses a copy that does not fit."""
+    """Estimate the disk for an agent of release 0.5, which reports only the disk of its data directory.
+
+    This assumes that everything is on that disk. The agent itself refuses a copy that does not fit."""
 
     async def read(path: str) -> bytes:
         return await context.client.request("GET", NODES.path("", node, f"proxy/{path}"), params={})

@@ -80,7 +80,7 @@ def start_time(volume: Object, after: After, now: float) -> float:
 def by_turn(starts: Mapping[str, float], turns: Mapping[str, int], now: float) -> list[str]:
     """The due claims, beginning with the namespace that has waited longest.
 
-    So one tenant's many or frequent backups do not hold up the others.
+    This order keeps a tenant with many or frequent backups from delaying other tenants.
     turns: for each namespace, the sequence number of its last backup.
     """
     due = (claim for claim, start in starts.items() if start <= now)

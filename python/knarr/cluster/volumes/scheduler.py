@@ -47,7 +47,7 @@ if TYPE_CHECKING:
 PRESENCE_SECONDS: Final = 50.0  # a little less than the service's period, so that every round checks
 PRESENCE_WAIT_SECONDS: Final = 1.0
 RETURN_SECONDS: Final = 10.0  # how often the scheduler checks whether an absent node is back
-# Repeat the Event this often: it lasts an hour, and a tenant can read nothing else about a volume.
+# Repeat the Event this often, because Events expire after an hour and are all that a tenant can read about a volume.
 NOTICE_SECONDS: Final = 1800.0
 
 

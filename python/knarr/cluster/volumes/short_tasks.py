@@ -69,7 +69,7 @@ async def purge(context: Context) -> None:
 
 
 async def discard(context: Context) -> None:
-    """Put the option `directory` on `node` into the bin, unless a claim has got it meanwhile."""
+    """Put a directory into the bin, unless a claim has got it meanwhile. The options `directory` and `node` name it."""
     await discard_directory(
         context, context.plan_as(DiscardPlan), context.options["directory"], context.options["node"]
     )

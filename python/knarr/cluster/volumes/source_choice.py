@@ -123,7 +123,7 @@ class SourceChoice:
     async def _check_lost_backups(self, source: Source | None) -> None:
         """Refuse to take an older backup in place of one that is damaged or gone.
 
-        A damaged backup has no known time.
+        The time of a damaged backup is unknown, so it may be the newest.
         """
         recorded = BackupResult.of(self._volume) if self._volume else BackupResult()
         damage = self.backups.damage

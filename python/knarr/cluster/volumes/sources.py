@@ -124,7 +124,7 @@ def find_local(inventory: Inventory) -> list[Source]:
 
 
 async def backups_of(config: Config, claim: str) -> Backups:
-    """Raises Refusal, ResticError."""
+    """Read the list of a claim's backups. Raises Refusal, ResticError."""
     if (target := await asyncio.to_thread(open_target, config, False)) is None:
         return Backups()
     repository = Repository(config, target, claim)
@@ -152,8 +152,8 @@ def newest_backup_of(data: Source, backups: Sequence[Source], cluster: str) -> S
 def choose(claim: str, wanted: str, sources: Sequence[Source], cluster: str, present_backup: str = "") -> Source | None:
     """The source that `--from` names, or the newest. None if there is none. Raises Refusal if the user must choose.
 
-    Some sources are chosen only by their ids: what a restore or a move has put into the bin, so that a repeated restore
-    does not undo itself, and the backups that a copy of this `cluster` has made of the same data.
+    Two kinds of sources are chosen only by their ids. One is data that a restore or a move has put into the bin, so
+    that a repeated restore does not undo itself. The other is backups of the same data by a copy of this `cluster`.
     """
     if wanted not in UNSPECIFIC:
         return _find_by_id(claim, wanted, sources)
@@ -192,7 +192,10 @@ def newer_than(chosen: Source, sources: Sequence[Source]) -> list[Source]:
 
 
 def newer_moved_copy(backup: Source, sources: Sequence[Source], restored_at: float) -> Source | None:
-    """What a move has left of the same data after this backup. restored_at: when the user last replaced that data."""
+    """The bin entry that a move has left of this backup's data, if it is newer than the backup.
+
+    restored_at: when the user last replaced that data. Older entries are ignored.
+    """
     newer = newer_than(backup, sources) if backup.kind == "backup" else []
     moved = (each for each in newer if (each.note, each.origin) == ("moved", backup.origin))
     return next((each for each in moved if each.time >= int(restored_at)), None)
@@ -201,7 +204,7 @@ def newer_moved_copy(backup: Source, sources: Sequence[Source], restored_at: flo
 def _lineage_key(source: Source, cluster: str) -> tuple[str, str]:
     """A key that is equal for two sources if the later one continues the earlier one.
 
-    The time of a directory's data is unknown.
+    A directory, even a discarded one, gets a key of its own, because the time of its data is unknown.
     """
     is_undated = source.kind == "directory" or source.note == "discarded"
     return (source.id, source.node) if is_undated else (source.origin, source.cluster or cluster)

@@ -2,7 +2,7 @@
 
 Each claim then gets a task of its own. A pod cannot start while one of its volumes still names the lost host, so it
 never sees half of a group. The plan is made anew from the volumes when the command is repeated: a claim that is
-restored already is left alone, and gives its node and its moment to the others of its group.
+restored already is left alone, and the rest of its group is restored to the same node and point in time.
 """
 
 from __future__ import annotations
@@ -52,7 +52,10 @@ class StrandedPlan:
 
 
 class StrandedPlanner:
-    """host: the host name of the lost node. to: the node for all claims, or "" to choose one for each group."""
+    """Chooses a backup and a node for each claim of a lost host.
+
+    host: the host name of the lost node. to: the node for all claims, or "" to choose one for each group.
+    """
 
     def __init__(self, client: HttpClient, config: Config, host: str, to: str) -> None:
         self._client = client

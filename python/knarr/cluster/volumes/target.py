@@ -66,7 +66,8 @@ def open_target(config: Config, create: bool) -> Target | None:
         return None
     if not found and create:
         if not is_new:
-            read_password(config, location, storage)  # This may be the wrong directory, which must get no id.
+            # Fail here if there is no password: this may be the wrong directory, which must not get an id.
+            read_password(config, location, storage)
         found = _initialize(config, location, storage, is_new)
     password, source = read_password(config, location, storage)
     target_id = (found or b"").decode(errors="replace").strip()[:32]

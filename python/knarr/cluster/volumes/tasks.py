@@ -2,7 +2,7 @@
 
 request    what to do, as JSON. It never changes
 state      how far it has got, as JSON. Only the runner writes it
-runner     the id of the one runner that may do so
+runner     the id of the one runner that may write the state
 cancel     present if a user has cancelled it, or has given up a restore that failed
 seen       present once a command has shown that a restore failed
 """

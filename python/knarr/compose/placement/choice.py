@@ -143,7 +143,7 @@ class Chooser:
         steps = []
         if held := [each.title for each in group.members if self._must_stop(each, unused, host)]:
             steps.append(command(f"`knarr compose stop{' {}' * len(held)}`", *held))
-        if unused:  # A move needs a directory.
+        if unused:  # An unused volume has no directory to move, so its claim must be deleted instead.
             delete = command(f"knarr delete pvc{' {}' * len(unused)} -n {{}}", *unused, survey.namespace)
             steps.append(f"`{delete}` (no container has used {format_names(unused)} yet)")
         if filled:

@@ -124,7 +124,7 @@ class _Decision:
         templates.attract(template, self._label(whole) if others and not local else "")
         if local:
             templates.follow(template, [] if follows_own_volume else local[:1])
-        elif member.restarts.is_job and not member.restarts.serves:  # A pod that has finished attracts nothing.
+        elif member.restarts.is_job and not member.restarts.serves:  # Pod affinity ignores finished pods.
             templates.follow(template, sorted(others.difference(member.claims)))
         running = survey.running_template(member)
         if running and self._still_works(running, member, group, whole, host, must_pin):

@@ -18,7 +18,7 @@ VOLUME_GROUP: Final = "knarr.dev/volume-group"
 
 
 def keep_together(components: Sequence[Component]) -> None:
-    """Keep each group's pods together in manifests, where they all start at once and attract each other.
+    """Keep each group's pods on one node by pod affinity. This is for plain manifests, whose pods all start at once.
 
     `place` replaces these fields.
     """
@@ -42,7 +42,7 @@ def group_label(template: Object | None) -> str:
 
 
 def attract(template: Object, label: str) -> None:
-    """Run beside the pods that have this label too. label: empty for none."""
+    """Give a template this group label, and pod affinity to the pods that share it. An empty `label` removes both."""
     _set(template["metadata"], "labels", VOLUME_GROUP, label)
     selector = {"matchLabels": {PART_OF: labels_of(template)[PART_OF], VOLUME_GROUP: label}}
     affinity = {REQUIRED: [{"labelSelector": selector, "topologyKey": HOSTNAME}]}

@@ -1,8 +1,8 @@
 """Signs the public ConfigMap `kube-public/cluster-info` with each bootstrap token that has `usage-bootstrap-signing`.
 
-A host that joins with kubeadm reads it before it trusts the server, and checks the signature with its token. With the
-settings `root_ca` and `server_url`, the ConfigMap is created for the first such token, and its kubeconfig is kept
-current. Source: kubernetes `pkg/controller/bootstrap/bootstrapsigner.go`.
+A host that joins with kubeadm reads the ConfigMap before trusting the server, and checks the signature with its token.
+With the settings `root_ca` and `server_url`, the ConfigMap is created for the first such token, and its kubeconfig is
+kept current. Source: kubernetes `pkg/controller/bootstrap/bootstrapsigner.go`.
 """
 
 from __future__ import annotations

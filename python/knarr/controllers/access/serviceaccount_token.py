@@ -1,5 +1,5 @@
-"""Fills Secrets of type kubernetes.io/service-account-token with a token for the ServiceAccount in their annotation,
-deletes them together with that ServiceAccount, and takes deleted ones off its list.
+"""Fills Secrets of type kubernetes.io/service-account-token with a token for the ServiceAccount in their annotation.
+Deletes these Secrets together with their ServiceAccount, and removes deleted Secrets from the ServiceAccount's list.
 
 The token does not expire, but it is rejected once the Secret is deleted. It is replaced if its key's id is in the
 setting `old_token_keys`. Source: kubernetes `pkg/controller/serviceaccount/tokens_controller.go`.

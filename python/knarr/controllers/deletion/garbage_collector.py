@@ -86,7 +86,8 @@ def _delete_if_owners_gone(views: Views, plan: Plan, node: GraphNode, gone: str 
     for owner in row.owners or []:
         where = views.catalog.of_kind(owner.get("apiVersion", ""), owner.get("kind", ""))
         if where is None and owner.get("uid") == gone:
-            # A CRD is deleted right after its objects. Its last view shows whether the owner was deleted too.
+            # A CRD is deleted right after its objects, so the owner's kind may be gone already. The kind's last view
+            # shows whether the owner was deleted.
             where = views.catalog.former.get((owner.get("apiVersion", "").rpartition("/")[0], owner.get("kind", "")))
         if where is None:
             plan.requeue_after = _RECHECK_SECONDS

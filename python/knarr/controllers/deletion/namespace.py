@@ -70,8 +70,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             content.append(Write("deletecollection", resource, found.name, group=1))
     empty, errors = _confirm_empty(views, found.name) if not remaining and _is_catalog_complete(views) else (False, "")
     conditions = _conditions(views, found, remaining, errors, now)
-    # Contents are deleted by the namespace's name. This write comes first, even if it changes nothing: it fails if the
-    # view is behind, and the name may belong to a new namespace.
+    # Contents are deleted by the namespace's name. If the view is behind, that name may belong to a new namespace. So
+    # this status write comes first as a guard, even if it changes nothing: it fails if the view is behind.
     if content or empty or conditions != (found.conditions or []):
         body = {"status": {"conditions": conditions, "phase": "Terminating"}}
         plan.writes.append(patch_status(NAMESPACES, found, body, revision=found.revision))
@@ -94,8 +94,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 
 def _confirm_empty(views: Views, namespace: str) -> tuple[bool, str]:
-    """Whether the server has no contents either, and the errors of its lists. An object that is too new for the views
-    would otherwise outlive its namespace, and appear in the next one with that name."""
+    """Whether the server confirms that the namespace is empty, and the errors of the list requests. Without this check,
+    an object too new for the views would outlive its namespace, and appear in the next namespace of that name."""
     resources = [resource for resource in views.catalog.entries if resource.namespaced]
     responses = views.ask(*(Question(f"{resource.path(namespace)}?limit=1") for resource in resources))
     empty, errors = True, []

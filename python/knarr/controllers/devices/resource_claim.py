@@ -33,7 +33,8 @@ _POD_FIELDS: Final = ("metadata.deletionTimestamp", "spec.nodeName", "status.pha
 class Claim(ReservedClaim):
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     finalizers: Annotated[list[str] | None, "metadata.finalizers"]
-    # Empty if the claim is allocated. The drivers' parameters in it are large, and may be too deeply nested for a row.
+    # `{}` if the claim is allocated, otherwise None. The content is left out, because the drivers' parameters are
+    # large, and may be too deeply nested for a row.
     allocation: Annotated[Object | None, "status.allocation{}"]
     asks_for_admin_access: Annotated[bool | None, "spec.devices.requests[max].exactly[adminAccess=true].adminAccess"]
     has_admin_access: Annotated[bool | None, f"{RESULTS}[adminAccess=true].adminAccess"]
@@ -44,7 +45,7 @@ class Namespace(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key names a claim. The memory has the uids of the claims that were just deallocated."""
+    """Sync the reservations of the claim that the key names. `views.memory` has the uids of just deallocated claims."""
     plan = Plan()
     claim = views[Claim].get(*split(key))
     deallocated = views.memory.pop(key, None)
@@ -135,8 +136,10 @@ def _may_have_work(views: Views, key: str) -> bool:
 
 
 def _claims_of_pod(views: Views, key: str) -> list[str]:
-    """The claims that a pod needs but has not reserved, and the claims that it, or an earlier pod of its name, no
-    longer needs.
+    """The claims to reconcile after a pod has changed.
+
+    These are the claims that the pod needs but has not reserved, and the claims that are no longer needed by the pod or
+    by an earlier pod of the same name.
     """
     namespace, name = split(key)
     pod = views[Pod].get(namespace, name)

@@ -124,7 +124,7 @@ def _failure(pod: Pod, wanted: PodClaim, why: str) -> Event:
 def _has_lost_claim(views: Views, key: str) -> bool:
     """Whether a pod's generated claim has gone. False for this controller's own writes.
 
-    Until a pod has claim statuses, its first plan is still running or being retried.
+    Also false for a pod without claim statuses, because its first plan is still running or being retried.
     """
     pod = views[Pod].get(*split(key))
     if pod is None or pod.statuses is None:

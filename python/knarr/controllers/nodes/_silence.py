@@ -1,8 +1,8 @@
 """Finds the nodes whose Lease is overdue, without any work in Python for the others.
 
 Each sweep records the revision of the Leases' view. A Lease's own revision then tells for how many sweeps it has not
-been renewed. No clock is compared, so neither a jump of one nor a stalled process makes a node look silent.
-A node cannot renew its Lease while the server does not respond, so each gets a whole grace period after an outage.
+been renewed. No times are compared, so neither a clock jump nor a stalled process makes a node look silent.
+A node cannot renew its Lease while the server does not respond, so each node gets a whole grace period after an outage.
 A pause of this process counts as an outage, because the server on the same host may have paused too.
 
 A `renewTime` that goes backwards counts as a heartbeat too.
@@ -49,7 +49,7 @@ class Sweeps:
         return max(self._longest_intervals, default=USUAL_INTERVAL_SECONDS)
 
     def overdue_revision(self, interval: int) -> int:
-        """The Leases with this interval are overdue up to this revision."""
+        """The highest revision at which a Lease with this renewal interval counts as overdue."""
         sweeps = self._sweeps_until_overdue(interval)
         return self._revisions[-1 - sweeps] if len(self._revisions) > sweeps else 0
 
@@ -76,7 +76,7 @@ class Outages:
         self._due_at = time.monotonic() + seconds
 
     def begin_request(self, now: datetime) -> None:
-        """The reconcile runs again once it has the response. The first time counts."""
+        """Record a request's start. Only the first call counts, because the reconcile reruns after the response."""
         self._asked_at = self._asked_at or now
 
     def end_request(self, now: datetime, has_failed: bool) -> None:

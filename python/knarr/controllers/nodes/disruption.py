@@ -108,8 +108,10 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 
 def _save_evictions(views: Views, key: str, dropped: dict[str, str], now: datetime) -> None:
-    """Keep the evictions that leave `disruptedPods`. A view that lacks their pod may be behind, and may yet show it as
-    ready. A restart loses nothing, because new views begin with the current state."""
+    """Remember the evictions that are dropped from `disruptedPods`.
+
+    If the view lacks an evicted pod, the view may be behind, and may yet show that pod as ready. Losing this memory in
+    a restart is harmless, because new views begin with the current state."""
     recent = {name: time for name, time in (views.memory.pop(key, {}) | dropped).items() if _is_recent(time, now)}
     if recent:
         views.memory[key] = recent

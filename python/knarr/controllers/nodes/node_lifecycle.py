@@ -11,7 +11,7 @@
     labels kubernetes.io/os and /arch -> copied to their beta names
 
 A heartbeat is dated by when this process sees it change, as kube-controller-manager does: the node's own time does not
-matter. A healthy node that renews its Lease is never reconciled: a sweep wakes it if that is overdue (_silence.py).
+matter. A healthy node that renews its Lease is not reconciled. A sweep wakes it if its Lease is overdue (_silence.py).
 Only the other nodes have a timer. Their last heartbeat is estimated from the difference between two of their
 timestamps. Source: kubernetes `pkg/controller/nodelifecycle/node_lifecycle_controller.go`.
 """
@@ -40,9 +40,9 @@ _SWEEP: Final = "/"  # No node has this key.
 _ANY_TIME: Final = datetime.fromtimestamp(0, UTC)
 _POLL_SECONDS: Final = 5.0  # seconds between checks of an unhealthy node (node-monitor-period in Kubernetes)
 _MARGIN: Final = 0.1  # a check happens this many seconds after the end of a grace period
-# A node's timer fires after this fraction of the grace period. If its clock is set back, its last heartbeat is
-# dated to the previous check, so the rest of the period must suffice for another heartbeat. A long interval
-# leaves less to spare, so such a node is polled instead.
+# A node's timer fires after this fraction of the grace period. If the node's clock is set back, its last heartbeat is
+# dated to the previous check, so the rest of the period must suffice for another heartbeat. A node with a long
+# renewal interval has less time to spare, so it is polled instead.
 _CHECK_FRACTION: Final = 0.6
 _STARTUP_GRACE: Final = 60.0  # grace period in seconds for a node that has never reported
 _BETA_LABELS: Final = ("beta.kubernetes.io/os", "beta.kubernetes.io/arch")
@@ -370,7 +370,7 @@ def _desired_taints(node: Node, now: datetime, *, evict: bool) -> list[Object] |
     after: list[Object] = []
     for taint in before:
         identity = (taint["key"], taint["effect"])
-        # A node registers with not-ready:NoSchedule before it has any condition.
+        # Keep not-ready:NoSchedule while there is no Ready condition, because a new node registers with that taint.
         if (
             identity not in _MANAGED_TAINTS
             or wanted.pop(identity, None) is not None

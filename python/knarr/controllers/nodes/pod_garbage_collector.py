@@ -1,8 +1,9 @@
 """Deletes pods that no kubelet will ever remove.
 
 These are pods on a node that is gone (after 40 s, in case it comes back), pods that are deleted but were never
-bound or whose node is out of service, and finished pods beyond a threshold of 12,500. The namespaces with the most
-lose their evicted pods first, then their oldest. Source: kubernetes `pkg/controller/podgc/gc_controller.go`.
+bound or whose node is out of service, and finished pods beyond a threshold of 12,500. Finished pods are taken from
+the namespaces that have the most: evicted pods first, then the oldest.
+Source: kubernetes `pkg/controller/podgc/gc_controller.go`.
 """
 
 from __future__ import annotations
@@ -110,7 +111,7 @@ def _fail_and_delete(pod: Pod, reason: Object | None) -> list[Write]:
         if reason is not None:
             status["conditions"] = [reason]
         writes.append(patch_status(PODS, pod, {"status": status}, patch_type="strategic", missing_ok=True))
-    # A pod that has ended does not wait for the status writes of others, which may fail.
+    # An ended pod is deleted in group 0, so that it does not wait for other pods' status writes, which may fail.
     return [*writes, _delete(pod, group=len(writes))]
 
 

@@ -126,7 +126,7 @@ def _evict(pod: Pod, now: datetime) -> list[Write]:
     mark = patch_status(PODS, pod, status, patch_type="strategic", missing_ok=True, on_failure=failed)
     if pod.deleted is not None:
         return [mark]
-    # A pod that is marked does not wait for the status writes of others, which may fail.
+    # A marked pod is deleted in group 0, so that it does not wait for other pods' status writes, which may fail.
     writes = [] if _has_eviction_condition(pod) else [mark]
     return [*writes, delete_object(PODS, pod, group=len(writes), on_success=event)]
 

@@ -1,5 +1,6 @@
-"""The keys that exist when the controllers begin to act. Nearly all need no write, and the masters are busy then,
-because one of them has just failed. So these keys are queued gradually, and changes overtake them."""
+"""Gradually queues the keys that exist when the controllers begin to act, so that new changes overtake them.
+
+Nearly all of these keys need no write, and the masters are busy at that time, because one of them has just failed."""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ def core_lens(views: Views, row: type[Any]) -> Lens:
 
 
 def pods_with_claims[R: ObjectRow](views: Views, row: type[R], namespace: str) -> list[R]:
-    """The pods of a namespace, without most of those that use no claim."""
+    """The pods of a namespace that use a claim. The filter matches text, so it may let a few other pods through."""
     return core_lens(views, row).containing(namespace, "spec.volumes", _CLAIM)
 
 

@@ -2,7 +2,7 @@
 its own credentials.
 
 This is like kube-controller-manager with --use-service-account-credentials. Tokens are valid for an hour, and
-renewed after four fifths of it. A token is void once its account is deleted, so both are then created again.
+renewed after four fifths of that time. Deleting an account voids its token, so both are then created again.
 """
 
 from __future__ import annotations

@@ -404,7 +404,7 @@ def subscribe(controller: Controller, views: Mapping[Resource, View]) -> list[tu
         view = views[watch.resource]
         for declared in watch.wakes:
             wakes = core_mapping(declared)
-            # Selectors read indexed labels, so their changes count even if no row has them.
+            # Selectors read the label index, so a label change counts even if the row class declares no labels.
             seen = (*paths_of(watch.row), *(("metadata.labels",) if watch.labels else ()))
             fields = list(dict.fromkeys(wakes.fields if wakes.fields is not None else seen))
             match wakes:

@@ -52,8 +52,8 @@ class Leadership:
         """The term in which the server leads (0 for none), and the revision that the views must reach.
 
         The server responds when the term differs from the known one, or after a while. With a new term, it also sends
-        that revision to all watches. If the server does not respond, its term may still be valid; but writes do not
-        arrive then either.
+        that revision to all watches. A failed request is just retried: the term may still be valid, and a server that
+        does not respond takes no writes either.
         """
         while True:
             try:

@@ -165,7 +165,7 @@ class Election:
         try:
             await self._client.create(LEASES, lease, self._namespace)
         except Forbidden:
-            # A rule with resourceNames never allows a POST, whose path has no name. A PUT creates a Lease too.
+            # An RBAC rule with resourceNames never allows a POST, whose path has no name. So create the Lease by PUT.
             try:
                 await self._client.update(LEASES, self._name, lease, self._namespace)
             except Invalid:  # Another candidate has created the Lease, so the PUT needs a resourceVersion.

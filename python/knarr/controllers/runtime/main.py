@@ -123,7 +123,7 @@ async def _watch_and_reconcile(
     for controller in controllers:
         metrics.queue(controller.name)  # a follower exports these metrics too
     for resource, (fields, indexes, labels) in view_requirements(controllers).items():
-        # Users' controllers may need the names of all volumes.
+        # Users' controllers may need the names of all volumes, so token volumes are not masked for them.
         is_masked = resource == PODS and not operators
         view = View(fields, indexes=indexes, label_index=labels, mask_token_volumes=is_masked)
         # Nothing waits for a Lease, or for the views of a follower, so the server may take its time.

@@ -5,8 +5,8 @@ with back-off. Namespaces take turns, and the keys of one namespace keep their o
        ^                       |
        +--- timer <--- retry (5 ms doubling to 60 s) or requeue_after
 
-The delays begin like client-go's, and end like those of Kubernetes' Job controller. No watch reports that a quota or a
-webhook would now accept a write, so the longest delay is how long a workload may stay down after that.
+The shortest delay is client-go's, and the longest is that of Kubernetes' Job controller. No watch reports when a quota
+or a webhook stops refusing a write, so a workload may stay down for up to the longest delay afterwards.
 """
 
 from __future__ import annotations

@@ -53,7 +53,7 @@ _PRUNE_THRESHOLD: Final = 1000  # Per-key tables drop their expired entries at t
 # keeps an owner's reconciles few while many of its pods start.
 _DEBOUNCE_FACTOR: Final = 15
 _DEBOUNCE_MIN, _DEBOUNCE_MAX = 0.025, 0.25  # seconds
-_RECENT_FRACTION: Final = 0.005  # This part of a view, the objects that have changed last, skips the backlog.
+_RECENT_FRACTION: Final = 0.005  # This fraction of a view's objects, the most recently changed, skips the backlog.
 _SPARE_WORKERS: Final = 10  # extra workers, so that busy namespaces cannot starve the others
 _REQUESTS_MAX: Final = 50  # concurrent requests of one reconcile, as for the writes of a plan
 _LEASE_POLL: Final = 0.1  # seconds
@@ -69,7 +69,7 @@ class Runner:
     client: returns a client with this controller's own user. It is called at the first write.
     may_act: whether the process still holds its Lease.
     shares: limits each namespace's CPU time and writes. Spare workers then serve the others while one is paused.
-        Without it, the backlog is not used either.
+        Without `shares`, the backlog is not used either.
     """
 
     def __init__(
@@ -412,8 +412,8 @@ class Runner:
         """Drop the writes of a plan that only writes a status, if it follows the last status too soon. Returns the
         seconds until the key must be reconciled again; the new plan then contains the current status.
 
-        A plan with other writes is not changed. They may depend on its status, or the status may record them, which
-        a later reconcile could not do."""
+        A plan with other writes is not changed. Those writes may depend on the status write, or the status may record
+        them in a way that a later reconcile could not."""
         if not any(write.subresource == "status" for write in plan.writes):
             return None
         now = asyncio.get_running_loop().time()

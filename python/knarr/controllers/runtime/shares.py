@@ -34,13 +34,13 @@ def has_namespace_keys(controller: Controller) -> bool:
 class NamespaceThrottle:
     """After a long reconcile, pauses its namespace in all controllers for the same duration.
 
-    Taking turns is not enough. A reconcile blocks the event loop, and a rollout needs dozens of iterations of that
-    loop, each of which would wait for another long reconcile. Cluster-scoped keys never pause, nor does a namespace
-    that has the controllers to itself.
+    Round-robin between namespaces is not enough, because a reconcile blocks the event loop. A rollout in another
+    namespace needs dozens of loop iterations, and each would wait for one more long reconcile. Cluster-scoped keys
+    never pause, nor does a namespace that has the controllers to itself.
     """
 
     def __init__(self) -> None:
-        # Work is charged when it ends, so at one second per second its debt takes as long again to repay.
+        # Work is charged when it ends, and repaid at one second per second. So the pause lasts as long as the work did.
         self._rate = FairRate(per_second=1.0, burst=0.0, clock=_loop_time, only_if_contended=True)
         self._write_locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 

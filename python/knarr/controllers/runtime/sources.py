@@ -123,11 +123,11 @@ class Source:
 
 
 class CatalogSources:
-    """Maintains a `Catalog` of all resources of the server: metadata views of all, shared with the controllers that
-    read them anyway.
+    """Maintains a `Catalog`: a metadata view of each of the server's resources. If controllers read a resource anyway,
+    the catalog shares their view.
 
-    A resource that cannot be listed, for example because it was deleted after discovery, is left out until it can. The
-    catalog is incomplete meanwhile. on_unlisted: gets an Event about that for the resource's definition.
+    A resource is left out while it cannot be listed, for example because it was deleted after discovery. The catalog
+    is incomplete meanwhile. on_unlisted: gets an Event about the failed list, for the resource's definition.
     """
 
     def __init__(

@@ -91,7 +91,7 @@ class Every(Wakes):
 class Related(Wakes):
     """Wakes the keys that a function finds for each key of another mapping (only for knarr's own controllers).
 
-    The objects that exist at the start wake nothing, so the related ones must also wake themselves.
+    This mapping ignores the objects that exist at the start, so the related objects must also wake their own keys.
     """
 
     changes: Itself | NamedByField

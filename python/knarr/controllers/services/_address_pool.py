@@ -1,8 +1,8 @@
 """Gives LoadBalancer Services addresses from the pool, and chooses the nodes that may hold each.
 
-The statuses of the Services are the only record of the allocation, because their owners cannot write those. They
-also list the addresses that have left the pool, so that each Service gets its own back when a wrong pool is corrected.
-Each family is allocated by itself.
+The allocation is recorded only in the Services' statuses, because a Service's owner cannot write its status. A status
+also lists the Service's addresses that have left the pool, so that the Service gets them back when a wrong pool is
+corrected. Each address family is allocated separately.
 """
 
 from __future__ import annotations
@@ -113,7 +113,7 @@ class PoolService(ObjectRow):
     def uses_nodes(self, pool: tuple[str, ...]) -> bool:
         """Whether the Service gets the nodes' addresses.
 
-        An older Service keeps them, because its clients know no other.
+        By default, a Service that is older than the pool keeps them, because its clients know no other address.
         """
         if not self.uses_pool(pool):
             return True
@@ -206,7 +206,7 @@ def _choose(service: PoolService, free: list[str], homeless: list[PoolService], 
     if own := _first_free(service.wishes, free):
         return own
     promised = {_first_free(each.wishes, free) for each in homeless}
-    # Clients of another Service may still know its former address.
+    # Choose another Service's former address last, because its clients may still use that address.
     known = {address for each in others for address in former_addresses(each.conditions)}
     return min((each for each in free if each not in promised), key=known.__contains__, default="")
 
@@ -230,7 +230,8 @@ def is_in_subnet(address: str, subnet: str | None) -> bool:
 def choose_candidates(nodes: Collection[PoolNode]) -> list[str]:
     """Choose the oldest nodes, so that Services share them and new nodes change nothing.
 
-    Masters are left out if two other nodes remain: an address outlives the API only while all its candidates are up.
+    Masters are left out if at least two other nodes remain, because during an API outage an address keeps working only
+    while all its candidate nodes are up.
     """
     workers = [each for each in nodes if each.control_plane is None]
     return [each.name for each in heapq.nsmallest(CANDIDATES_MAX, workers if len(workers) > 1 else nodes, key=_age)]
@@ -254,9 +255,7 @@ def new_condition(
 def former_condition(
     service: PoolService, pool: Collection[str], given: Collection[str], now: datetime
 ) -> Mapping[str, Any]:
-    """The condition that lists the addresses that a Service loses when it gets the `given` ones; empty if there are
-    none.
-    """
+    """The condition that lists a Service's former addresses, without the `given` ones; empty if there are none."""
     before = former_addresses(service.conditions)
     lost = [each for each in service.virtuals if each not in pool]
     addresses = [each for each in dict.fromkeys([*lost, *before]) if each not in given][:FORMER_ADDRESSES_MAX]

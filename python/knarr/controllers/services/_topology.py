@@ -47,7 +47,7 @@ def zone_cpu_shares(nodes: Iterable[tuple[str | None, int] | None]) -> dict[str,
 
 
 def assign_zone_hints(own_zones: Sequence[str | None], shares: Mapping[str, float]) -> list[str]:
-    """The zone that each endpoint should serve: its own, unless another lacks endpoints. Raises NoHints."""
+    """The zone that each endpoint should serve: its own, unless another lacks endpoints. Raises UnsafeHintsError."""
     if len(shares) < 2:
         raise UnsafeHintsError(
             "Insufficient Node information: allocatable CPU or zone not specified on one or more nodes"

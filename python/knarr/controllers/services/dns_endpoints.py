@@ -58,7 +58,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     is_master = node.master is not None and node.listening is not None
     plan = Plan(requeue_after=_RECHECK_SECONDS if is_master else None)
     address = _network_address(node.pod_cidr)
-    # With a selector, the cluster runs its DNS server in pods.
+    # If the Service has a selector, the cluster runs its DNS server in pods, so no slice is needed either.
     is_off = "dns" in views.settings.get("disable", ())
     if is_off or not is_master or not address or service is None or service.selector:
         if found is not None:

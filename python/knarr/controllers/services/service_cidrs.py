@@ -99,7 +99,7 @@ CONTROLLER = Controller(
     name="service-cidr",
     account="service-cidrs-controller",
     watches=(
-        # A new range may take over the addresses that keep a deleted one.
+        # Wake all ranges, because a new range may cover the addresses that block the deletion of another range.
         Watch(SERVICE_CIDRS, ServiceCidr, (Itself(), Every(ServiceCidr, fields=("spec.cidrs",)))),
         Watch(IP_ADDRESSES, Identity, (Every(ServiceCidr),)),
     ),

@@ -4,14 +4,14 @@
     a port is in use     -->  no address (kubectl shows <pending>), and an event that says who uses it
     a new port is in use -->  the addresses stay, with the ports that it had, and the same event
 
-Only one Service can have a port: the one whose node port it is, else the one that already has it, else the oldest. It
-keeps the port until its spec drops it, also while it has no address (balancer_status.py). An annotation of each Node
-lists the ports that programs and pods use there (knarr.agent.node.used_ports). If one of them comes later, the Service
-loses only that node. Each node's proxy checks all this again (port_owners.py).
+Only one Service can have a port: the one whose node port it is, else the one that already has it, else the oldest. A
+Service keeps a port until its spec drops the port, even while it has no address (balancer_status.py). An annotation of
+each Node lists the ports that programs and pods use there (knarr.agent.node.used_ports). If a program or pod takes a
+Service's port later, the Service loses only that node. Each node's proxy checks all this again (port_owners.py).
 
-With a pool of virtual addresses, a Service gets one of those instead, or before them (_address_pool.py).
+With a pool, a Service gets a virtual address instead of the nodes' addresses, or ahead of them (_address_pool.py).
 
-A Service gets addresses of each of its families. A port on the nodes belongs to one Service in both.
+A Service gets addresses of each of its families. A port on the nodes belongs to the same Service in both families.
 
 Services with a loadBalancerClass are ignored. A Service that is being deleted counts: its spec can still change.
 Source for events and for which nodes count: k8s.io/cloud-provider `controllers/service/controller.go`.
@@ -160,7 +160,7 @@ def _needs(service: Service, family: Family) -> bool:
 def _lacks_ipv6_nodes(service: Service, nodes: BalancerNodes, addresses: list[str]) -> bool:
     """Whether a Service needs IPv6, and no usable node has it.
 
-    Nodes need no IPv6 address for their pods' traffic, so only an event can explain why none is listed.
+    A node works without an IPv6 address of its own, so only an event can explain why the status lists none.
     """
     if not _needs(service, IPV6) or IPV6.select(addresses) or not nodes.usable:
         return False

@@ -47,7 +47,7 @@ class _Report(NamedTuple):
 
 
 def find_forgotten(views: Views, claim: Claim, chosen_node: str) -> UnconfirmedVolume | None:
-    """A directory of an earlier claim with this name that the cluster does not know."""
+    """Find a directory that the cluster has forgotten, and that belonged to an earlier claim with this name."""
     trusts_all = views.settings.get("restored_group") or views.settings.get("is_on_etcd")
     for each in from_all_rows(views, Node, _marks, _marks_by_claim).get((claim.namespace, claim.name), ()):
         if (each.name, each.node) == (f"pvc-{claim.uid}", chosen_node):

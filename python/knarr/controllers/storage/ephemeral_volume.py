@@ -26,8 +26,9 @@ class Claim(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is namespace/name of a pod or a claim. A claim is named POD-VOLUME, and both names may contain
-    hyphens."""
+    """Create the missing claims for the pod or the claim with the key `namespace/name`.
+
+    A claim is named POD-VOLUME, and both parts may contain hyphens, so each prefix is tried as a pod's name."""
     plan = Plan()
     namespace, name = split(key)
     parts = name.split("-")

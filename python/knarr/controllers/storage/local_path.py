@@ -260,8 +260,8 @@ def _expand_volume(plan: Plan, claim: Claim, volume: Volume) -> None:
 
 
 def _remove_released_volume(views: Views, plan: Plan, volume: Volume) -> None:
-    """Remove a released volume's folder, then the volume, because a deleted volume triggers no retry. The folder is
-    skipped if the node is gone, or is a hollow node without a server."""
+    """Remove a released volume's folder, then the volume. The volume goes last, because nothing triggers a retry once
+    it is deleted. The folder is skipped if the node is gone, or is a hollow node without a server."""
     if volume.phase != "Released" or volume.get("persistentVolumeReclaimPolicy") != "Delete":
         return
     if not volume.claim_uid:

@@ -103,8 +103,8 @@ class _Binder:
     def _offer_to_pending_claims(self, volume: Volume) -> None:
         """Binds the claims that would accept a free volume, oldest first, until one takes it.
 
-        A claim that prefers another volume is bound to that volume now. If the claim waited for that volume's key
-        instead, and another claim took the volume, nothing would wake it.
+        A claim that prefers another volume is bound to its preferred volume right away. If the claim waited for that
+        volume's own reconcile instead, and another claim took that volume first, nothing would wake the claim.
         """
         for claim in sorted(self._views[Claim].with_field("status.phase", "Pending"), key=_age_sort_key):
             if volume.name in self._taken:
@@ -137,7 +137,8 @@ class _Binder:
             text = "Two claims are bound to the same volume, this one is bound incorrectly"
             self._mark_lost(claim, volume, "ClaimMisbound", text)
         elif volume.is_free and claim.phase != "Bound" and volume.storage_class != claim.storage_class:
-            # Unlike the phase, the annotation may come from the claim's author, whose quota may not allow this class.
+            # The claim's author can forge the annotation BIND_COMPLETED, but not the phase. So check the class, which
+            # the author's quota may not allow.
             text = f'Cannot bind to requested volume "{name}": storageClassName does not match'
             self.plan.events.append(_event(claim, "VolumeMismatch", text, "Warning"))
         elif name not in self._taken:
@@ -259,8 +260,8 @@ class _Binder:
             self._unbind(volume)
 
     def _unbind(self, volume: Volume) -> None:
-        """Detach a volume whose claim is bound to another volume. It is released only if it was provisioned for the
-        claim. A volume that was matched to the claim, or was bound or available before, may hold data."""
+        """Unbind a volume whose claim is bound to another volume. It is released only if it was provisioned for the
+        claim, because a volume that was matched to the claim, or was bound or available before, may hold data."""
         is_new = volume.has(PROVISIONED_BY) and volume.phase not in ("Bound", "Available")
         if volume.has(BOUND_BY_CONTROLLER):
             body: Object = {"metadata": {"annotations": {BOUND_BY_CONTROLLER: None}}, "spec": {"claimRef": None}}

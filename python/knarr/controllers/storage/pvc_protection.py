@@ -105,7 +105,8 @@ def _unused_claims(claims: list[Claim], pods: Iterable[Pod]) -> list[Claim]:
             if "persistentVolumeClaim" in volume:
                 named.add(volume["persistentVolumeClaim"]["claimName"])
             elif "ephemeral" in volume and pod.grace != 0:
-                # A pod that its node has stopped may wait for this claim, if it is deleted in the foreground.
+                # A pod that its node has stopped (grace period 0) does not count. In a foreground deletion, that pod
+                # waits for its claim to go.
                 ephemeral.add((f"{pod.name}-{volume['name']}", pod.uid))
     return [
         claim

@@ -266,7 +266,7 @@ def sort_for_deletion(
 
 
 def _age_sort_key(time: str | None, now: datetime | None) -> float:
-    """A sort key for age, lowest if unknown. Ages with the same power of two of nanoseconds are equal, so that
+    """A sort key for age, lowest if unknown. Ages are rounded down to a power of two of nanoseconds, so that
     scaling down does not always take the pods that were replaced last, which often share a zone."""
     parsed = time_or_none(time)
     if parsed is None:

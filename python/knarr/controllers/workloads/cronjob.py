@@ -1,8 +1,8 @@
 """CronJob: creates a Job at each time of a schedule.
 
 A Job's name contains the minute at which it was due, and the Job is not cleaned up before the status has that time. So
-no time runs twice, whatever fails in between. Each reconcile first updates the status from the existing Jobs, then
-deletes old ones and starts what is due, and finally waits for the next time.
+no scheduled time gets two Jobs, whatever fails in between. Each reconcile first updates the status from the existing
+Jobs, then deletes old ones and starts what is due, and finally waits for the next time.
 Source: kubernetes `pkg/controller/cronjob/cronjob_controllerv2.go`.
 
 Unlike in Kubernetes, a Job that is missing from `status.active` is added again. Days on which the clock changes at
@@ -31,7 +31,7 @@ from knarr.kits.text.timestamps import format_time, time_or_none
 _SCHEDULED: Final = "batch.kubernetes.io/cronjob-scheduled-timestamp"
 _JOB_NAME: Final = re.compile(r"[a-z0-9][a-z0-9.-]*")
 _CLOCK_SKEW_SECONDS: Final = 0.1  # added to each wait, because clocks differ
-# The groups of writes. Old Jobs are deleted together with the start, so that neither can block the other.
+# The groups of writes. Old Jobs are deleted in the group that creates the new Job, so that neither blocks the other.
 _REPLACE, _START, _STATUS = range(3)
 
 

@@ -118,8 +118,10 @@ def _is_complete(state: _ReconcileState) -> bool:
 
 
 def _track_rejections(state: _ReconcileState, key: str, step: RolloutStep, rejections: Counter[str]) -> None:
-    """Count rejected writes per node, so that those nodes go last next time (the step's first node last of all). A
-    rejection ends the plan, and admission may reject only some nodes. Kubernetes uses a random order instead."""
+    """Count rejected writes per node, so that those nodes go last next time (the step's first node last of all).
+
+    Admission may reject only some nodes, but a rejection ends the plan, so those nodes would otherwise block the rest.
+    Kubernetes uses a random order instead."""
     nodes = [*step.create, *(pod.target for pod in step.delete)]
     if not nodes:
         state.views.memory.pop(key, None)

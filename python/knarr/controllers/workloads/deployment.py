@@ -146,7 +146,10 @@ def _claim_sets(
 
 
 def _label_completed_sets(state: _ReconcileState) -> None:
-    """Note where a rollback may return to. This includes an old set, if the annotation came with the new template."""
+    """Label the sets that have been complete, because a rollback may return to them.
+
+    Old sets are labelled too, because the rollback annotation may have been added together with the new template.
+    """
     for row in state.sets:
         if row.completed_revision != parse_number(row.completed_label):
             _add_patch(state, row, {"metadata": {"labels": {COMPLETED_REVISION: str(row.completed_revision)}}})
@@ -219,7 +222,8 @@ def _record_creation(state: _ReconcileState, name: str) -> None:
 
 def _record_progress(state: _ReconcileState, reason: str, message: str) -> None:
     if is_on(state.deployment.annotations, ROLLBACK_ON_FAILURE):
-        # Kubernetes may keep the last rollout's verdict or time. A rollback must judge each template by itself.
+        # Drop the old condition. Kubernetes may keep the last rollout's verdict or time in it, but an automatic
+        # rollback must judge each template by itself.
         state.conditions = [each for each in state.conditions if each.get("type") != "Progressing"]
     if state.deployment.deadline is not None:
         progress = status.new_condition("Progressing", "True", reason, message, state.now)

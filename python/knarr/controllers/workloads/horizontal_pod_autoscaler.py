@@ -162,7 +162,7 @@ def _autoscale(views: Views, key: str, check: Evaluation) -> Plan:
         history = _updated_history(views, key, current, now)
         if found.replicas is None:
             check.warn("FailedComputeMetricsReplicas", found.error)
-            if current < low:  # Metrics of pods stay unavailable until there is a pod.
+            if current < low:  # Scale up to the minimum anyway, because there are no pod metrics until there is a pod.
                 return _rescale(check, target, current, low, metrics, _BELOW_MINIMUM)
             return check.plan(current, None, metrics, scaled=False)
         why = "All metrics below target" if current else _BELOW_MINIMUM
@@ -212,7 +212,7 @@ def _rescale(check: Evaluation, target: Resource, current: int, desired: int, me
 
 
 def _mark_scaled_to_zero(check: Evaluation) -> list[Write]:
-    """Set ScaledToZero before the target is scaled. If it were lost afterwards, the target would never start again."""
+    """Set ScaledToZero before scaling, because a target at zero without that condition would never start again."""
     stored = Evaluation(check.hpa, check.now, list((check.hpa.status or {}).get("conditions") or ()))
     for each in (check, stored):
         each.set_condition("ScaledToZero", *_SCALED_TO_ZERO)

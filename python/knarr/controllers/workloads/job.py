@@ -36,7 +36,8 @@ from knarr.controllers.workloads._job.restarts import RestartCountCache
 from knarr.kits.text.timestamps import time_or_none
 
 _BURST: Final = 500  # pods created or deleted per reconcile; more for a large Job, see _burst_limit
-# A reconcile looks at all pods but the counted successes, so it may create one new pod for this many existing pods.
+# A reconcile of a large Job is slow, because it reads all pods except the counted successes. To make up for that, it
+# may create one new pod for this many existing pods.
 _PODS_PER_CREATION: Final = 20
 # A large Job's pods end constantly, so its reconciles are throttled by one second per this many pods. A reconcile
 # takes about a tenth of that delay.
@@ -291,7 +292,7 @@ def _delete_pods(state: JobState, plan: Plan, pods: list[Pod], *, tracked: bool)
     regarding = reference_to(JOBS, state.job)
     if not tracked:
         plan.writes += [remove_tracking_finalizer(pod, 0) for pod in pods if pod.tracked]
-    # A pod that has lost its finalizer is never counted, so it must not wait for the others.
+    # A pod that has lost its finalizer is never counted, so its deletion must not wait for the other pods' writes.
     plan.writes += (delete_pod(regarding, pod, 1 if pod.tracked else 0) for pod in pods)
 
 

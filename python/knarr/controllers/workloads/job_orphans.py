@@ -43,8 +43,8 @@ class TrackedPod(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is namespace/name of a pod that has changed, or of a Job that has finished or disappeared. The pods of
-    such a Job may never change again."""
+    """Remove the finalizer from orphaned pods. The key is the `namespace/name` of a changed pod, or of a Job that has
+    finished or disappeared. Job keys are needed because the pods of such a Job may never change again."""
     plan = Plan()
     namespace, name = split(key)
     pods = [pod for pod in views[TrackedPod].with_field(_JOB_NAME, name) if pod.namespace == namespace]

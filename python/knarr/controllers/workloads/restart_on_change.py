@@ -49,7 +49,7 @@ _NAMES_MAX: Final = 3  # the most names in a message
 
 
 class Workload(ObjectRow):
-    """The workloads' own controllers read the same fields, so the views store nothing more."""
+    """A Deployment, StatefulSet or DaemonSet. Their controllers read the same fields, so the views store no more."""
 
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     generation: Annotated[int | None, "metadata.generation"]
@@ -173,8 +173,9 @@ def _compare(state: _ReconcileState) -> None:
 def _was_rewritten(state: _ReconcileState) -> bool:
     """Whether the annotation of the last restart has just been dropped by a tool that does not know it.
 
-    A rollback of an unfinished restart drops it too, to return to the old pods. Unlike `replace`, a rollback keeps
-    the Deployment's revision. In all other cases there are no old pods to return to.
+    A rollback of an unfinished restart also drops the annotation, but on purpose, to return to the old pods. Unlike
+    `replace`, a rollback keeps the Deployment's revision annotation. In all other cases there are no old pods to
+    return to, so the change counts as a rewrite.
     """
     workload = state.workload
     if has_observed(workload, workload.generation):

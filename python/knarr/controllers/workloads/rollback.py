@@ -1,7 +1,7 @@
 """Rolls a Deployment with the annotation `knarr.dev/rollback-on-failure` back when it exceeds its progress deadline.
 
-It returns to the revision that was complete last, as `kubectl rollout undo --to-revision` does. After that, the
-current revision is the one that was complete last. So a rollback that fails too is never rolled back itself.
+The Deployment returns to its last complete revision, as with `kubectl rollout undo --to-revision`. The current revision
+is then also the last complete one, so a rollback that fails is never rolled back itself.
 
 The failure is in the Deployment's status before this controller acts, so whoever watches the rollout sees it.
 """

@@ -59,7 +59,10 @@ class SigningRejected(Exception):
 
 
 def issue_certificate(spec: Object, authority_pem: str, key_pem: str, now: datetime) -> bytes:
-    """The certificate (PEM) for a CertificateSigningRequest. Raises Rejected, or ValueError if the CA is unusable."""
+    """The certificate (PEM) for a CertificateSigningRequest.
+
+    Raises SigningRejected, or ValueError if the CA is unusable.
+    """
     (subject, names, public_key), usages = _parse_request(spec), spec["usages"]
     key = load_pem_private_key(key_pem.encode(), None)
     if not isinstance(key, ec.EllipticCurvePrivateKey):
@@ -88,7 +91,7 @@ def issue_certificate(spec: Object, authority_pem: str, key_pem: str, now: datet
 
 
 def common_name(spec: Object) -> str:
-    """The user name in a request. Raises Rejected if its signer would not sign it."""
+    """The user name in a request. Raises SigningRejected if its signer would not sign it."""
     return "".join(_attribute_values(_parse_request(spec)[0], NameOID.COMMON_NAME))
 
 

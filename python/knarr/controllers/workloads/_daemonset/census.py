@@ -1,7 +1,8 @@
 """What a DaemonSet's last reconcile knew about each node, so that the next one reads only what has changed.
 
-A wanted node is settled if it has one pod that needs nothing but, at most, its turn in a rollout. Settled nodes are
-only counted. The other nodes that have or should have a pod are open, and each reconcile examines them.
+A node that should run a pod is "settled" if it has exactly one, and that pod needs no action except perhaps its
+replacement in a rollout. Settled nodes are only counted. The other nodes that have or should have a pod are "open", and
+each reconcile examines them.
 """
 
 from __future__ import annotations

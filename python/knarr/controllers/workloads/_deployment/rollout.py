@@ -106,14 +106,14 @@ class ReplicaSet(ObjectRow):
 
     @property
     def available(self) -> int:
-        """The available pods that a rollout can rely on. The status still counts pods that the set is about to delete,
-        and a status for an earlier spec may count pods that are long gone."""
+        """The available pods that a rollout can rely on. This may be fewer than the status says, because the status
+        counts pods that the set is about to delete, and a status for an earlier spec may count pods that are gone."""
         return min(self.status_count("availableReplicas"), self.replicas) if self.observed else 0
 
     @property
     def completed_revision(self) -> int:
-        """The set's revision when it last had all of the Deployment's replicas available; 0 if it is not known to have
-        had them. A Deployment without replicas proves nothing about its template."""
+        """The set's revision when it last had all of the Deployment's replicas available; 0 if no such time is known.
+        Being complete with 0 replicas does not count, because that proves nothing about the template."""
         is_complete = 0 < (self.annotated_size(DESIRED) or 0) <= self.available
         return parse_number(self.annotation(REVISION) if is_complete else self.completed_label)
 

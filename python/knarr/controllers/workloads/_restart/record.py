@@ -36,7 +36,7 @@ class Record(NamedTuple):
     key: str
     template: str  # the digest of the template
     mark: str  # the template's annotation of the last restart
-    generation: int  # The template has no pods before the workload's controller has observed this generation.
+    generation: int  # No pod of the template exists until the workload's controller has observed this generation.
     # The digests of the template's sources in their order; "" for a source that pods are waiting for.
     digests: list[str]
 

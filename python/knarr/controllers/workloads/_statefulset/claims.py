@@ -2,8 +2,8 @@
 its retention policy.
 
 A claim survives its pod, and the next pod with the same ordinal uses it again. If a claim is to be deleted with the
-set, or with a pod that is scaled down, it gets that as its owner, and the garbage collector deletes it. Source:
-kubernetes `pkg/controller/statefulset/{stateful_pod_control,stateful_set_utils}.go`.
+set, or with a pod that is scaled down, that set or pod becomes its owner, and the garbage collector deletes it.
+Source: kubernetes `pkg/controller/statefulset/{stateful_pod_control,stateful_set_utils}.go`.
 """
 
 from __future__ import annotations
@@ -169,7 +169,7 @@ def are_deleted_on_scale_down(found: StatefulSet) -> bool:
 
 def confirm_unchanged(views: Views, found: StatefulSet) -> None:
     """Raises Outdated unless the server has the same set with the same spec. The view may lack a newer policy or size,
-    or a deletion that orphans the claims, and their data cannot be brought back."""
+    or a deletion that orphans the claims. A mistake would delete claims, whose data cannot be brought back."""
     confirm_adoptable(views, STATEFUL_SETS, found, [found])
     (live,) = views.ask(Question(STATEFUL_SETS.path(found.namespace, found.name)))
     if isinstance(live, ApiError) or live["metadata"].get("generation") != found.generation:
