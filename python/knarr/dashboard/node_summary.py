@@ -37,7 +37,7 @@ async def read_requests(http: HttpClient, node: str) -> Object:
 
 
 def resources_card(node: Object, related: Object) -> Object:
-    """related: the node's metrics, and the result of `read_requests`."""
+    """Build the card of a node's resources. related: the node's metrics, and the result of `read_requests`."""
     capacity, requests = at(node, "status", "capacity") or {}, related.get("requests")
 
     def row(name: str) -> tuple[object, ...]:

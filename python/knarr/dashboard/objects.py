@@ -28,7 +28,7 @@ def is_secret(resource: Resource) -> bool:
 
 
 def redact_secret(secret: Object) -> Object:
-    """Hide a Secret's values and annotations. kubectl and other tools copy the applied object into an annotation."""
+    """Hide a Secret's values. Also hide its annotations, because tools such as kubectl copy the whole object there."""
 
     def redact_field(holder: Object, field: str) -> Object:
         return holder | {field: dict.fromkeys(holder[field], HIDDEN)} if holder.get(field) else holder

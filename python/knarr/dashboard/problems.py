@@ -37,7 +37,7 @@ async def _read_verdict(http: HttpClient) -> Object | None:
 
 
 def _with_masters_unchecked(report: Diagnosis, error: ApiError) -> Diagnosis:
-    """Add to a diagnosis that the whole verdict could not be read."""
+    """Mark the masters as unchecked in a diagnosis, because the request for their verdict failed with `error`."""
     reasons = {
         HTTPStatus.FORBIDDEN.value: "only an administrator may ask them",
         HTTPStatus.NOT_FOUND.value: "this server cannot check them; run knarr status on each",

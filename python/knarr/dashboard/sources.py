@@ -124,8 +124,11 @@ class PollingSource[T]:
 
 
 class OnDemandSource[T](PollingSource[T]):
-    """A PollingSource for a verdict. It repeats its request only if a page still asks after the pause, and tells how
-    old its result is. A result is stale if its successor is overdue: the server hangs, or no page has asked."""
+    """A PollingSource for a verdict. After each pause, it repeats its request only when a page asks for the data.
+
+    It also reports the age of its result. The result is stale when the next one is overdue, either because the server
+    hangs or because no page has asked.
+    """
 
     def __init__(self, fetch: Callable[[], Awaitable[T]], seconds: float) -> None:
         super().__init__(fetch, seconds)
@@ -138,7 +141,7 @@ class OnDemandSource[T](PollingSource[T]):
 
     async def _pause(self, seconds: float) -> None:
         self._fetched_at = time.monotonic()
-        # The next request may take twice as long.
+        # Allow for the pause, and for a next request that takes twice as long as the last one.
         self._stale_seconds = seconds * (1 + 2 / _COST_FACTOR) + _OVERDUE_SECONDS
         await asyncio.sleep(seconds)
         self._demanded.clear()

@@ -19,15 +19,19 @@ Cards = Iterator[Object]
 
 
 def summary_cards(resource: Resource, item: Object, row: Mapping[str, str], related: Object) -> list[Object]:
-    """row: the object's cells, by column. related: the metrics of a pod, the metrics and requests of a node, or a
-    Service's EndpointSlices."""
+    """Build the cards of an object's summary.
+
+    row: the object's cells, by column.
+    related: the metrics of a pod, the metrics and requests of a node, or a Service's EndpointSlices.
+    """
     tones = cell_tones(row)
     details: Object = {
         column: value(text, column=column, tone=tones.get(column, ""))
         for column, text in row.items()
         if column not in ("Name", "Age", "Created At") and text not in ("", "<none>", "<unset>")
     }
-    if resource.group_resource in ("events", "events.events.k8s.io"):  # a cell may be cut, and lacks the group
+    # Use the Event's own fields, because table cells may be truncated and lack the object's API group.
+    if resource.group_resource in ("events", "events.events.k8s.io"):
         details["Object"] = reference(item.get("involvedObject") or item.get("regarding"))
         details["Message"] = item.get("message") or item.get("note")
     describe = _CARDS.get(resource.group_resource, _all_fields)

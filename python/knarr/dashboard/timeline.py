@@ -23,7 +23,7 @@ _WIDTH: Final = 500  # characters of one value
 
 
 async def read_timeline(http: HttpClient, filters: Filters) -> Object:
-    """Raises ApiError, but not for a cluster that keeps no history."""
+    """Read one page of the timeline. Raises ApiError, but not for a cluster that keeps no history."""
     try:
         history = await join_commands(http, await read_latest(http, limit=CHANGES_MAX, **filters))
     except HistoryUnavailable as error:

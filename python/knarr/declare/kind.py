@@ -63,7 +63,10 @@ class Scale(CheckedFields):
 @accepts_legacy_order(4, "cold", "scale", when=lambda value: isinstance(value, bool))
 @dataclass(frozen=True)
 class Subresource(CheckedFields):
-    """A subresource. Without `changes`, `status` may change the status, and other subresources everything else."""
+    """A subresource.
+
+    If `changes` is empty, the subresource `status` may change the status, and any other may change everything else.
+    """
 
     name: str
     verbs: tuple[str, ...] = ()  # if empty, a built-in kind takes verbs and body from Kubernetes' table

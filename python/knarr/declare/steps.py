@@ -35,7 +35,8 @@ KEEP_METADATA = tuple(
 
 def native(name: str) -> Node:
     """A step written in Rust (rust/knarr-kinds)."""
-    # Earlier releases dropped the fields of feature gates by these two steps. The core does that for every kind.
+    # The two names below are accepted for compatibility. In earlier releases, those steps dropped feature-gated fields,
+    # which the core does for every kind.
     if name == "disabledDeviceFields":
         return clear("spec", when=any_of())  # never applies
     return node("step", "native", name="lateDefaults" if name == "gatedFields" else name)

@@ -35,7 +35,10 @@ _PROVISIONER: Final = "volume.kubernetes.io/storage-provisioner"
 
 
 async def add_backups_of(inquiry: Inquiry, item: Object, verdict: Verdict) -> Verdict:
-    """Add the backups of a volume or a claim. A pod or workload still works without them, so it gets only warnings."""
+    """Add the state of an object's backups to its verdict.
+
+    A pod or workload gets only warnings, because it still works without backups.
+    """
     kind = item["apiVersion"], item["kind"]
     is_storage = kind in (("v1", "PersistentVolume"), ("v1", "PersistentVolumeClaim"))
     survey = _Survey(inquiry, "error" if is_storage else "warning", ref_of(item))
@@ -90,14 +93,14 @@ class _Survey:
             self.add_volume(item)
             return []
         claims = await _claims_used_by(self._inquiry, item)
-        # A pod that runs without its directory looks healthy, so no check has asked about its claims.
+        # Check the claims' data here: a pod whose volume directory is gone looks healthy, so no other check does it.
         faults = [cause for each in claims for cause in await claim_data_causes(self._inquiry, each)]
         for cause in faults:
             cause.affected.append(ref_of(item))
         return [*faults, *await self.add_claims(claims)]
 
     async def add_claims(self, claims: Iterable[Object]) -> list[Cause]:
-        """Returns the causes for claims that could not be examined."""
+        """Add the claims' volumes to the survey. Returns the causes for claims that could not be examined."""
         return [cause for each in claims for cause in await self._inquiry.isolated(ref_of(each), self._add_claim(each))]
 
     async def _add_claim(self, claim: Object) -> list[Cause]:
@@ -151,7 +154,8 @@ class _Survey:
         attempts = [each for each in events if each.reason in ("BackupMade", "BackupFailed")]
         if attempts and attempts[0].reason == "BackupFailed":
             self._add_failure(ref_of(claim), attempts[0].message, "")
-        if (every := annotations_of(claim).get(EVERY_ANNOTATION)) is not None:  # Events may be about earlier values.
+        # Use only an Event about the annotation's current value, because others may be about earlier values.
+        if (every := annotations_of(claim).get(EVERY_ANNOTATION)) is not None:
             notices = (each.message for each in events if each.reason == INTERVAL_NOT_MET.code)
             if current := next((each for each in notices if each.startswith(describe_request(every))), ""):
                 notice, _, hint = current.rpartition("; to fix: ")

@@ -1,6 +1,6 @@
 """Which ports a load balancer serves.
 
-If a new port is taken, the load balancer keeps its addresses for the other ports.
+If a Service adds a port that is already in use, the load balancer keeps its addresses and serves only the other ports.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Reports the entrances that NetworkPolicies close to all of their clients.
 
-Policies exist to block, so only a contradiction is an error: the port is published or routed, a pod's variable names
-the Service, or the policy has the Service's port instead of the container's.
+Policies are meant to block traffic, so a closed port is an error only if there is a sign that it should be open: the
+port is published or routed, a pod's variable names the Service, or the policy has the Service's port instead of the
+container's.
 """
 
 from __future__ import annotations
@@ -42,9 +43,9 @@ _CLIENTS: Final = {
 
 
 async def service_policy_causes(inquiry: Inquiry, service: Object) -> list[Cause]:
-    """The causes for a Service that policies close.
+    """The causes for a Service that NetworkPolicies block.
 
-    A Service without ports only gives its pods a name, and promises no connection.
+    A Service without ports is skipped, because it only gives its pods a DNS name and promises no connection.
     """
     if not service["spec"].get("ports") or (table := await _table_for(inquiry, service)) is None:
         return []
@@ -77,7 +78,7 @@ async def service_policy_causes(inquiry: Inquiry, service: Object) -> list[Cause
 
 
 async def route_policy_causes(inquiry: Inquiry, route: Object) -> list[Cause]:
-    """The causes for a route that policies close.
+    """The causes for a route that NetworkPolicies block.
 
     route: an Ingress, or a route of the Gateway API.
     """
@@ -110,7 +111,7 @@ def _port_mistakes(table: Entrances, row: Entrance, used: set[int]) -> Iterator[
 
 
 def _is_service_port_mistake(row: Entrance, end: Obstacle, used: set[int]) -> bool:
-    """Whether a policy names the Service's port by mistake. The number is right if the pods have such a port too."""
+    """Whether a policy names the Service's port by mistake. It is no mistake if the pods have that port number too."""
     if "servicePort" not in end.fields:
         return False
     declared = (port[1] for each in row.way.targets for port in each.replicas.sample.ports)
@@ -121,7 +122,7 @@ def _is_service_port_mistake(row: Entrance, end: Obstacle, used: set[int]) -> bo
 def _is_contradictory(table: Entrances, row: Entrance, end: Obstacle) -> bool:
     """Whether the policies admit a client whose own egress rules block it.
 
-    If the policies admit all pods, none of them is known to be a client.
+    Only a client that the policies select by its labels counts. If they admit all pods, no pod is known to be a client.
     """
     return end.code in ("EgressNotAllowed", "DnsNotAllowed") and all(map(table.policies.names_clients, row.way.targets))
 
@@ -143,7 +144,8 @@ def _mismatch_cause(inquiry: Inquiry, row: Entrance, end: Obstacle) -> Cause:
     evidence += "does not reach" if "client" in end.fields else "reaches"
     edit = command("knarr edit networkpolicy/{} -n {}", name, namespace)
     where = ref_to(NETWORK_POLICIES, name, namespace)
-    hint = f"add port {right} to the rule that has port {wrong}: {edit}"  # Other pods may need the present port.
+    # Suggest adding the port instead of replacing it, because other pods may need the existing one.
+    hint = f"add port {right} to the rule that has port {wrong}: {edit}"
     cause = inquiry.cause("error", "PolicyPortMismatch", text, where, f"{evidence} {row.key}", hint=hint)
     cause.fields = end.fields
     return cause
@@ -165,9 +167,9 @@ def _blocked_cause(inquiry: Inquiry, severity: Severity, row: Entrance, end: Obs
 
 
 async def _users_by_host(inquiry: Inquiry, namespace: str) -> dict[str, dict[int | str | None, str]]:
-    """A sentence about a pod that names a host, by host and port. The port 0 stands for any.
+    """For each host and port, a sentence that says which pod's variable names them. The port 0 stands for any.
 
-    A Service's own pods do not count, because they may only advertise its name.
+    A Service's own pods do not count, because they may use its name just to advertise themselves.
     """
     services = await inquiry.reader.objects(SERVICES, namespace) or ()
     selectors = {name_of(each): each["spec"].get("selector") for each in services}

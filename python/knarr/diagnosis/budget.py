@@ -33,9 +33,9 @@ class Budget:
         self._balances[namespace] += size * _STEPS_PER_INPUT
 
     def spend(self, namespace: str, steps: int) -> None:
-        """Pay for some steps.
+        """Charge some steps to a namespace's account.
 
-        Raises TooMuchWork for more than half of what is left, so that later objects get their turn.
+        Raises TooMuchWork if they exceed half of the balance, so that some budget is left for later objects.
         """
         if steps <= _FREE_STEPS:
             return

@@ -38,7 +38,7 @@ class _Certificate(NamedTuple):
 
 
 async def certificate_causes(inquiry: Inquiry, namespace: str, name: str, route: Object) -> list[Cause]:
-    """The fault of the dates in a route's TLS Secret, if it has one."""
+    """The cause for a route's TLS Secret whose certificate has expired, expires soon, or is not yet valid."""
     secret = await inquiry.reader.get(SECRETS, name, namespace, optional=True, likely=_TLS_SECRETS)
     if secret is None:
         inquiry.reader.record_note("the dates of certificates were not checked, because their Secrets cannot be read")
@@ -61,10 +61,10 @@ async def certificate_causes(inquiry: Inquiry, namespace: str, name: str, route:
 
 
 async def name_causes(inquiry: Inquiry, route: Object, hosts: Iterable[str], namespace: str, name: str) -> list[Cause]:
-    """The fault of a Secret that a route serves for these hosts, if its certificate is for other hosts.
+    """The cause for a route's TLS Secret whose certificate is not valid for all of `hosts`.
 
-    A controller may choose among the certificates of all Ingresses. A wildcard host is not checked, because its real
-    names are unknown.
+    A host is not reported if another Ingress has a certificate for it, because a controller may use that certificate.
+    A wildcard host is not checked, because its real names are unknown.
     """
     names = await inquiry.once(_certificate_hosts, namespace, name)
     lacking = [each for each in hosts if "*" not in each and not is_covered(each, names)]
@@ -74,7 +74,7 @@ async def name_causes(inquiry: Inquiry, route: Object, hosts: Iterable[str], nam
     if not (lacking := [each for each in lacking if not is_covered(each, others or ())]):
         return []
     has_issuer = wants_certificate(route) or any(key.startswith("cert-manager.io/") for key in annotations_of(route))
-    # An issuer may be about to renew the certificate.
+    # With an issuer this is only a warning, because the issuer may be about to renew the certificate.
     severity: Severity = "warning" if has_issuer or others is None else "error"
     text = f"the certificate in Secret {name} is not valid for {format_names(lacking)}"
     evidence = f"{title(route)} serves it, but it is for {format_names(sorted(names))}"
@@ -101,9 +101,9 @@ async def _hosts_of_all_ingresses(inquiry: Inquiry) -> set[str] | None:
 def merge_with_renewal_failure(
     dates: Mapping[str, list[Cause]], faults: Iterable[Fault], reported: list[Cause]
 ) -> list[Cause]:
-    """The causes in `dates`, which maps each Secret to its causes.
+    """Flatten `dates`, which maps each Secret to the causes about its certificate's dates.
 
-    If knarr fails to renew a certificate, its date becomes evidence of that failure instead.
+    If knarr fails to renew a certificate, its causes are left out and become evidence of that failure instead.
     """
     failing = {each.text.partition(": ")[0] for each in faults if each.reason == "CertificateFailed"}
     renewal = next((each for each in reported if each.reason == "CertificateFailed"), None)
@@ -117,7 +117,7 @@ def merge_with_renewal_failure(
 
 
 def _fault_of(inquiry: Inquiry, certificate: _Certificate) -> tuple[FaultType, str] | None:
-    """The fault, and the end of the message."""
+    """The fault in a certificate's dates, and the words for it, such as `expired on ...`. None if there is no fault."""
     start, end, now = certificate.start, certificate.end, inquiry.now
     if end < now:
         return EXPIRED, f"expired on {_format_date(end)}"
@@ -147,8 +147,10 @@ def _parse(blocks: list[bytes]) -> list[_Certificate]:
 
 
 def _chain(bundle: list[_Certificate], now: float) -> list[_Certificate]:
-    """The first certificate and its intermediates. Clients use their own copy of a root, and the best of several
-    issuers, and they ignore the rest."""
+    """The first certificate and its intermediates, as a client would choose them from the bundle.
+
+    Clients use their own copy of a root, pick the best of several issuers, and ignore all other certificates.
+    """
     chain, others = bundle[:1], bundle[1:]
     while chain and (issuers := [each for each in others if each.subject == chain[-1].issuer]):
         if any(each.subject == each.issuer for each in issuers):

@@ -13,8 +13,8 @@ from knarr.diagnosis.restarts import restart_hint
 async def api_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause | None:
     """The cause for a pod that cannot reach the API.
 
-    A pod with packet rules of its own, such as a VPN's, may block the API on purpose. Most pods of the account
-    `default` never use the API.
+    None for a pod with packet rules of its own, such as a VPN pod, because it may block the API on purpose. A pod with
+    the service account `default` gets only a warning, because most such pods never use the API.
     """
     if (await inquiry.nodes.facts(pod)).redirects:
         return None
@@ -34,7 +34,8 @@ async def api_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectR
 async def no_network_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef, restart: str) -> Cause:
     """The cause for a pod without a network.
 
-    A pod that may change its network, such as a virtual machine's, may have passed its address on.
+    It is only a warning for a pod that can reconfigure its network, because such a pod may have passed its address on,
+    for example to a virtual machine.
     """
     severity: Severity = "warning" if (await inquiry.nodes.facts(pod)).redirects else "error"
     evidence = f"pod {pod.name} on node {pod.node} has no route: its interface with {trouble.detail} is gone or down"
@@ -55,8 +56,8 @@ async def dead_address_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where
 async def cluster_dns_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause | None:
     """The cause for a pod whose DNS servers do not know a Service.
 
-    Nothing shows that the pod looks the name up. The pod may only advertise the name, especially that of its own
-    Service.
+    It is only a warning, because the pod may just advertise the name and never look it up. That is most likely for the
+    pod's own Service, which is therefore not reported.
     """
     name, _, namespace = trouble.detail.partition(".")
     if namespace == pod.namespace and (service := await inquiry.reader.get(SERVICES, name, namespace, optional=True)):
@@ -72,7 +73,8 @@ async def cluster_dns_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where:
 def search_domain_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble) -> Cause:
     """The cause for a search domain with a wildcard.
 
-    An empty answer ends the search of musl's resolver, but not the search of glibc or Go.
+    A wildcard that gives empty answers is only a warning: musl's resolver stops searching there, but glibc and Go
+    continue.
     """
     domain = trouble.detail
     text = f"the search domain {domain} captures the outside names that pods on node {pod.node} look up"

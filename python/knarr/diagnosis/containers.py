@@ -27,11 +27,12 @@ from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.kits.text.wording import command, format_count
 
-#: How long a stuck init container is not reported as an error. An object that it needs may be applied after the pod.
+#: The grace period before a stuck init container is an error, because an object that it needs may be applied later.
 _HOPELESS_WAIT_SECONDS: Final = 90
 _IMAGE_REASONS: Final = ("ErrImagePull", "ImagePullBackOff", "RegistryUnavailable", "SignatureValidationFailed")
 _STARTING_REASONS: Final = ("", "ContainerCreating", "PodInitializing", "RestartingAllContainers")
-#: A pattern in the runtime's error, and what to do. Registries deny access to a repository that does not exist.
+#: A pattern in the runtime's error, and its hint. The hint for "denied" mentions the image's name, because registries
+#: also deny access to a repository that does not exist.
 _PULL_HINTS: Final = (
     (r"made no progress", "the node tries again; if it stalls again, check the registry and the network to it"),
     (r"no match for platform|no matching manifest", "build the image for the node's architecture"),
@@ -42,7 +43,8 @@ _PULL_HINTS: Final = (
     (r"not found|manifest unknown", "correct the image's name or tag, or push it"),
 )
 _PULL_SECRETS_MAX: Final = 20  # the most pull secrets that are looked up
-_BOOT_SECONDS: Final = 90  # Few applications have a startup probe that says how long they need.
+#: How long an application is assumed to need to start, because few have a startup probe that says so.
+_BOOT_SECONDS: Final = 90
 _STOPPED_CODES: Final = (0, 128 + signal.SIGKILL, 128 + signal.SIGTERM)
 
 
@@ -299,8 +301,11 @@ async def _stopped_by_node_cause(container: Container, ended: Object, severity: 
 
 
 def _probe_that_caused_kill(container: Container, killing: Event, events: list[Event]) -> str:
-    """The probe that led to this Event, or "". If nothing is restarted, a kubelet stops the whole pod, and the Event
-    gives no reason."""
+    """The probe that led to the Event `killing`, or "".
+
+    With the restart policy Never, a kubelet stops the whole pod and gives no reason in the Event. So a probe that
+    failed at about the same time counts as the reason.
+    """
     if match := re.search(r"failed (liveness|startup) probe", killing.message):
         return match[1]
     if container.restart_policy == "Never":

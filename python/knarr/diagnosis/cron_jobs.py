@@ -30,7 +30,7 @@ from knarr.kits.text.wording import command, format_count
 _SCHEDULE_WARNINGS: Final = ("MissSchedule", "UnknownTimeZone", "UnparseableSchedule", "InvalidSchedule")
 _LATE_START_SECONDS: Final = 60
 _STATUS_DELAY_SECONDS: Final = 5  # A CronJob and its Jobs are not read at the same moment.
-#: A run hangs once the next one is due, if it has taken twice as long as usual, and at least this long.
+#: A run counts as hung if the next run is due, and it has taken both twice its usual time and at least this long.
 _HANG_SECONDS_MIN: Final = 120
 #: If no successful Job shows the usual duration, a run may take two periods, but not longer than this.
 _FIRST_RUN_SECONDS_MAX: Final = 6 * 3600
@@ -135,7 +135,7 @@ def _run_history(item: Object, jobs: list[Object]) -> _RunHistory:
 
 
 def _keeps_evidence(item: Object, failures: list[Cause]) -> bool:
-    """Whether the last failed run's own causes stay the same until a run succeeds."""
+    """Whether the causes found in the last failed Job stay available and unchanged until a run succeeds."""
     has_ttl = at(item, "spec", "jobTemplate", "spec", "ttlSecondsAfterFinished") is not None
     is_kept = item["spec"].get("failedJobsHistoryLimit") != 0 and not has_ttl
     return is_kept and all(each.object.kind != "Job" for each in failures)
@@ -155,7 +155,8 @@ def _overdue_cause(inquiry: Inquiry, record: _RunHistory, failures: list[Cause],
     end = record.active[0].due - 1 if record.active else now - _LATE_START_SECONDS
     is_missed = has_error(failures) or has_vanished or runs.is_any_between(record.counted_from, end)
     hung = _hung_run(record, runs, now)
-    if not is_missed and (hung is None or has_error(current)):  # Such an error says why the run does not end.
+    # A hung run needs no cause of its own if an error of an active Job already says why it does not end.
+    if not is_missed and (hung is None or has_error(current)):
         return None
     text = f"{title(item)} {'no longer succeeds' if record.succeeded else 'has never succeeded'}"
     cause = inquiry.cause("error", "NoRecentSuccess", text, ref_of(item))

@@ -61,7 +61,8 @@ async def check_by_conditions(inquiry: Inquiry, item: Object) -> Verdict:
             severity: Severity = "progressing" if type_ not in _FINAL_TYPES and is_young(inquiry, item) else "error"
             causes.append(inquiry.cause(severity, "Condition", text, where, details, hint="see its controller's log"))
         elif type_ in HEALTHY_CONDITIONS and status != "True":
-            grace_seconds = math.inf if type_ == "Succeeded" else START_SECONDS  # Such work may take any time.
+            # An object with a Succeeded condition runs to completion, which may take any time.
+            grace_seconds = math.inf if type_ == "Succeeded" else START_SECONDS
             severity = inquiry.severity(each.get("lastTransitionTime"), grace_seconds)
             causes.append(inquiry.cause(severity, "Condition", text, where, details))
         elif type_ in _READY_TYPES:

@@ -1,4 +1,4 @@
-"""The paths at which a change takes lasting data from a workload, whatever the cause. Pure.
+"""Finds the paths at which a change makes a workload lose persistent data, whatever the cause. Pure.
 
 Each path of the earlier table of data is looked up as the container would: in the innermost mount above it. So a
 renamed container or workload loses nothing as long as the path leads to the same files.
@@ -28,7 +28,7 @@ from knarr.diagnosis.sub_paths import may_be_equal
 from knarr.kits.objects import Object, at
 from knarr.kits.text.wording import format_names
 
-#: System directories. Every host has its own, and a pod wants those of whichever host it runs on.
+#: System directories. Every host has its own, so a pod that mounts one loses no data when it moves to another host.
 _SYSTEM_DIRECTORY: Final = re.compile(
     r"/|/(boot|dev|etc|lib|lib64|proc|run|sys|tmp|usr|var/(log|run|lib/(containerd|docker|kubelet)))(/.*)?"
 )
@@ -128,7 +128,7 @@ def _is_renamed_workload(ref: ObjectRef, path: DataPath, former: DataRow, old: _
 
 
 def _describe_workload_loss(ref: ObjectRef, path: DataPath, former: DataRow, old: _Workloads, new: _Workloads) -> str:
-    """A sentence about the data at an earlier path that the workload `ref` has lost, or ""."""
+    """A sentence that says how the workload `ref` has lost the data that was at `path`, or "" if it has not."""
     containers, earlier = new.containers[ref], old.containers[path.workload]
     ordinal = path.ordinal
     if ordinal is not None and ref.kind == "StatefulSet" and ordinal not in (wanted := ordinals_of(new.items[ref])):

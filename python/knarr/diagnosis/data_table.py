@@ -72,7 +72,7 @@ class DataRow:
         return self.source in ("claim", "host")
 
     def has_data_of(self, former: DataRow) -> bool:
-        """Whether a pod finds here what it found at `former`."""
+        """Whether this row leads to the same data as the row `former`."""
         if (self.source, self.directory) != (former.source, former.directory):
             return False
         if self.source == "claim":
@@ -197,7 +197,7 @@ def _pods_by_workload(workloads: Sequence[Object]) -> dict[str, list[Object]]:
     for pod in workloads:
         if pod["kind"] == "Pod" and at(pod, "spec", "nodeName") and runs_pods(pod):
             uid = uid_of(pod)
-            for _ in WORKLOAD_KINDS:  # Owners can form a cycle.
+            for _ in WORKLOAD_KINDS:  # The depth is limited, because owners can form a cycle.
                 if uid:
                     pods.setdefault(uid, []).append(pod)
                     uid = owners.get(uid, "")

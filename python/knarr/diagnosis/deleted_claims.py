@@ -1,4 +1,4 @@
-"""Claims and volumes whose deletion has begun. Ending the wait may destroy data, so each hint says that first."""
+"""Claims and volumes that are being deleted. Unblocking the deletion may destroy data, so each hint warns first."""
 
 from __future__ import annotations
 
@@ -20,12 +20,12 @@ _LOCAL_PATH: Final = "knarr.dev/local-path"
 
 
 def loses_data(volume: Object | None) -> bool:
-    """Whether the data goes with the claim. A volume that cannot be read may have any policy."""
+    """Whether the data is deleted with the claim. True for an unreadable volume, which may have any reclaim policy."""
     return bool(at(volume, "spec", "persistentVolumeReclaimPolicy") != "Retain")
 
 
 def claim_hint(claim: Object, volume: Object | None) -> str:
-    """What to do about a bound claim that goes as soon as its pods do."""
+    """What to do about a bound claim that will be deleted as soon as its pods are gone."""
     name = claim["spec"]["volumeName"]
     if not loses_data(volume):
         reuse = command("to use it again, remove the claimRef of volume {}, and name that in a new claim", name)
@@ -81,7 +81,7 @@ async def claim_causes(inquiry: Inquiry, claim: Object, deleted: str) -> list[Ca
 async def causes_in_namespace(inquiry: Inquiry, namespace: Object) -> list[Cause]:
     """The causes for the claims of a deleted namespace.
 
-    The claims are deleted only after its pods, so they may look fine.
+    A namespace's claims are deleted only after its pods, so this includes bound claims that are not yet terminating.
     """
     deleted = namespace["metadata"]["deletionTimestamp"]
     causes: list[Cause] = []

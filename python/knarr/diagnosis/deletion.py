@@ -17,7 +17,8 @@ from knarr.diagnosis.inquiry import REACTION_SECONDS, Cause, Inquiry, Verdict, h
 from knarr.kits.objects import at, condition, name_of, namespace_of, title
 from knarr.kits.text.wording import command, format_names
 
-#: The hints for Kubernetes' own finalizers. None suggests removing the finalizer, which loses data or leaks resources.
+#: The hints for Kubernetes' own finalizers. No hint suggests removing the finalizer, because that loses data or leaks
+#: resources.
 _BUILT_IN_FINALIZER_HINTS: Final = {
     "external-provisioner.volume.kubernetes.io/finalizer": (
         "it stays until its claim is gone and its data is deleted; the policy Retain keeps the data and lets it go"
@@ -95,7 +96,7 @@ async def check_namespace(inquiry: Inquiry, namespace: Object) -> Verdict:
         hint = "remove what remains" if any(evidence) else "check that the namespace controller runs"
         hint *= severity != "progressing"
         causes.append(inquiry.cause(severity, "NamespaceTerminating", text, ref_of(namespace), *evidence, hint=hint))
-    # These causes come before any hint that ends a pod.
+    # List the claims first, so that their warnings about data loss come before any hint to delete a pod.
     causes = [*await deleted_claims.causes_in_namespace(inquiry, namespace), *causes]
     return Verdict(f"it was deleted {inquiry.age(deleted)} ago, and still exists", causes)
 

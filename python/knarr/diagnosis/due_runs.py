@@ -35,7 +35,7 @@ _OFFSETS: Final = (
 
 class DueRuns:
     def __init__(self, text: str, zone: str | None, last_run: float) -> None:
-        """last_run: a time at which this schedule was due, or 0. Raises ValueError for an invalid schedule."""
+        """Parse a schedule. last_run: a time at which it was due, or 0. Raises ValueError for an invalid schedule."""
         self._offsets = [0]
         if zone is not None:
             with suppress(KeyError):  # This host does not know the zone.

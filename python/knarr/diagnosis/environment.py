@@ -1,4 +1,4 @@
-"""What a container's variables say about other servers, and variables in them that nothing fills in."""
+"""Finds the addresses of other servers, and references that nothing expands, in a container's environment variables."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ class Address(NamedTuple):
 
 
 class UnexpandedVariable(NamedTuple):
-    """An unexpanded reference to another variable. The name is left out, because it may be a password."""
+    """An unexpanded reference to another variable. The referenced name is left out, because it may be a password."""
 
     container: str
     variable: str
@@ -127,7 +127,10 @@ def _unexpanded_variables(container: Object) -> Iterator[UnexpandedVariable]:
 
 
 def _is_undefined(used: str, user: str, names: list[str]) -> bool:
-    """Whether nothing defines a variable that `user` refers to. A word in lower case may be a shell's command."""
+    """Whether nothing defines the variable `used`, which the variable `user` refers to.
+
+    Only upper-case names count, because `$(word)` in lower case may be a shell's command substitution.
+    """
     definitions = names.count(used) - (used == user)
     return used.isupper() and not definitions and not _SERVICE_LINK.search(used)
 

@@ -93,7 +93,7 @@ async def _remote_host_warning(inquiry: Inquiry, pod: Pod, entry: Address) -> _W
     service = await inquiry.reader.get(SERVICES, entry.host, pod.namespace, optional=True)
     if service is not MISSING:
         return _missing_port_warning(service, entry) if service else None
-    # Without such a workload, the name may be a host outside the cluster.
+    # Warn only if a workload has this name. Otherwise the name may be a host outside the cluster.
     for resource in (DEPLOYMENTS, STATEFUL_SETS):
         workload = await inquiry.reader.get(resource, entry.host, pod.namespace, optional=True)
         if workload and ref_to(resource, entry.host, pod.namespace) != await inquiry.workload_of(pod.stub()):

@@ -45,7 +45,8 @@ async def _down_causes(inquiry: Inquiry, configuration: Object, webhook: Object)
     ):
         return []
     causes = list((await inquiry.check(service)).causes) if service else []
-    # An installer often adds the caBundle, and a new server its certificate, a moment later.
+    # Allow a grace period, because an installer often adds the caBundle a moment later. A new server may also still be
+    # waiting for its certificate.
     severity = inquiry.severity(configuration["metadata"]["creationTimestamp"], REACTION_SECONDS, "error")
     if is_in_progress(causes) or (pods and all(inquiry.now - pod.started < REACTION_SECONDS for pod in pods)):
         severity = "progressing"

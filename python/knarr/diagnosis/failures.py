@@ -1,4 +1,4 @@
-"""Decides which exceptions cost only the object that was being examined."""
+"""Decides whether an exception fails only the check of one object, or ends the whole diagnosis."""
 
 from __future__ import annotations
 

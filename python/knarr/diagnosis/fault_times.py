@@ -15,7 +15,7 @@ from knarr.kits.text.timestamps import seconds_or_zero
 #: A pod that stays ready for this long has recovered, so its next crash is a new fault.
 _RECOVERY_SECONDS: Final = 30
 _GOOD_IF_TRUE: Final = (*HEALTHY_CONDITIONS, "Progressing", "PodScheduled", "ScalingActive", "AbleToScale")
-# The endings of such condition types.
+# The suffixes of condition types for which True means a fault.
 _BAD_IF_TRUE: Final = (*UNHEALTHY_CONDITIONS, "Pressure", "Unavailable", "Failing")
 
 
@@ -53,8 +53,8 @@ def crashes_began(pod: Object, changes: Iterable[Change], now: float) -> float:
             began = seconds
         if change.operation == "create" or (began and _has_recovered(change.before, seconds)):
             return began or fault_began(pod)
-    # The series of crashes is older than these changes. Only a pod with enough restarts can have crashed since its
-    # creation.
+    # The series of crashes is older than these changes. Assume that it began at the pod's creation only if the pod has
+    # restarted often enough to have been crashing all that time.
     created = seconds_or_zero(pod["metadata"].get("creationTimestamp"))
     return created if restart_count(pod) * RECENT_SECONDS >= now - created else 0
 

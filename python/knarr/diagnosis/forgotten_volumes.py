@@ -29,7 +29,10 @@ async def held_claim_cause(inquiry: Inquiry, claim: Object) -> Cause | None:
 
 
 async def _down_node_cause(inquiry: Inquiry, claim: Object) -> Cause | None:
-    """After a restore, the provisioner waits until each node has reported its volumes."""
+    """The cause for a claim that waits for a node that is down.
+
+    After a restore, the provisioner waits until each node has reported its volumes.
+    """
     text = f"{title(claim)} gets no volume while a node that may have its earlier data is down"
     if (nodes := await inquiry.reader.objects_if_allowed(NODES)) is None:
         events = await inquiry.reader.events(claim)

@@ -32,7 +32,8 @@ async def check_gateway_or_route(inquiry: Inquiry, item: Object) -> Verdict:
     if any(each.startswith(f"{TRAEFIK}.io/") for each in controllers):
         faults += gateway_route_faults(item)
     causes = await fault_causes(inquiry, item, faults)
-    if not has_error(causes):  # A condition would name a missing Service too.
+    # Check the backends only if there is no error yet, because a failed condition would already name a missing Service.
+    if not has_error(causes):
         blocking, _ = await backend_route_causes(inquiry, item, _backends(item))
         causes += blocking
     else:
@@ -104,7 +105,8 @@ def _backends(route: Object) -> list[tuple[str, Backend]]:
 async def _parent_causes(inquiry: Inquiry, item: Object, is_accepted: bool) -> list[Cause]:
     """What keeps an object's parents from serving it.
 
-    The faults of their other listeners do not concern an accepted route.
+    If the object is accepted and a parent has several listeners, only an outage of the controller counts. Other faults
+    may belong to listeners that the object does not use.
     """
     causes: list[Cause] = []
     for parent, _ in parents_of(item):

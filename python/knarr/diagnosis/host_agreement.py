@@ -49,7 +49,7 @@ async def disagreement_causes(inquiry: Inquiry) -> list[Cause]:
 
 
 def _seniority(node: Object) -> tuple[bool, str, str]:
-    """A sort key for nodes. In a tie, the side of the oldest master counts as right."""
+    """A sort key that puts the oldest master first. If the hosts are split evenly, its group counts as correct."""
     return _MASTER not in labels_of(node), node["metadata"].get("creationTimestamp") or "", name_of(node)
 
 

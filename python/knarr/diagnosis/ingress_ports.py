@@ -1,4 +1,4 @@
-"""Finds the pods that take a port from the built-in ingress. On a node, a hostPort precedes a load balancer."""
+"""Finds the pods that take a port from the built-in ingress. On a node, a hostPort wins over a load balancer."""
 
 from __future__ import annotations
 
@@ -17,7 +17,10 @@ _HINT: Final = "remove that hostPort, and give the pod an Ingress; or keep the p
 
 
 async def host_port_causes(inquiry: Inquiry, ingress: Object) -> list[Cause]:
-    """Only a diagnosis of the whole cluster reads the pods of all namespaces, so no other one finds these causes."""
+    """The causes for pods whose hostPort captures an Ingress's requests.
+
+    Only a diagnosis of the whole cluster finds them, because only it reads the pods of all namespaces.
+    """
     entries = at(ingress, "status", "loadBalancer", "ingress")
     if not entries or inquiry.reader.scope != "":
         return []

@@ -107,7 +107,8 @@ async def backend_route_causes(
         blocking += await route_policy_causes(inquiry, item)
     known = set(blocking)
     others = (each for each in dict.fromkeys(found) if each not in known)
-    return blocking, [each for each in others if each.reason != "BlockedByPolicy"]  # Routes have their own clients.
+    # Drop the Services' BlockedByPolicy causes: a route has different clients, and `route_policy_causes` checks those.
+    return blocking, [each for each in others if each.reason != "BlockedByPolicy"]
 
 
 async def _has_ready_endpoint(inquiry: Inquiry, service: Object) -> bool:
@@ -128,9 +129,9 @@ def _blocks_route(cause: Cause, port: int | str | None, has_endpoints: bool) -> 
 async def _certificate_causes(inquiry: Inquiry, ingress: Object, faults: list[Fault]) -> list[Cause]:
     namespace, causes = namespace_of(ingress), []
     faults = [each for each in faults if each.reason in _CERTIFICATE_REASONS]
-    if any(each.reason == "AcmeWithoutTls" for each in faults):  # The issuer says the same.
+    if any(each.reason == "AcmeWithoutTls" for each in faults):  # Drop the issuer's report of the same fault.
         faults = [each for each in faults if each.reason != "CertificateFailed" or each.text.startswith("Secret ")]
-    # Another issuer, such as cert-manager, has other reasons.
+    # Look for a warning from another issuer, such as cert-manager, whose Events have other reasons than knarr's.
     others = (each for each in await inquiry.reader.events(ingress) if not is_route_reason(each.reason))
     foreign = next((each.message for each in others if each.warning), "")
     failures = {each.text.partition(": ")[0]: each for each in faults if each.reason == "CertificateFailed"}

@@ -131,7 +131,8 @@ class Inquiry:
         """Examine an object, once."""
         uid = uid_or_name(item)
         if uid not in self._verdicts:
-            self._verdicts[uid] = Verdict("")  # references can form a cycle, as when a webhook blocks its own pods
+            # This placeholder ends the recursion if references form a cycle, as when a webhook blocks its own pods.
+            self._verdicts[uid] = Verdict("")
             try:
                 verdict = await self._examine(self, item)
             except BaseException as error:  # noqa: BLE001 - an error costs only this object
@@ -225,7 +226,7 @@ class Inquiry:
         return created
 
     def adopt(self, finding: Finding) -> Cause:
-        """Turn the finding of a detector that other commands share into a cause."""
+        """Convert a finding to a cause. Findings come from the detectors that are shared with other commands."""
         cause = self.cause(
             finding.severity, finding.reason, finding.message, finding.object, *finding.evidence, hint=finding.hint
         )

@@ -55,7 +55,8 @@ async def check_job(inquiry: Inquiry, job: Object) -> Verdict:
 async def _attempt_causes(inquiry: Inquiry, job: Object, active: list[Pod], failed: list[Pod]) -> list[Cause]:
     """The causes of a Job's failed attempts.
 
-    The first failures are only `progressing`, because a retry may pass. Later failures stay during the next retry.
+    The first failures are only `progressing`, because a retry may pass. After repeated failures, the failed attempts
+    are reported even while the next retry runs.
     """
     causes = await inquiry.causes_of_pods(active)
     if not active and (rejections := await creation_causes(inquiry, job)):

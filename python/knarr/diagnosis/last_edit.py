@@ -201,7 +201,7 @@ async def _undo_may_delete_data(inquiry: Inquiry, changes: Sequence[Change]) -> 
     for change in changes:
         if change.operation != "create":
             continue
-        # An operator may delete data that its object does not own.
+        # Any custom object counts, because its operator may delete data even without an owner reference.
         if is_custom(change.group) or change.resource in _DATA_HOLDERS:
             return True
         owners = await inquiry.once(_claim_owners, change.namespace)

@@ -25,8 +25,11 @@ def left_over_cause(inquiry: Inquiry, run: str) -> Cause:
 
 
 async def left_over_causes(inquiry: Inquiry, namespace: str) -> list[Cause]:
-    """One cause for each run that has ended; in the diagnosis of one namespace, only a note. A run that seems alive
-    gets a note too, since it may just have been killed."""
+    """One cause for each run that has ended and left objects behind.
+
+    The diagnosis of a single namespace gets only a note instead. A run that seems alive gets a note too, since it may
+    just have been killed.
+    """
     reader = inquiry.reader
     if reader.notes_on_the_past():  # The history has no Leases.
         return []

@@ -18,9 +18,11 @@ _COMPARED_MAX: Final = 20  # the most releases, and the most Services, to compar
 
 
 async def mixed_release_causes(inquiry: Inquiry, service: Object, pods: list[Pod]) -> list[Cause]:
-    """The causes for a Service that selects pods of several releases. One Service for two releases is a canary or a
-    blue-green set-up, and a headless Service may let them find each other. So a Service is suspect only if another
-    release has its own Service with the same selector.
+    """The causes for a Service that selects pods of several releases.
+
+    A single Service for two releases is a canary or blue-green set-up. So a Service is suspect only if another release
+    has its own Service with the same selector. A headless Service is skipped, because the releases may use it to find
+    each other.
     """
     if service["spec"].get("clusterIP") == "None":
         return []

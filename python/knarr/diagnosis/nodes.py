@@ -58,8 +58,8 @@ async def check_node(inquiry: Inquiry, node: Object) -> Verdict:
 async def unreachable_agent_causes(inquiry: Inquiry) -> list[Cause]:
     """The Ready nodes to which the API server got no connection during this diagnosis, although they are alive.
 
-    A host that has just died is still Ready, and an agent that restarts has no port for a moment. So a node must renew
-    its Lease after the failure, and then fail again.
+    A host that has just died is still Ready, and a restarting agent closes its port for a moment. So a node is reported
+    only if it renews its Lease after the failed connection, and a second connection then fails too.
     """
     ports = dict(inquiry.nodes.unreachable_ports)
     before = await read_leases(inquiry) if ports else {}

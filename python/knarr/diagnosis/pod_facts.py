@@ -49,7 +49,7 @@ class StalledPort(NamedTuple):
 
 
 class Facts(NamedTuple):
-    """knarr.agent.server.pod_facts describes the fields."""
+    """What a node reports about one pod. knarr.agent.server.pod_facts describes the fields."""
 
     listeners: list[Listener] | None
     redirects: bool
@@ -91,7 +91,7 @@ class PodFactReader:
         )
 
     def is_beyond_limit(self, pod: Pod) -> bool:
-        """Whether only the number of nodes has kept the pod's node from being asked."""
+        """Whether the pod's node was skipped only because of the limit on how many nodes are asked."""
         is_explained = self._refusal or pod.is_hollow or pod.node in self._silent
         return not is_explained and self._key(pod) not in self._reports
 

@@ -275,8 +275,10 @@ def unhealthy_devices(pod: Object) -> list[Object]:
 
 
 def is_crash_loop(status: Object, now: float) -> bool:
-    """Whether a running container is between two of a series of crashes. The series is over when the container has run
-    for twice as long as last time."""
+    """Whether a running container is in a crash loop, and so is likely to crash again.
+
+    The loop is over when the container has run for twice as long as last time.
+    """
     last = at(status, "lastState", "terminated")
     if not last or last.get("reason") in ("RestartingAllContainers", "ContainerStatusUnknown", "Unknown"):
         return False  # These terminations have no timestamps, or come from a reboot.

@@ -155,7 +155,7 @@ async def _stray_data_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where:
 
 
 def _image_volume_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause | None:
-    """The cause for data in an image's VOLUME. A task's files are meant to end with it."""
+    """The cause for data in an image's VOLUME. None for a Job or a one-off pod, whose files are not meant to last."""
     if pod.runs_once or pod.controller[1:2] == ("Job",):
         return None
     text = f"container {trouble.container} has data in its image's VOLUME {trouble.path}, which is in no claim"
@@ -171,7 +171,7 @@ def _image_volume_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: Obj
 async def _killed_process_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause:
     """The cause for a process that was killed for memory.
 
-    A single killed process may have been a command that was to run only once.
+    A single kill is only a warning, because the process may have been a one-off command.
     """
     text = f"container {trouble.container} runs on, but a process of it was killed because memory ran out"
     evidence = f"the kernel has killed {trouble.detail or 'a process'} in pod {pod.name}"
@@ -211,7 +211,8 @@ async def _unwritable_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where:
 async def _host_path_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause:
     """The cause for a hostPath that the container cannot write to.
 
-    The host may fill the directory for a container that only reads it, so only a complaint by the container shows harm.
+    The container may only need to read what the host writes there. So this is an error only if the container's log
+    shows "permission denied" for the path.
     """
     with inquiry.reader.ignoring_denials():
         item = pod.stub() | {"spec": {"nodeName": pod.node}}
@@ -230,7 +231,10 @@ async def _host_path_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: 
 
 
 async def _token_cause(inquiry: Inquiry, pod: Pod, issued_for: tuple[str, ...]) -> Cause | None:
-    """The cause for a pod whose token is no longer valid. Most pods of the account `default` never use their token."""
+    """The cause for a pod whose token is no longer valid.
+
+    It is only a warning for the service account `default`, because most such pods never use their token.
+    """
     name = next((each.name for each in pod.needs if each.kind == "ServiceAccount"), "default")
     account = await inquiry.reader.get(SERVICE_ACCOUNTS, name, pod.namespace, metadata=True, optional=True)
     if not account or set(issued_for) == {uid_of(account)}:

@@ -171,7 +171,7 @@ async def _node_limit_causes(inquiry: Inquiry, pod: Object, severity: Severity, 
     if at(pod, "status", "reason") == reason:
         report = pod["status"].get("message")
     else:
-        # The start has ended any wait that earlier Events report.
+        # Ignore Events from before the pod's start, because the wait that they report is over.
         started = seconds_or_zero(at(pod, "status", "startTime"))
         events = await inquiry.reader.events(pod)
         report = next((each.message for each in events if each.reason == reason and each.time >= started), "")

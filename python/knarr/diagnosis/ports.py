@@ -72,7 +72,7 @@ async def unreachable_pod_causes(inquiry: Inquiry, pods: list[Pod]) -> list[Caus
 
 async def _selected_pod_causes(inquiry: Inquiry, service: Object, pods: LabelIndex[Pod]) -> list[Cause]:
     found = await port_causes(inquiry, service, pods.selected({"matchLabels": service["spec"]["selector"]}))
-    # A named port may belong to other pods of the Service.
+    # Only some of the Service's pods were checked, and a named port that they lack may belong to the others.
     return [each for each in found if each.reason not in ("PortMismatch", "UnverifiedPort")]
 
 
@@ -106,7 +106,7 @@ class _Backends:
         return self._sockets[pod.uid].get((protocol, number), [])
 
     def unused_sockets(self, pod: Pod, listeners: list[Listener]) -> list[Listener]:
-        """The first of the pod's listeners that no port of the Service leads to."""
+        """The pod's listeners that no port of the Service leads to, at most _SUGGESTED_SOCKETS_MAX."""
         if pod.uid not in self._unused:
             used = {(each["protocol"], self.target_number(each, pod)) for each in self._ports}
             self._unused[pod.uid] = [each for each in listeners if (each.protocol, each.port) not in used]
@@ -189,8 +189,11 @@ class _PortCheck:
         return causes
 
     async def _selector_hint(self, samples: Iterable[tuple[Pod, bool]]) -> str:
-        """The hint if some workloads listen on the port and others do not, so that another targetPort would only break
-        the former; otherwise "". samples: a pod of each controller, and whether it listens."""
+        """A hint about the selector if only some of the selected workloads listen on the port; otherwise "".
+
+        In that case, changing targetPort would only break the workloads that do listen.
+        samples: a pod of each controller, and whether it listens.
+        """
         workloads: dict[ObjectRef, bool] = {}
         for pod, listens in samples:
             workload = await self._inquiry.workload_of(pod.stub())
@@ -277,7 +280,8 @@ class _PortCheck:
         is_declared = (self._target, self._protocol) in self._backends.declared_targets
         if self._backends.declared and not is_declared:
             hint = "correct targetPort; if the pods do listen there, add it to their ports"
-            # Neither a restart of all pods nor the size of the cluster makes a working port suspect.
+            # Only warn if no pod is ready, as when all restart, or if the cluster has too many nodes to ask. Neither
+            # suggests that the port is broken.
             is_suspect = pod is not None and not self._inquiry.nodes.is_beyond_limit(pod)
             return [self._undeclared_cause("unknown" if is_suspect else "warning", hint)]
         if pod is None or (is_declared and pod.is_hollow):

@@ -106,7 +106,7 @@ class Reader:
         return [*denied, *self._gaps]
 
     def notes_on_the_past(self) -> list[str]:
-        """What the reader of a diagnosis of the past must know. Empty for the present."""
+        """The notes that tell the user that the diagnosis is of a past state. Empty for the present state."""
         time = time_of(self._http)
         return [f"this is the state of {local_time(time)}; logs and the nodes' reports were not read"] if time else []
 
@@ -153,7 +153,10 @@ class Reader:
         return "" if self.scope == "" or not resource.namespaced else namespace
 
     def _narrowing_selector(self, resource: Resource, namespace: str, labels: str) -> str:
-        """The selector for a list, or "" to list everything once. Many lists could each return the same objects."""
+        """The label selector to send with a list, or "" to list everything once.
+
+        The number of lists with a selector is limited, because each could return the same objects again.
+        """
         if not labels or self.covers(namespace) or len(labels) > _PARAMETER_LENGTH_MAX:
             return ""
         self._reads[resource, namespace, "selectors"] += 1
@@ -223,7 +226,10 @@ class Reader:
     async def _find_listed(
         self, resource: Resource, namespace: str, name: str, metadata: bool, likely: str
     ) -> Object | None:
-        """The object or MISSING, if a list has the answer. After some single reads of a kind, this lists it."""
+        """Look an object up in a cached list. Returns the object, MISSING, or None if no list has the answer.
+
+        After _SINGLE_READS_MAX single reads of a kind, this method lists the kind.
+        """
         scope = self._list_scope(resource, namespace)
         self._reads[resource, scope] += 1
         may_list = metadata or likely or resource not in (SECRETS, CONFIG_MAPS)
@@ -283,7 +289,10 @@ class Reader:
             return []
 
     async def ask_master(self, path: str, params: dict[str, str], subject: str) -> Object | None:
-        """The response of one of knarr's own routes. None in the past, without the right, or without that route."""
+        """The response of one of knarr's own routes.
+
+        None in a diagnosis of a past state, if the user lacks permission, or if the server has no such route.
+        """
         try:
             return None if time_of(self._http) else json_loads(await self._http.request("GET", path, params=params))
         except ApiError as error:
@@ -464,8 +473,11 @@ class Reader:
     # ---- logs ----
 
     async def log(self, pod: Object, container: str, *, previous: bool, is_for_fault: bool) -> list[str] | None:
-        """The last lines of a container's log, or None if they cannot be read. If they are only the evidence of a
-        fault, a failure is a note, so that it does not count as a second fault."""
+        """The last lines of a container's log, or None if they cannot be read.
+
+        is_for_fault: the lines are only evidence for a known fault. A failed read is then recorded as a note, so that
+        it does not count as a second fault.
+        """
         namespace, name, node = namespace_of(pod), name_of(pod), pod["spec"].get("nodeName")
         self._reads[_LOG_REQUESTS, uid_or_name(pod)] += 1
         if self._reads[_LOG_REQUESTS, uid_or_name(pod)] > _LOGS_PER_POD_MAX or time_of(self._http):

@@ -96,8 +96,8 @@ def choose_suspect_edit(changes: Iterable[Change], missing: str = "", deletion: 
     """The changes of the most suspect entry, newest first. `changes` are the changes that concern the fault.
 
     missing: the name of the object whose absence is the fault.
-    deletion: the edit that deleted it. The fault began with that deletion, however late it shows, unless a later edit
-    has added the reference to the object.
+    deletion: the edit that deleted that object. It is the suspect even if the fault showed much later, unless a later
+    edit added the reference to the object.
     """
     found = sorted(changes, key=lambda change: change.revision, reverse=True)
     if deletion:

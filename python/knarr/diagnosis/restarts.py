@@ -3,8 +3,8 @@
 A running pod no longer needs the objects that it read at its start, so nothing else shows that one was deleted. Pods
 with the same needs share one lookup, and only metadata is read where that is enough.
 
-A user who may not read an object gets the answer of the pod's node. If the node cannot answer, there is only a note,
-because a missing right is no fault.
+If the user may not read an object, the pod's node is asked whether it exists. If the node cannot answer, there is only
+a note, because a missing permission is not a fault.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ _DO_NOT_RESTART: Final = "Until then, do not restart or delete these pods"
 
 
 class Obstacles(NamedTuple):
-    """What stands in the way of a pod's next start. A missing need names a key only if the object itself exists."""
+    """What blocks a pod's next start. An entry of `absent` names a key only if the object exists but lacks that key."""
 
     absent: Sequence[Need] = ()
     deleted_claims: Sequence[Object] = ()
@@ -83,7 +83,7 @@ async def _look_up(inquiry: Inquiry, namespace: str, needs: tuple[Need, ...]) ->
     for need in needs:
         resource, is_claim = NEEDED_RESOURCES[need.kind], need.kind == "PersistentVolumeClaim"
         found = await inquiry.reader.get(resource, need.name, namespace, metadata=not is_claim, optional=True)
-        # Metadata lists only the keys that have a field manager.
+        # Metadata lists only the keys that have a field manager, so read the whole object if the key is not listed.
         if found and need.key and need.key not in found["keys"]:
             found = await inquiry.reader.get(resource, need.name, namespace, optional=True)
         if found is None:
@@ -152,7 +152,7 @@ async def _lost_image_cause(inquiry: Inquiry, pod: Pod, image: str) -> Cause:
 
 
 def _pull_secret_cause(inquiry: Inquiry, pod: Pod, need: Need) -> Cause:
-    """The cause for a missing pull secret. Many charts name a pull secret that their public images do not need."""
+    """The warning for a missing pull secret. It is no error, because many charts name one for public images."""
     text, where = f"the pull secret {need.name} does not exist", ref_to(resources.SECRETS, need.name, pod.namespace)
     hint = "if the images are private, create it before the pods restart; otherwise remove it from imagePullSecrets"
     return inquiry.cause("warning", "MissingPullSecret", text, where, describe_use(pod.name, need), hint=hint)

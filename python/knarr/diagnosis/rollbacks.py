@@ -56,7 +56,7 @@ def rollback_causes(inquiry: Inquiry, item: Object, sets: Sequence[Object]) -> l
 
 
 def failed_restart_causes(inquiry: Inquiry, item: Object, sets: Sequence[Object]) -> list[Cause]:
-    """For a Deployment whose pods fail: whether the rollout that is under way is an automatic restart."""
+    """The warning for a Deployment whose pods fail, if its current rollout is an automatic restart."""
     mark = _restart_mark(item)
     if not mark or not any(at(each, "spec", "replicas") and _restart_mark(each) != mark for each in sets):
         return []
@@ -94,7 +94,7 @@ def _annotation_problems(item: Object) -> Iterator[tuple[str, str]]:
 def _intended_annotation(name: str) -> str:
     """The annotation that `name` is probably a misspelling of, or "".
 
-    Other programs' annotations have their own prefix.
+    A name whose prefix does not begin with `knarr` is ignored, because it belongs to another program.
     """
     if "/" in name and not name.lower().startswith("knarr"):
         return ""

@@ -178,7 +178,7 @@ def condition_faults(item: Object) -> Iterator[Fault]:
         holders.append((f"its parent {at(each, 'parentRef', 'name')}", each))
     for subject, holder in holders:
         bad = [each for each in entries_at(holder, "conditions") if _is_bad(each) and not is_outdated(item, each)]
-        # The other conditions say why the object is not programmed.
+        # Prefer any other condition to Programmed, because the others say why the object is not programmed.
         if entry := min(bad, key=lambda each: each["type"] == "Programmed", default=None):
             text = f"{subject} reports {entry['type']}={entry['status']} ({reason_and_message(entry)})"
             yield Fault("Condition", text, _CONDITION_HINTS.get(str(entry.get("reason")), ""))

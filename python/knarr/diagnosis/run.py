@@ -155,7 +155,10 @@ async def _custom_resources(inquiry: Inquiry) -> list[Resource]:
 
 
 async def checked_restart_hint(http: HttpClient, pod: Object, hint: str) -> str:
-    """For other commands: `hint` ends the pod, and becomes a warning if no new pod could start. Raises ApiError."""
+    """`safe_restart_hint` for other commands. Raises ApiError.
+
+    hint: advice that would end the pod. A warning replaces it if no new pod could start.
+    """
     inquiry = _new_inquiry(http, None, connect=False)
     return await safe_restart_hint(inquiry, PodIndex(inquiry.now).add(pod), hint)
 

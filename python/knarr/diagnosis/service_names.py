@@ -128,5 +128,8 @@ def _hosts_of(workload: Object) -> Iterator[str]:
 
 
 def _short_labels(host: str, namespace: str) -> tuple[str, ...]:
-    """A host's DNS labels without the namespace and the cluster's domain. The namespace `0` stands for a variable."""
+    """A host's DNS labels without the namespace and the cluster's domain.
+
+    `0` also counts as the namespace, because `_hosts_of` replaces variables with it.
+    """
     return tuple(re.sub(rf"\.({namespace}|0)(\.svc(\..*)?)?$", "", host).split("."))

@@ -155,7 +155,7 @@ async def _workload_causes(inquiry: Inquiry, service: Object, workload: Object) 
 
 
 def _severity_by_age(inquiry: Inquiry, service: Object) -> Severity:
-    """The severity of a Service's fault. A Service is often created just before its backends."""
+    """The severity of a Service's fault: `progressing` at first, because its backends are often created after it."""
     return inquiry.severity(service["metadata"]["creationTimestamp"], REACTION_SECONDS, "error")
 
 
@@ -215,7 +215,7 @@ async def backend_causes(inquiry: Inquiry, namespace: str, name: str, port: int 
         return [
             inquiry.cause("error", "MissingPort", text, ref_of(service), use, evidence, hint="use one of its ports")
         ]
-    # A Service that gets requests is needed, whatever its owner reports.
+    # Restore the severity of softened causes: a Service that gets requests is needed, even if its owner is healthy.
     return [
         each.origin if each.origin and each.severity == "warning" else each
         for each in (await inquiry.check(service)).causes

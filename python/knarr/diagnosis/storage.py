@@ -66,7 +66,8 @@ async def _unbound_cause(inquiry: Inquiry, claim: Object) -> Cause | None:
     created = claim["metadata"]["creationTimestamp"]
     if volume and await reader.get(PERSISTENT_VOLUMES, volume) is MISSING:
         hint = "create it, or correct volumeName"
-        # A provisioner has named the volume, so it was deleted. An undo leaves such claims.
+        # Provisioners choose names with this prefix, so the volume once existed and was deleted. An undo can leave a
+        # claim in this state.
         if volume.startswith("pvc-"):
             restore = command("knarr volume restore {} -n {}", name_of(claim), namespace_of(claim))
             hint = f"an administrator can bring a local volume back with `{restore}`. Otherwise {hint}"

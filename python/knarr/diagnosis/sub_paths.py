@@ -30,7 +30,7 @@ def open_variables(path: str) -> list[str]:
 
 
 def may_be_equal(first: str, second: str) -> bool:
-    """Whether the open variables in two paths could make them the same."""
+    """Whether two paths could be the same, depending on the values of their unresolved variables."""
     starts = [each.partition("$(")[0] for each in (first, second)]
     has_variables = open_variables(first) or open_variables(second)
     return bool(first and second and has_variables) and max(starts, key=len).startswith(min(starts, key=len))

@@ -152,7 +152,7 @@ def gateway_route_faults(route: Object) -> Iterator[Fault]:
 
 
 def _regexp_problem(pattern: str) -> str:
-    """The usual reasons for which Go rejects a pattern.
+    """Why Go would reject a pattern, or "". Only the common mistakes are detected.
 
     Python's `re` cannot check this: it has another syntax, and can be slow.
     """

@@ -28,7 +28,7 @@ def drop_unused_fields(resource: Resource, item: Object) -> Object:
     metadata["name"] = metadata.get("name") or ""
     if len(metadata.get("ownerReferences") or ()) > 1 and resource != PERSISTENT_VOLUME_CLAIMS:
         metadata["ownerReferences"] = [owner] if (owner := controller_of(item)) else []
-    if resource != NAMESPACES:  # A Namespace's conditions list all that remains in it.
+    if resource != NAMESPACES:  # A Namespace's messages are kept whole, because they list all that remains in it.
         _shorten_messages(item.get("status"))
     writers = metadata.pop("managedFields", None) or ()
     if resource.kind == "Deployment" and ROLLED_BACK in (metadata.get("annotations") or ()):
@@ -65,8 +65,10 @@ def _is_volume_task(config_map: Object) -> bool:
 
 
 def _summarize_data(item: Object, writers: Sequence[Object]) -> None:
-    """Replace the data by `keys`, the time when it was `written`, and the `certificates` of its tls.crt. If only the
-    metadata was read, `keys` has those that a field manager owns."""
+    """Replace an object's data with the fields `keys`, `written` (the last write) and `certificates` (from tls.crt).
+
+    If only the metadata was read, `keys` has just the keys that a field manager owns.
+    """
     data = item.pop("data", None) or {}
     keys = {*data, *(item.pop("binaryData", None) or ())}
     owned = (field for each in writers for field in at(each, "fieldsV1", "f:data") or () if field != ".")
@@ -81,8 +83,11 @@ def _summarize_data(item: Object, writers: Sequence[Object]) -> None:
 
 
 def _summarize_schedule_edits(item: Object, writers: Sequence[Object]) -> None:
-    """Add `scheduleWritten`, after which the schedule is known to be unchanged and active, and `resumed`, when somebody
-    other than the author of the template last set `suspend`."""
+    """Add two times to a CronJob.
+
+    `scheduleWritten`: since this time, the schedule is known to be unchanged and active.
+    `resumed`: when somebody other than the author of the template last set `suspend`.
+    """
     specs = [(seconds_or_zero(each.get("time")), at(each, "fieldsV1", "f:spec") or {}) for each in writers]
     created = seconds_or_zero(item["metadata"].get("creationTimestamp"))
     item["scheduleWritten"] = max([created, *(time for time, spec in specs if _SCHEDULE_FIELDS & spec.keys())])

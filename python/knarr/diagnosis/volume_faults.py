@@ -24,7 +24,10 @@ class VolumeFaults(NamedTuple):
 
 
 async def find_volume_faults(http: HttpClient, lists: Mapping[Resource, Sequence[Object]], now: float) -> VolumeFaults:
-    """lists: all claims, volumes and Nodes, and the tasks' ConfigMaps. Raises ApiError if the server is down."""
+    """Find the faults of all volumes and their backups. Raises ApiError if the server is down.
+
+    lists: all claims, volumes and Nodes, and the ConfigMaps of volume tasks.
+    """
     reader = Reader(http, now, "")
     for resource in (PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, NODES):
         reader.preload(resource, lists[resource])

@@ -159,7 +159,8 @@ def _format_replicas(count: int, desired: int, state: str) -> str:
 async def _pod_causes(inquiry: Inquiry, item: Object, pods: list[Pod] | None) -> list[Cause]:
     """Collect the causes of a workload's pods."""
     causes = await inquiry.causes_of_pods(pod for pod in pods or () if not pod.ended or pod.deleted)
-    if not _is_replacing_pods(item):  # The change may delete objects that only the earlier template needs.
+    # Skip this check during a rollout, which may come with the deletion of objects that only the old template needs.
+    if not _is_replacing_pods(item):
         causes += await next_start_causes(inquiry, pods or ())
     causes += await trouble_causes(inquiry, pods or ())
     causes += await stale_causes(inquiry, pods or ())

@@ -51,7 +51,8 @@ def documents(data: bytes | str, *, lines_per_document: bool = False, odd_spaces
         data += b"\n"  # kubectl ends every line, which matters to a block scalar
     line = 0
     for index, part in enumerate(SEPARATOR.split(data)):
-        is_first = index == line == 1  # after a `---` in the first line, which kubectl counts
+        # If the file begins with `---`, kubectl counts that line as part of the first document.
+        is_first = index == line == 1
         part = part.removeprefix(codecs.BOM_UTF8)  # from `cat a.yaml separator b.yaml`
         if not _DIRECTIVES.fullmatch(part):
             yield from _parse_yaml(part, int(is_first) if lines_per_document else line)

@@ -111,7 +111,7 @@ class KeyFile:
     def write_again_if_lost(self) -> bool:
         """Bring back a deleted file, with the keys that it last had. Returns whether it was written.
 
-        If its mount is gone, nothing is written: the keys must not end up on the disk that they were kept away from.
+        If its mount is gone, nothing is written, because the keys must not end up on the underlying disk.
         """
         if not self._last_keys or exists(self.path) or _device_of(self.path) != self._last_device:
             return False

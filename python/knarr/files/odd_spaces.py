@@ -34,7 +34,7 @@ def find_odd_space(data: bytes) -> OddSpace | None:
     suspects = {number: match for number, line in enumerate(lines, 1) if (match := re.match(_AT_LINE_START, line))}
     if not suspects or (number := min(_broken_lines(text, set(suspects)), default=None)) is None:
         return None
-    import unicodedata  # This module's tables would stay in the memory of every process.
+    import unicodedata  # Imported late, because its tables would otherwise stay in the memory of every process.
 
     space = suspects[number]["space"]
     name = unicodedata.name(space).lower()
@@ -53,7 +53,7 @@ def _broken_lines(text: str, suspects: set[int]) -> set[int]:
     except ValueError as error:
         return suspects if _syntax_error(re.sub(_ANYWHERE, " ", text)) != str(error) else set()
     broken = set()
-    for _ in text:  # Aliases can make a tree much larger than its text.
+    for _ in text:  # Visit at most one node per character, because aliases can make a tree much larger than its text.
         if not pending:
             break
         node, is_key = pending.pop()

@@ -25,10 +25,10 @@ class _Debt(NamedTuple):
 
 
 class TenantRate:
-    """Gives each tenant `per_second` after a `burst`. It is thread-safe.
+    """A thread-safe token bucket for each tenant, with the size `burst` and the refill rate `per_second`.
 
-    only_if_contended: a tenant waits only if another has made a request since CONTENTION_SECONDS before its own last
-    work began. The beginning counts, because long work keeps the others from making requests.
+    only_if_contended: a tenant waits only if another tenant has made a request recently. That period begins
+    CONTENTION_SECONDS before the start of the tenant's last work, because long work keeps others from making requests.
     delay_max: debt that would take longer to repay is forgiven.
     """
 
@@ -97,7 +97,7 @@ class TenantRate:
 
 
 class CpuShare(TenantRate):
-    """The settings for requests that somebody waits for: `cores` for each tenant, while another one is active."""
+    """A TenantRate for requests that a client waits for. It limits a tenant to `cores` while another is active."""
 
     def __init__(self, cores: float, clock: Callable[[], float] = time.monotonic) -> None:
         super().__init__(cores, BURST_CPU_SECONDS, clock, only_if_contended=True, delay_max=DELAY_SECONDS_MAX)

@@ -76,7 +76,8 @@ class Backends:
     def way_to(self, backend: Backend, source: Source, protocol: str = "TCP") -> Way:
         key = (backend, source, protocol)
         if key not in self._ways:
-            self._ways[key] = Way(end=obstacle("service", "NoEndpoints"))  # Aliases can form a cycle.
+            # This placeholder ends the recursion if aliases form a cycle.
+            self._ways[key] = Way(end=obstacle("service", "NoEndpoints"))
             try:
                 found = self._follow(backend, source, protocol)
             finally:

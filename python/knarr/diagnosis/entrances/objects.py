@@ -32,7 +32,9 @@ def is_foreign_policy(group: str, kind: str) -> bool:
 
 
 class Objects:
-    """items: objects of any kind, each with its apiVersion and kind.
+    """The indexed objects from which a table of entrances is computed.
+
+    items: objects of any kind, each with its apiVersion and kind.
     pods: more pods. A caller that builds many tables can keep these summaries.
     listeners: the sockets of a pod, or None if they are not known.
     unread: the kinds whose objects are not known, so that their absence means nothing.

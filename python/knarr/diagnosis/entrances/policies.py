@@ -135,8 +135,8 @@ class Policies:
     def _resolves_names(self, client: Replicas) -> bool:
         """Whether a client can reach DNS.
 
-        Without pods of the DNS Service, each node answers its own pods. A rule with an ipBlock counts too, because it
-        may allow a DNS cache.
+        Always true if the DNS Service has no pods, because each node then serves DNS to its own pods. An egress rule
+        with an ipBlock counts too, because it may allow a DNS cache.
         """
         if not self._dns_targets or any(self._lets_out(client, each) for each in self._dns_targets):
             return True

@@ -39,7 +39,7 @@ _MATCHES: Final = {"Exact": "exact", "RegularExpression": "pattern"}
 
 
 class IngressPath(NamedTuple):
-    """host: "" for any. match: as in `Key`. backend: None if it is no Service."""
+    """One path of an Ingress. host: "" for any. match: as in `Key`. backend: None if it is not a Service."""
 
     host: str
     path: str

@@ -10,6 +10,7 @@ from knarr.conventions.faults import ObjectRef
 from knarr.diagnosis.pod_index import Pod
 
 Link = Literal["controller", "route", "certificate", "address", "service", "policy", "pod"]
+#: The codes of obstacles. The comment beside a code lists the obstacle's fields.
 Code = Literal[
     "UnknownClass",  # class
     "ControllerDown",  # cause: the code of the obstacle at the controller's own port
@@ -91,8 +92,8 @@ class Way(NamedTuple):
     """Where requests lead.
 
     ready: the ready pods, or other endpoints, that have the port and that a client may reach.
-    end: why requests fail; only some of them if `ready` is not 0.
-    doubt: what could not be judged. `ready` assumes that it works.
+    end: why requests fail. If `ready` is not 0, only some requests fail.
+    doubt: the part of the way that could not be judged. `ready` assumes that this part works.
     targets: the ports of ready pods, whatever the policies say.
     nodes: the nodes of the pods that `ready` counts.
     """

@@ -71,7 +71,7 @@ class Writer(io.RawIOBase):
 
     def write(self, data: Any) -> int:
         self._pending += data
-        while len(self._pending) > CHUNK_BYTES:  # a full chunk may be the last one
+        while len(self._pending) > CHUNK_BYTES:  # hold back an exactly full chunk, because it may be the last one
             self._write_chunk(last=False)
         return len(data)
 
@@ -85,8 +85,8 @@ class Writer(io.RawIOBase):
 
 
 class Reader(io.RawIOBase):
-    """Decrypts a buffered file. Raises NoMatchingKey, and Damaged at any read. The file is known to be complete only
-    after it was read to the end."""
+    """Decrypts a buffered file. Raises NoMatchingKey, and any read may raise DamagedFile. The file is known to be
+    complete only after it was read to the end."""
 
     def __init__(self, file: IO[bytes], identities: Sequence[bytes]) -> None:
         self._chunks = _decrypt_chunks(file, _unwrap_file_key(file, identities))

@@ -140,7 +140,7 @@ def general_names(names: Iterable[str]) -> list[x509.GeneralName]:
 
 
 def parse_certificate(pem: str) -> x509.Certificate:
-    """Raises ValueError for invalid PEM."""
+    """Parse a PEM certificate. Raises ValueError if it is invalid."""
     return x509.load_pem_x509_certificate(pem.encode())
 
 

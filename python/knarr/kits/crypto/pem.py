@@ -30,7 +30,7 @@ def normalized_certificates(text: str) -> list[bytes]:
         with suppress(ValueError):  # Validation treats a block with invalid base64 as a comment.
             compact = "".join(body.split())
             data = base64.b64encode(base64.b64decode(compact, validate=True))
-            if len(data) == len(compact):  # Python accepts excess padding.
+            if len(data) == len(compact):  # Reject excess padding, which Python's decoder accepts.
                 lines = b"".join(data[start : start + 64] + b"\n" for start in range(0, len(data), 64))
                 found.append(b"-----BEGIN CERTIFICATE-----\n" + lines + b"-----END CERTIFICATE-----\n")
     return found
