@@ -61,7 +61,7 @@ async def certificate_causes(inquiry: Inquiry, namespace: str, name: str, route:
 
 
 async def name_causes(inquiry: Inquiry, route: Object, hosts: Iterable[str], namespace: str, name: str) -> list[Cause]:
-    """The cause for a route's TLS Secret whose certificate is not valid for all of `hosts`.
+    """The cause for a route's TLS Secret whose certificate does not cover some of `hosts`.
 
     A host is not reported if another Ingress has a certificate for it, because a controller may use that certificate.
     A wildcard host is not checked, because its real names are unknown.

@@ -30,7 +30,7 @@ from knarr.kits.text.wording import command, format_count
 _SCHEDULE_WARNINGS: Final = ("MissSchedule", "UnknownTimeZone", "UnparseableSchedule", "InvalidSchedule")
 _LATE_START_SECONDS: Final = 60
 _STATUS_DELAY_SECONDS: Final = 5  # A CronJob and its Jobs are not read at the same moment.
-#: A run counts as hung if the next run is due, and it has taken both twice its usual time and at least this long.
+#: Once its successor is due, a run counts as hung if it has taken twice its usual time, and at least this long.
 _HANG_SECONDS_MIN: Final = 120
 #: If no successful Job shows the usual duration, a run may take two periods, but not longer than this.
 _FIRST_RUN_SECONDS_MAX: Final = 6 * 3600

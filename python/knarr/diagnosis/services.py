@@ -108,7 +108,7 @@ async def _missing_pods_causes(inquiry: Inquiry, service: Object, ended: list[Po
     ]
     if workloads := [item for index in indexes for item in index.selected(selector)]:
         return await _workload_causes(inquiry, service, min(workloads, key=_is_scaled_to_zero))
-    # A headless Service may only give names to the pods of a Job while they run.
+    # A headless Service for a Job's pods is fine without pods, because it just gives them DNS names while they run.
     if service["spec"].get("clusterIP") == "None":
         jobs = await inquiry.once(_index_workloads, JOBS, where.namespace)
         if jobs.selected(selector):

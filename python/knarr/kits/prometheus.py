@@ -65,7 +65,7 @@ class _Metric:
             yield dict(zip(self._labels, values, strict=True)), numbers.copy()
 
     def retain(self, first_values: Collection[str]) -> None:
-        """Drop the series whose first label has another value."""
+        """Keep only the series whose first label has one of `first_values`."""
         self._series = {values: numbers for values, numbers in self._series.items() if values[0] in first_values}
 
     def start(self, *values: str) -> None:

@@ -30,7 +30,7 @@ class ResticError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Restic:
-    """restic, for the repository that a REST server on loopback offers to holders of `token`."""
+    """Runs restic against the repository of a REST server on loopback, which requires `token`."""
 
     port: int
     token: str
@@ -45,7 +45,7 @@ class Restic:
         directory: Path | None = None,
         on_error: Callable[[str], object] = len,
     ) -> ProgramResult:
-        """Raises OSError."""
+        """Run restic with these arguments, and pass each line of its output to the callbacks. Raises OSError."""
         variables = {
             "RESTIC_REPOSITORY": f"rest:http://knarr:{self.token}@127.0.0.1:{self.port}/",
             "RESTIC_PASSWORD": self.password,

@@ -163,7 +163,7 @@ async def supervise(
 ) -> None:
     """Await `run()` until it returns. Whenever it raises, call it again after a back-off.
 
-    The failure stays in `health` until the task calls `report_healthy`, returns, or outlives its failed run.
+    A failure stays in `health` until the task calls `report_healthy`, returns, or runs longer than the failed run did.
     health: by default the health of the supervised task that calls this. Without any, failures are only logged.
     """
     parent = _current.get()

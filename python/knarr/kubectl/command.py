@@ -11,8 +11,11 @@ from knarr.kubectl.session import Session
 
 @dataclass(frozen=True, slots=True)
 class Command:
-    """The `COMMAND` of a file in commands/, which names it: `api_resources.py` is `api-resources`. A folder is a
-    command with subcommands, such as `rollout status`, and has its `COMMAND` in `__init__.py`."""
+    """A command. Each file in commands/ defines one as `COMMAND`.
+
+    The file's name is the command's name: `api_resources.py` is `api-resources`. A folder is a command with
+    subcommands, such as `rollout status`, and has its `COMMAND` in `__init__.py`.
+    """
 
     usage: str  # the arguments that follow the command
     help: str  # the first sentence appears in the list of commands

@@ -174,7 +174,7 @@ class _SearchResultPrinter:
         self.has_printed = True
 
     def print_groups(self, records: Iterable[bytes | None]) -> None:
-        """Print records, of which None begins a group."""
+        """Print records in groups. A None among the records begins a new group."""
         for record in records:
             if record is not None:
                 self.print([record])

@@ -110,7 +110,7 @@ def _print_hints(hints: Sequence[str]) -> None:
 
 
 def _run(arguments: list[str], program: str, fallback: Fallback, hints: list[str]) -> None:
-    """If the command fails, it may have added to `hints`."""
+    """Find the command and run it. If it fails, it may have added to `hints`."""
     arguments = with_help_flag(arguments)
     preferences = kuberc.load(arguments)
     alias = _expand_alias(arguments, preferences)

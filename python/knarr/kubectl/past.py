@@ -16,12 +16,12 @@ if TYPE_CHECKING:
 Run = Callable[[Session, Line], None]
 
 AT: Final = Flag("at", "Show the past of a knarr cluster: 2h ago, today at 10:00, or at '2026-01-31 10:00'.")
-#: The time up to which ages count, if it is not now.
+#: With --at, the past time that ages are computed against. None means the current time.
 SHOWN_TIME: Final[ContextVar[datetime | None]] = ContextVar("shown_time", default=None)
 
 
 def obeying_at(run: Run) -> Run:
-    """The command `run`, which reads the past if it gets the flag AT."""
+    """Wrap the command `run`, so that with --at it reads the cluster's state at that time."""
 
     def run_at(session: Session, line: Line) -> None:
         if not line.flags.is_given("at"):

@@ -103,7 +103,7 @@ class Session:
         self._fallback = fallback
         self._warnings: set[str] = set()
         self._foretold: set[str] = set()
-        self.is_rehearsal = False  # The command runs on the copy of `knarr plan`.
+        self.is_rehearsal = False  # whether `knarr plan` runs the command against its copy of the cluster
         self.change_cause = ""  # with --record: the command line
         self.hints: list[str] = []  # printed after the command's error
         self.manifests: dict[str, bytes] = {}  # the content of the files that were read, for hints
@@ -346,6 +346,6 @@ __all__ = ["GLOBAL", "JSON", "TABLE", "ApiError", "Object", "Place", "Session", 
 
 
 def warn_ahead_of_server(session: Session, text: str) -> None:
-    """Show a warning before the request for which the server would send it, and not again afterwards."""
+    """Show a warning before a request is sent, and suppress the same warning when the server then returns it."""
     session._foretold.add(text)
     session.warn(f"warning: {text}")

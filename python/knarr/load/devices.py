@@ -1,4 +1,4 @@
-"""The devices of hollow nodes. A stand-in for a driver publishes them, and nothing prepares them."""
+"""The devices of hollow nodes. This module publishes them in place of a driver. They are never prepared."""
 
 from __future__ import annotations
 

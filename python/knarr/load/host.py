@@ -17,8 +17,8 @@ _RESERVED_FILES: Final = 128  # files that a run has open besides its connection
 _STREAMS_PER_CONNECTION: Final = 100  # requests and watches per connection
 _FILE_LIMIT_SHARE: Final = 0.75  # leaves room for other files, and for the second connection of a node that moves
 PORT_RANGE: Final = Path("/proc/sys/net/ipv4/ip_local_port_range")
-# Linux gives connections the even ports of that range. Once those to a server are used up, each connect() searches them
-# all before it takes an odd one.
+# Use less than half of that range. Linux gives connections its even ports first, and once they are all in use for one
+# server, each connect() searches them all before it takes an odd one.
 _PORT_SHARE: Final = 0.45
 _PROCESSES_MAX: Final = 16
 _CPU_SATURATION: Final = 0.95  # of all cores
@@ -43,9 +43,9 @@ class ConnectionBudget(NamedTuple):
 def connection_budget(
     nodes: int, watches: int, others: int, *, per_node: int = 1, servers: int = 1, server_files: int | None = None
 ) -> ConnectionBudget:
-    """Give each node its own connections, as far as the servers can hold them while one of several is down.
+    """Give each node its own connections, as far as the servers can hold them even with one of several servers down.
 
-    Each node holds `watches` connections, and the run holds `others` more. server_files: a server's limit of open
+    Each node holds `watches` watches, and the run holds `others` more. server_files: a server's limit of open
     files; by default, this process's limit. Increases this process's limit, and raises Refusal if it is too low.
     """
     least = -(-nodes * (watches + 1) // _STREAMS_PER_CONNECTION)
@@ -65,7 +65,7 @@ def _usable_ports() -> int:
 
 
 def _raise_file_limit(needed: int, useful: int) -> int:
-    """Returns the new limit of open files."""
+    """Raise this process's limit of open files, and return it. Raises Refusal if it cannot reach `needed`."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if hard != resource.RLIM_INFINITY and hard < needed:
         hint = f"use ulimit -n {needed}, or fewer nodes or watches"

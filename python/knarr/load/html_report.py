@@ -86,7 +86,7 @@ def _render_verdict(result: Result, side: str = "") -> str:
 
 
 def _render_table(rows: Sequence[Sequence[str]]) -> str:
-    """Render an HTML table. The first row is the header. Verdicts follow the name."""
+    """Render an HTML table. The first row is the header. Verdict columns are moved to just after the first column."""
     order = sorted(range(len(rows[0])), key=lambda at: at > 0 and not rows[0][at].lower().startswith("level"))
     rows = [[row[at] for at in order] for row in rows]
 

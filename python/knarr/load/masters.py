@@ -18,7 +18,10 @@ _PROBE_SECONDS: Final = 5.0
 
 
 async def with_all_masters(client: HttpClient, connection: Connection) -> Connection:
-    """Add all masters to the connection if several accept its credentials, which a load balancer may prevent."""
+    """Point the connection at all masters that accept its credentials directly, if there are several.
+
+    Behind a load balancer there may be none. The connection is then returned unchanged.
+    """
     listed = await _list_masters(client)
     each = [replace(connection, servers=(f"https://{address}",)) for address in listed if len(listed) > 1]
     working = await asyncio.gather(*map(_responds, each))
@@ -27,8 +30,10 @@ async def with_all_masters(client: HttpClient, connection: Connection) -> Connec
 
 
 async def _list_masters(client: HttpClient) -> list[str]:
-    """The addresses of knarr's members. The fallback, the endpoints of the Service `kubernetes`, omits masters on
-    loopback and gives every master the leader's port."""
+    """The addresses of knarr's members, or else the endpoints of the Service `kubernetes`.
+
+    The endpoints are only a fallback, because they omit masters on loopback and give every master the leader's port.
+    """
     own = [api_address(member["address"]) for member in await list_members(client) if member["address"]]
     if len(own) > 1:
         return own

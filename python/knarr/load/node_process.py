@@ -71,7 +71,7 @@ def _encode(message: object) -> bytes:
 
 
 async def _receive(reader: asyncio.StreamReader) -> Any:
-    """Raises IncompleteReadError if the other process has ended."""
+    """Read one message from the other process. Raises IncompleteReadError if that process has ended."""
     length = int.from_bytes(await reader.readexactly(_LENGTH_BYTES))
     return pickle.loads(await reader.readexactly(length))
 
@@ -120,7 +120,7 @@ class NodeProcess:
             raise Refusal(f"the process {self.pid}, which simulates some of the nodes, has ended", hint)
 
     async def wait_until_added(self) -> None:
-        """Raises Refusal if a node could not be registered."""
+        """Wait until the child has registered its nodes. Raises Refusal if a node could not be registered."""
         while not self._report.has_added:
             self.refuse_if_ended()
             await asyncio.sleep(_REPORT_SECONDS)

@@ -73,11 +73,11 @@ class Addresses(NamedTuple):
     """The IPv4 addresses that hollow nodes report, as numbers."""
 
     pods: tuple[int, int]  # the first, and the one after the last
-    node_base: int  # a node has this plus its number
+    node_base: int  # a node's address is this value plus the node's number
 
     @staticmethod
     def within(block: IPv4Network) -> Addresses:
-        """A sixteenth of the block is for nodes. A /8 holds a million nodes and 15 million pods."""
+        """Split a block: a sixteenth for nodes, the rest for pods. A /8 holds a million nodes and 15 million pods."""
         first = int(block.network_address)
         return Addresses((first + block.num_addresses // 16, first + block.num_addresses), first)
 
@@ -102,7 +102,8 @@ class HollowNodes:
         *,
         prefix: str = "node-",  # node names are this prefix and a number
         pod_start: float = 0.0,  # seconds from a pod's binding until it is Ready
-        renewal: float | None = None,  # seconds between two renewals of a Lease; None: 10, or the masters' for agents
+        # Seconds between two renewals of a Lease. None means 10 or, with `agent`, what the masters announce.
+        renewal: float | None = None,
         watches: int = 1,  # per node, including the watch of its pods
         connections: int = 8,  # in total; nodes share them
         labels: Mapping[str, str] | None = None,  # for all objects that the nodes create

@@ -1,9 +1,10 @@
 """Sends the pods of a run's namespaces to its hollow nodes, and protects other workloads from these nodes.
 
 The scenario's own templates get a node selector and a toleration here. A MutatingAdmissionPolicy adds the same to the
-pods that others create, such as an operator. No taint keeps off a pod that tolerates all taints. So a
-ValidatingAdmissionPolicy keeps its claims from being bound to a hollow node, and the run stops if such a pod lands on a
-hollow node.
+pods that others create, such as an operator.
+
+Another workload's pod can still land on a hollow node if it tolerates all taints. If that happens, the run stops. A
+ValidatingAdmissionPolicy also keeps such a pod's claims from being bound to a hollow node.
 """
 
 from __future__ import annotations

@@ -81,7 +81,11 @@ def _parse_endpoint(text: str) -> Endpoint:
 
 
 def _socket_rows(pid: int, only_listening: bool) -> Iterator[list[str]]:
-    """The kernel lists the listening sockets first. It takes long to print tens of thousands of others."""
+    """The rows of /proc/PID/net/tcp and tcp6.
+
+    only_listening: stop after the listening sockets. The kernel lists them first, and is slow to print tens of
+    thousands of others.
+    """
     for name in ("tcp", "tcp6"):
         if exists(path := _PROC / str(pid) / "net" / name):
             with path.open() as table:
@@ -147,7 +151,10 @@ def listener_pid(address: str, port: int) -> int | None:
 
 
 def _find_holder(links: set[str], pids: list[int]) -> int | None:
-    """The process that has one of these files open. A server's listeners are among its first files of thousands."""
+    """The process that has one of these files open.
+
+    The first files of each process are tried first, because a server may have thousands and opens its listeners early.
+    """
     for count in (_FIRST_FILES, None):
         for pid in pids:
             if not links.isdisjoint(itertools.islice(_open_files(pid), count)):
@@ -199,7 +206,7 @@ def _sibling_processes(server: int, roles: Iterable[str]) -> dict[int, str]:
             if (role := role_of(pid)) in roles:
                 candidates[pid] = role
     supervisors = {pid: _supervisor_of(pid) for pid in candidates}
-    # A supervisor that runs a server tells which processes belong to it, so only the others' connections are read.
+    # A process whose supervisor also runs a server belongs to that server. So connections are read only for the others.
     masters = {supervisors[pid] for pid, role in candidates.items() if role == "server"} - {None}
     siblings = {pid for pid in candidates if supervisors[pid] in masters & {supervisors.get(server)}}
     if others := [pid for pid in candidates if supervisors[pid] not in masters]:

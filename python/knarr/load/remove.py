@@ -67,7 +67,7 @@ async def clean(connection: Connection, say: Reporter) -> None:
 async def _find_ended_runs(client: HttpClient, say: Reporter) -> list[str]:
     runs = await find_runs(client)
     now = clock.now().timestamp()
-    # A live run's Lease looks expired if the clocks differ, or the server was just down.
+    # Wait for renewals, because a live run's Lease looks expired if the clocks differ, or the server was just down.
     end = time.monotonic() + max([2 * RENEWAL_SECONDS, *(seconds_until_expiry(lease, now) for lease in runs.values())])
     if any(runs.values()):
         say("waiting to see whether a load test is still running")
@@ -90,7 +90,10 @@ class Removal:
         self._count_pods = count_pods
 
     async def remove_all(self, nodes: Fleet | None = None, *, may_have_nodes: bool = True) -> None:
-        """`nodes` are the run's nodes if they still work. Raises Refusal with the command to run later."""
+        """Remove all objects of the run. nodes: the run's hollow nodes, if they still work.
+
+        Raises Refusal with the command to run later.
+        """
         await self._repeat(partial(self._delete_labelled, _ADMISSION_KINDS, but=claim_guard_name(self._run)))
         if nodes is not None and nodes.started:
             nodes.recover()
@@ -144,9 +147,9 @@ class Removal:
             volley.cancel()
 
     async def _delete_stranded_pods(self) -> str:
-        """Delete the pods on deleted hollow nodes.
+        """Delete the pods on deleted hollow nodes, including the pods of other workloads.
 
-        No node will confirm their end. That includes the pods of other workloads.
+        No node is left to confirm that they have terminated.
         """
         await self._delete_labelled([NAMESPACES])  # First, so that their controllers create no new pods.
         prefix = node_prefix(self._run)

@@ -121,7 +121,7 @@ async def _check_kinds(client: HttpClient, scenario: Scenario) -> None:
 
 
 async def _check_cluster(client: HttpClient, scenario: Scenario, beside_workloads: bool, say: Reporter) -> Survey:
-    """Name the other runs, and refuse the cluster's own workloads."""
+    """Warn about other runs. Unless `beside_workloads` is set, raise Refusal if the cluster has its own workloads."""
     try:
         for other, lease in (await run_lease.find_runs(client)).items():
             if seconds_until_expiry(lease, clock.now().timestamp()):
@@ -367,7 +367,8 @@ class _Run:
         if self._nodes is not None:
             await placement.create_claim_guard(self._client, self._id)
             self._steps.foreign_pods = placement.ForeignPods(self._client, self._id, self._namespaces)
-            # Without the policy, an operator's pods lack the toleration. An empty cluster needs no taint.
+            # Without the policy, an operator's pods lack the toleration. In that case, omit the taint if the cluster is
+            # empty, because there are no other pods to keep off the nodes.
             is_untainted = places_all and not self._has_policy and self._survey.is_empty
             await self._add_nodes(self._nodes, is_tainted=not is_untainted)
         await self._wait_for_accounts()
@@ -377,7 +378,7 @@ class _Run:
         await self._wait_until("list the pods", 1, lambda: self._steps.observer.pods.revision is not None)
 
     async def _warn_of_ignored_fields(self) -> None:
-        """A server drops a misspelt field, and the run would then test something else."""
+        """Warn about unknown fields in templates. A server drops them, so the run would test something else."""
         for template in (step.object for step in self._scenario.all_steps() if isinstance(step, Create | Churn)):
             resource = await self._steps.resource(f"{template['apiVersion']}/{template['kind']}")
             path = resource.path(self._namespaces[0] if resource.namespaced else "")

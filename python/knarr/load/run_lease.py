@@ -19,7 +19,7 @@ RENEWAL_SECONDS: Final = RUN_LEASE_SECONDS / 5
 
 
 async def create_lease(client: HttpClient, run: str) -> None:
-    """Raises ApiError."""
+    """Create the run's Lease. Raises ApiError."""
     metadata = {"name": run_lease_name(run), "namespace": RUN_LEASE_NAMESPACE, "labels": {LABEL: run}}
     spec = {"holderIdentity": run, "leaseDurationSeconds": RUN_LEASE_SECONDS} | _renewal()
     lease = {"apiVersion": LEASES.api_version, "kind": LEASES.kind, "metadata": metadata, "spec": spec}

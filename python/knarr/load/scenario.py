@@ -154,7 +154,8 @@ class Scenario:
     script: Callable[[Any], Awaitable[None]] | None = None  # the steps of a Python scenario
     nodes: int = 10  # the number of hollow nodes; 0: use the cluster's own
     pod_start: float = 0.5  # seconds that a hollow node takes to start a pod
-    renewal: float | None = None  # seconds between two renewals of a Lease; None: 10, or the masters' for agents
+    # Seconds between two renewals of a Lease. None means 10 or, with the profile `agent`, what the masters announce.
+    renewal: float | None = None
     watches: int = 18  # per node
     profile: str = "kubelet"  # whose watches the nodes hold
     node: Object = dataclasses.field(default_factory=dict)  # changes to the default Node

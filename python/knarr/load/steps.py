@@ -116,7 +116,10 @@ class StepRunner:
     # ---- in the background ----
 
     async def collect_periodically(self) -> None:
-        """Ends only by raising Refusal, if a pod has the wrong kind of node, or a child process has ended."""
+        """Collect the background measurements in an endless loop.
+
+        Raises Refusal if a pod lands on the wrong kind of node, or a child process has ended.
+        """
         while True:
             await asyncio.sleep(_COLLECT_SECONDS)
             self._collect_results()
@@ -237,7 +240,10 @@ class StepRunner:
         return progress
 
     def _may_need_journal(self, objects: ObjectSet) -> bool:
-        """A script's later steps are unknown. Its pods get no journal in advance, because there may be very many."""
+        """Whether a `wait` step may need a journal of these objects.
+
+        A script's later steps are unknown, so all its objects get one in advance, except pods, which may be very many.
+        """
         if self._plan.script is not None:
             return objects.resource != PODS
         waits = (step for step in self._plan.all_steps() if isinstance(step, scenario.Wait) and step.of == objects.name)
@@ -322,7 +328,8 @@ class StepRunner:
         self.board.error_sources.append(watches)
         with self.board.showing(Progress(f"watch {step.kind}", step.count, rate=step.rate)) as progress:
             last_due = progress.began + (step.count - 1) / step.rate
-            while progress.done < step.count and progress.lag < _SILENCE_MAX:  # The missing ones become a gap.
+            # Watches that are still not open when this loop gives up are reported as a gap.
+            while progress.done < step.count and progress.lag < _SILENCE_MAX:
                 await asyncio.sleep(_POLL_SECONDS)
                 progress.done = watches.watching
                 progress.lag = max(0.0, time.monotonic() - last_due - _POLL_SECONDS)
@@ -365,7 +372,7 @@ class StepRunner:
         return by_name
 
     async def settle(self) -> None:
-        """After the last step, give the pods that were asked for their time to start. What is then missing is a gap."""
+        """After the last step, wait for the requested pods to start. Whatever is still missing then is a gap."""
         ended = progressed_at = asked_until = time.monotonic()
         workloads = {
             objects.name: JournalWait(self.observer.journal(objects.resource), objects, "ready")

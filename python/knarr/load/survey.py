@@ -52,7 +52,8 @@ class Survey:
     def add_addresses(self, *texts: object) -> None:
         """Record addresses and ranges. Anything else is ignored."""
         for text in map(str, texts):
-            if "/" in text or text.startswith(("24", "25")):  # Parsing a million other addresses would take seconds.
+            # Skip single addresses that cannot be in _BLOCKS, because parsing a million of them would take seconds.
+            if "/" in text or text.startswith(("24", "25")):
                 with suppress(ValueError):
                     network = ip_network(text, strict=False)
                     if isinstance(network, IPv4Network) and network.broadcast_address >= _BLOCKS[0].network_address:

@@ -88,7 +88,7 @@ class Observer:
         word = readiness.name_of_condition(until)
         if not is_tracked(objects.resource, until):
             yield JournalWait(self.journal(objects.resource), objects, until)
-        elif self._are_pods_awaited:  # Another step uses the shared track, which serves only one.
+        elif self._are_pods_awaited:  # The shared track serves only one step at a time, and is in use.
             track = self._track(self._pod_path(), (self._namespaces, ""))
             try:
                 yield PodWait(self._client, track, objects, word)
@@ -131,7 +131,7 @@ class PodWait:
         self._track = track
         self._objects = objects
         self._until = until
-        # Until the watch has shown the last creation, a pod that it lacks need not be gone.
+        # A pod counts as gone only once the watch has reached the last write. Until then, it may just not be seen yet.
         self._revision_min = max(objects.revisions.values(), default=0) if until == "gone" else 0
         track.want([(objects.key(number), revision) for number, revision in objects.revisions.items()])
 

@@ -106,7 +106,7 @@ class CniResult(NamedTuple):
 
 
 def parse_result(sandbox_id: str, record: CniRecord) -> CniResult:
-    """Raises LookupError if the record has no result."""
+    """Parse the record of any CNI plugin. Raises LookupError if the record has no result."""
     interfaces = record["result"].get("interfaces") or ()
     try:
         return CniResult(parse_attachment(sandbox_id, record), False)

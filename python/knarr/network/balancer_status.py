@@ -7,9 +7,9 @@ The load balancer keeps a record in a condition, because the owner of a Service 
 The ports stay there while the Service has no address. The checksum tells knarr's addresses from another controller's.
 Release 0.4 and earlier ones neither write nor update the record.
 
-A condition has no room for fields, and any annotation could be forged. So the load balancer's messages carry them in
-fixed places, and readers ignore the words: the value follows the last colon, and ports are PROTOCOL/NUMBER anywhere.
-The words must stay as they are while hosts of release 0.5 are supported, because those still match them.
+A condition has no room for fields, and any annotation could be forged. So the values are in fixed places of the
+condition's message: a value follows the last colon, and ports are PROTOCOL/NUMBER anywhere. Readers ignore the other
+words, but hosts of release 0.5 still match on them, so the wording must not change while that release is supported.
 """
 
 from __future__ import annotations
@@ -82,8 +82,9 @@ def is_foreign(
         return False
     if _record(conditions):
         return True
-    # Only an earlier release has seen this Service. If the nodes have moved since, as in a restore, nothing but the
-    # managers tells its addresses from kube-vip's. Whoever forges the managers gets no more than any new Service gets.
+    # There is no record, so only an earlier release has seen this Service. If the nodes' addresses have changed since,
+    # as in a restore, only the field managers tell knarr's addresses from kube-vip's. The managers can be forged, but
+    # that gains no more than any new Service gets.
     return _OWN_MANAGER not in status_managers(managed_fields)
 
 

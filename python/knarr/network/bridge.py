@@ -15,10 +15,10 @@ log = logging.getLogger("knarr.network")
 
 
 def prepare_ipv6(name: str) -> None:
-    """Do what must come before the CNI plugin connects a pod with IPv6. Raises OSError.
+    """Enable IPv6 forwarding and create the bridge, before the CNI plugin connects a pod with IPv6. Raises OSError.
 
-    The plugin would turn on forwarding at the cost of the host's default route. A bridge of its making would be deaf to
-    IPv6 for a second or two.
+    If the plugin enabled forwarding, the host would lose its default route. If the plugin created the bridge, the
+    bridge would not respond over IPv6 for a second or two.
     """
     ipv6.enable_forwarding()
     if not link_index(name):
@@ -39,7 +39,7 @@ def repair(name: str, attachments: Sequence[Attachment]) -> None:
         # Restore the old MAC address, which the pods have cached for their gateway.
         commands.append(f"link add {name} address {attached[-1].bridge_mac} type bridge")
     elif existing[name]["address"] != attached[-1].bridge_mac and not list_links("show", "master", name):
-        # `prepare_ipv6` has created the bridge again.
+        # `prepare_ipv6` has recreated the bridge with a new MAC address, so restore the old one.
         commands.append(f"link set {name} address {attached[-1].bridge_mac}")
     if name not in existing or "UP" not in existing[name]["flags"]:
         commands.append(f"link set {name} up")
@@ -64,6 +64,6 @@ def _restore_gateway(name: str, gateway: IPv4Interface | IPv6Interface) -> bool:
     else:
         ipv6.prepare_own_link(name)
         ip("address", "replace", str(gateway), "dev", name, "nodad")
-        # As the kernel adds this route.
+        # Use the same protocol and metric as the kernel does when it adds this route itself.
         ip("route", "replace", network, "dev", name, "proto", "kernel", "metric", "256")
     return True

@@ -62,7 +62,10 @@ def _is_program(path: Path) -> bool:
 
 
 def is_other_network(path: Path, bridge: str) -> bool:
-    """Whether the file is valid, and connects pods without our bridge. Multus and Istio copy or name our file."""
+    """Whether the file is valid, and connects pods without our bridge.
+
+    A file that mentions our bridge or our file does not count, because Multus and Istio copy or name our file.
+    """
     if path.name == OWN_FILE:
         return False
     try:

@@ -45,7 +45,7 @@ class DnsTable(Table):
     name = "knarr-dns"
 
     def __init__(self, nft: Nft, address: str, port: int, others: Sequence[str] = ()) -> None:
-        """others: further addresses whose queries are redirected."""
+        """Redirect the queries for `address`, and for the addresses in `others`, to `port`."""
         super().__init__(nft)
         self._address = address
         self._port = port
@@ -196,7 +196,7 @@ NamedEndpoint = tuple[str, str, Ports]  # address, hostname, ports
 
 
 def split_by_health(backends: Backends) -> tuple[list[NamedEndpoint], list[NamedEndpoint]]:
-    """The endpoints that a name leads to, and the other endpoints that stay.
+    """The endpoints that the Service's name resolves to, and the other endpoints that are not terminating.
 
     Healthy endpoints are preferred, and then those that are not being deleted. A Service that publishes unready pods
     marks all as ready, so `serving` tells their health.

@@ -1,8 +1,8 @@
 """Finds out whether the DNS servers that this node forwards to are dead.
 
-The forwarder's own failures raise a suspicion. Only then does this module send queries, for the root or the stub
-domain itself, which a working server answers at once: so one slow domain is no fault. These queries go on until a
-server answers, so the fault ends even if no pod asks any more.
+This module sends test queries only after the forwarder's own queries have failed. It asks for the root or the stub
+domain itself, which a working server answers at once, so one slow domain does not count as a fault. The test queries
+go on until a server answers, so the fault ends even if no pod asks any more.
 
 Servers that have never answered may be absent on purpose. They are suspected only while pods ask for public names.
 """
@@ -64,8 +64,11 @@ class Suspicion:
 
 
 def is_public_name(name: str, search_domains: Collection[str], namespaces: Collection[str]) -> bool:
-    """Whether a pod wanted a name of the internet. Resolvers also try the cluster's short names with each of the
-    host's search domains, and without any."""
+    """Whether a query is for a name on the internet.
+
+    The cluster's short names do not count. They are forwarded too, because resolvers also try them with each of the
+    host's search domains, and without any.
+    """
     name = name.removesuffix(".")
     name = min((name.removesuffix(f".{domain}") for domain in search_domains), key=len, default=name)
     public = _PUBLIC_NAME.fullmatch(name)

@@ -1,4 +1,4 @@
-"""Allows pod traffic on a machine with Docker Engine, which lets the kernel drop all forwarded packets except those
+"""Allows pod traffic on a machine with Docker Engine, which makes the kernel drop all forwarded packets except those
 of its own containers.
 
 Accepting a packet in another table does not help, because a single drop is final. But Docker first calls its chain

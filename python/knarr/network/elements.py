@@ -20,8 +20,8 @@ Chains are created on demand: one for each N in use, and one for each (N, second
 The map `guarded` sends new connections to a load balancer's address through a chain that drops those from outside the
 Service's loadBalancerSourceRanges.
 
-With externalTrafficPolicy Local, external clients get only endpoints on this node; all others get any endpoint. The
-same holds for a LoadBalancer if it has an endpoint on this node.
+With externalTrafficPolicy Local, external clients get only endpoints on this node, while other clients get any
+endpoint. The same holds for a LoadBalancer if it has an endpoint on this node.
 """
 
 from __future__ import annotations
@@ -38,9 +38,9 @@ from knarr.network.family import IPV4, Family, collapse_ranges
 from knarr.network.merging import Change, MergedMaps, Owner, diff_maps
 from knarr.network.services import Backends, Endpoint, Service, ServicePort, usable_endpoints
 
-# nftables has no variables, so the endpoint's number travels in a field of the connection's first packet. It is the
-# priority, because VPNs route by the packet mark. The numbers start at one of these values: for cluster addresses, for
-# external traffic to be masqueraded, and for traffic to this node's own endpoints only.
+# nftables has no variables, so the endpoint's number travels in a field of the connection's first packet. That field is
+# the priority and not the mark, because VPNs route by the mark. The numbers start at FIRST for cluster addresses, at
+# FIRST_EXTERNAL for external traffic to be masqueraded, and at FIRST_LOCAL for traffic to local endpoints only.
 NUMBER = "meta priority"
 FIRST, FIRST_EXTERNAL, FIRST_LOCAL = 0x6B0000, 0x6C0000, 0x6D0000
 FIRST_SPARE = 0x6E0000

@@ -51,7 +51,8 @@ CHAINS_NAMED_MAX: Final = 5
 ETHERNET_IPV4: Final = 0x0800
 DISCARD_PORT: Final = 9
 LINK: Final = "probe"
-# A bridge may adopt its ports' lowest MAC address, and pods have cached the bridge's present one.
+# The probe's port gets the highest MAC address, because a bridge may adopt the lowest address of its ports. The
+# bridge's address must not change, since pods have cached it.
 PORT_MAC: Final = "fe:ff:ff:ff:ff:ff"
 IP_HEADER: Final = struct.Struct("!BxH4xBBH4s4s")  # version and size, length, TTL, protocol, checksum, addresses
 
@@ -76,7 +77,7 @@ def unused_addresses(network: IPv4Network, used: Collection[str]) -> tuple[IPv4A
 def is_forwarded(bridge: str, source: IPv4Address, destination: IPv4Address) -> bool:
     """Send one probe through the bridge. Blocks. Raises OSError."""
     port = f"knarr-p{os.urandom(4).hex()}"
-    # A bridge adopts the lowest MTU of its ports.
+    # Give the probe's port the bridge's MTU, because a bridge adopts the lowest MTU of its ports.
     mtu = next((each["mtu"] for each in list_links("show", "dev", bridge)), 1500)
     with ExitStack() as stack:
         host = stack.enter_context(open(netns.OWN, "rb"))
@@ -107,7 +108,8 @@ def _probe_comes_back(connection: socket.socket, source: IPv4Address, destinatio
         while (remaining := deadline - time.monotonic()) > 0:
             connection.settimeout(remaining)
             frame = connection.recv(256)
-            if frame.endswith(payload) and frame[23] == socket.IPPROTO_UDP:  # A rejection by ICMP quotes the payload.
+            # Check the protocol too, because an ICMP rejection also quotes the payload.
+            if frame.endswith(payload) and frame[23] == socket.IPPROTO_UDP:
                 return True
     return False
 

@@ -226,8 +226,10 @@ class Table(ABC):
         return ""
 
     def apply(self, wanted: Elements) -> int:
-        """Change the table to `wanted`, by comparing all elements; returns the number of changed ones. Raises NftError,
-        and then the next call loads the whole table. So does the first call after another program has changed it."""
+        """Change the table to `wanted`, by comparing all elements. Returns how many changed. Raises NftError.
+
+        After an error, or after another program has changed the table, the next call loads the whole table.
+        """
         with LOCK:
             count = self._update(diff_elements(self.maps, self.chains, wanted), lambda: wanted)
             self.maps = {name: dict(entries) for name, entries in wanted.maps.items()}
@@ -331,7 +333,7 @@ class Table(ABC):
     def _is_known_intact(self) -> bool:
         """Whether the table is known to be intact.
 
-        This does not wait for other threads, so the event loop may ask, which is cheaper than a thread's turn.
+        This never waits for the lock, so the event loop can call it directly, which is cheaper than using a thread.
         """
         if not LOCK.acquire(blocking=False):
             return False
@@ -411,7 +413,7 @@ class ServiceTable(FamilyTable):
         """
         if not name.startswith(AFFINITY_PREFIX):
             return ""
-        # Declare the hash as any 32-bit type. With `typeof jhash`, `nft list ruleset` would crash.
+        # For the IPv6 hash, declare an arbitrary 32-bit type, because `typeof jhash` would crash `nft list ruleset`.
         client = affinity_key(IPV4) if self.address_family is IPV4 else "numgen random mod 2"
         return f"typeof {client} : {NUMBER}; flags dynamic,timeout; timeout {AFFINITY_SECONDS}s;"
 
@@ -426,7 +428,8 @@ def base(cluster_cidr: str, family: Family = IPV4) -> list[str]:
 
     A pod's packet that conntrack finds invalid is dropped: it would skip NAT, and its receiver would reset the
     connection. Ports in `host_owned` get a no-op DNAT, which shields them from hostPort rules, because only the
-    first NAT of a connection counts. The same shields a virtual address, which leads only to its Service or the API.
+    first NAT of a connection counts. A virtual address is shielded in the same way, so that it leads only to its
+    Service or the API.
     """
     ip = family.ip
     address = family.address_type

@@ -280,7 +280,10 @@ class NodeNetwork:
                 start("host-ports", partial(reconcile, self._repair_host_ports, hint), critical=False)
 
     def _remove_former_addresses(self) -> None:
-        """Remove what the previous process left of another pool, before the rules that guard those addresses go."""
+        """Remove the virtual addresses that the previous process left behind from a different pool.
+
+        This must happen before the rules that guard those addresses are removed.
+        """
         virtual = self._config.virtual_addresses
         remove_virtual(virtual_addresses().difference((virtual.api_address, *virtual.pool) if virtual else ()))
 
@@ -363,7 +366,8 @@ class NodeNetwork:
             await asyncio.to_thread(self._masquerade.ensure_removed)
         elif cidrs := self._pod_cidrs():
             await asyncio.to_thread(self._masquerade.configure, cidrs)
-            if cidrs != self._pod_cidrs():  # This may have replaced the table that the agent loaded for the new ranges.
+            # If the ranges changed meanwhile, run again: this call may have overwritten the table for the new ranges.
+            if cidrs != self._pod_cidrs():
                 self._masquerading_due.set()
 
     async def _guard_link_local(self) -> None:

@@ -1,9 +1,9 @@
-"""Finds out whether directories can be written to: one probe for each file system, of space, inodes and a write.
+"""Finds out whether directories are writable. Each file system is probed once: free space, inodes and a test write.
 
 A mount can hang for ever, so each directory is touched only by a thread that nobody has to wait for. The write goes to
 a file without a name (O_TMPFILE), so it leaves nothing behind, not even in a mount point whose disk is absent. It
-costs a commit of the journal, and is therefore made only on request or suspicion. An I/O error in the kernel's log
-is such a suspicion, and then the write is also synced.
+costs a commit of the journal, so it is made only on request or when a fault is suspected. After an I/O error in the
+kernel's log, the write is made and also synced.
 
 A frozen file system (fsfreeze(8)) responds to everything but writes. rmdir(2) waits for the thaw before it looks at the
 name (`mnt_want_write` in Linux's fs/namei.c), so a name that cannot exist reveals a freeze without any I/O. No signal
@@ -49,9 +49,9 @@ _IMPOSSIBLE_NAME: Final = "knarr-probe".ljust(256, "-")  # This name is longer t
 class Directory(NamedTuple):
     """A directory to probe. purpose: its name for the user, such as `volumes-dir`.
 
-    for_pods: its writers may lack the space that is reserved for root.
+    for_pods: its writers may be unable to use the space that is reserved for root.
     has_eviction: the node's DiskPressure already says when it is nearly full.
-    is_foreign: a pod may write to it, but need not. It may have been read-only all along, and gets a write only
+    is_foreign: a pod may write to it, but need not. It may have been read-only all along, and gets a test write only
     after an I/O error.
     """
 
@@ -157,7 +157,9 @@ class DirectoryProbe:
                 return Trouble("hanging", directories, "its file system is frozen")
         elif own and is_write_due and (trouble := self._try_write(_write, own, directories)):
             return trouble
-        period = self._unchecked_periods.get(device)  # A one-off probe has just tested with a write instead.
+        # Report trouble if the check for a freeze keeps failing to start. A one-off probe (`freeze_seconds_max` is 0)
+        # skips this, because it has just tested with a write instead.
+        period = self._unchecked_periods.get(device)
         if period and 0 < self._freeze_seconds_max <= time.monotonic() - period.since:
             return Trouble("unchecked", directories, period.error)
         is_short |= usage.f_ffree < usage.f_files * NEARLY_FULL_FRACTION
@@ -244,7 +246,8 @@ class DirectoryProbe:
 def _is_fault(error: OSError) -> bool:
     """Whether an error means that the disk is faulty.
 
-    Other checks report absent disks, and only root may enter everywhere.
+    A missing path does not count, because other checks report absent disks. A permission error counts only for root,
+    because other users may simply lack access.
     """
     if isinstance(error, PermissionError):
         return os.geteuid() == 0

@@ -16,8 +16,9 @@ from knarr.kits.system.kernel_log import KernelLog
 from knarr.kits.system.presence import exists
 
 DEVICES: Final = Path("/sys/dev/block")
-#: Disks also refuse operations that they lack, such as DISCARD, which is harmless. The first pattern names a whole
-#: disk, and the others the device of a file system.
+#: The kernel's messages about I/O errors. The first pattern captures a whole disk, and the others the device of a file
+#: system. The first matches only reads and writes, because it is harmless when a disk rejects an operation that it
+#: does not support, such as DISCARD.
 _ERROR: Final = re.compile(
     r"(?:\w+: )?(?:I/O|critical [a-z ]+|timeout|device offline) error, dev ([^\s,]+), sector \d+ op 0x[01]:"
     r"|Buffer I/O error on dev(?:ice)? ([^\s,]+),"
@@ -54,7 +55,7 @@ class DiskErrors:
     def latest(self, device: int) -> DiskError | None:
         """The last error of a file system's device or of its disk.
 
-        An error from before the mount may belong to another disk.
+        Errors from before the mount are ignored, because they may belong to another disk that had the same name.
         """
         if not self._latest:
             return None

@@ -21,8 +21,8 @@ def release_memory() -> None:
 
 
 def use_one_arena() -> None:
-    """Keep glibc from giving each thread a heap of its own. Python's threads take turns anyway, and the core has
-    another allocator."""
+    """Keep glibc from giving each thread a heap of its own. One heap is enough, because Python's threads are serialized
+    by the GIL, and the core has its own allocator."""
     if set_option := getattr(_LIBC, "mallopt", None):
         set_option(_M_ARENA_MAX, 1)
 

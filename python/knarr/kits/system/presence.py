@@ -19,7 +19,7 @@ _ABSENT: Final = (errno.ENOENT, errno.ENOTDIR, errno.ELOOP)
 
 
 def _file_mode(path: os.PathLike[str], *, follow_symlinks: bool = True) -> int | None:
-    """None if there is no such file."""
+    """The file's `st_mode`, or None if there is no such file."""
     try:
         return os.stat(path, follow_symlinks=follow_symlinks).st_mode
     except OSError as error:

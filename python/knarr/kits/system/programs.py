@@ -72,7 +72,7 @@ def _prefer_for_oom_kill(pid: int) -> None:
 
 
 async def _read_lines(stream: asyncio.StreamReader, on_line: Callable[[str], object]) -> None:
-    """A carriage return ends a line too, because programs use it for their progress."""
+    """Call `on_line` for each line. A carriage return also ends a line, because programs use it to show progress."""
     rest = b""
     while chunk := await stream.read(1 << 16):
         *lines, rest = re.split(b"[\r\n]", rest + chunk)

@@ -90,7 +90,7 @@ def relaunch(program: Sequence[str], arguments: Sequence[str]) -> NoReturn:
     if not _set_command_line([*program, *arguments]):
         os.execv(program[0], [*program, *arguments])
     ctypes.CDLL(None).prctl(_PR_SET_NAME, os.fsencode(os.path.basename(program[0])))
-    gc.freeze()  # The parent's garbage may own descriptors, whose numbers will be reused.
+    gc.freeze()  # Collecting the parent's garbage could close descriptors whose numbers this process has reused.
     sys.argv, status = ["knarr", *arguments], 0
     try:
         runpy.run_module("knarr", run_name="__main__")
@@ -112,7 +112,7 @@ def _set_command_line(words: Sequence[str]) -> bool:
     libc.malloc.restype = libc.sbrk.restype = ctypes.c_size_t
     libc.malloc.argtypes = libc.sbrk.argtypes = [ctypes.c_size_t]
     libc.prctl.argtypes = [ctypes.c_int, ctypes.c_ulong, ctypes.c_char_p, ctypes.c_ulong, ctypes.c_ulong]
-    # The kernel reads this buffer until the end.
+    # This buffer is never freed, because the kernel reads it for as long as the process lives.
     fields, start = stat_fields("/proc/self/stat"), libc.malloc(len(text))
     if not start or len(fields) <= max(_LAYOUT_FIELDS) - _FIRST_FIELD:
         return False
@@ -120,5 +120,5 @@ def _set_command_line(words: Sequence[str]) -> bool:
     *segments, stack = (int(fields[number - _FIRST_FIELD]) for number in _LAYOUT_FIELDS)
     middle, end, heap_end = start + len(command), start + len(text), libc.sbrk(0)
     layout = struct.pack("11QPIi", *segments, heap_end, stack, start, middle, middle, end, 0, 0, -1)
-    # If the heap has grown meanwhile, the kernel got a wrong end. Exec corrects that.
+    # If the heap has grown meanwhile, the kernel was given a wrong `heap_end`. Return False, so that the caller execs.
     return bool(libc.prctl(_PR_SET_MM, _PR_SET_MM_MAP, layout, len(layout), 0) == 0 and libc.sbrk(0) == heap_end)

@@ -1,6 +1,6 @@
 """Finds the local users who could replace a file that knarr obeys.
 
-Whoever names a path in a setting trusts its owners, and the members of the groups that may write to its directories.
+If a setting names a path, the path's owners are trusted, and so are the groups that may write to its directories.
 That trust does not extend to files that anybody may have created, as in /tmp, or to `nobody` and ids without an
 account.
 """
@@ -35,7 +35,7 @@ def find_exposure(configured: Path, name: str = "") -> str:
 
 
 class _Exposed(Exception):
-    """A path that others could replace. The text names the path and the cure."""
+    """A path that others could replace. The message names the path and the fix."""
 
 
 class _Walk:

@@ -12,6 +12,7 @@ Handler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]
 async def start_unix_server(handler: Handler, listener: socket.socket) -> asyncio.Server:
     """Serve on a bound socket.
 
-    By default, asyncio would remove the socket by the name that it was bound to, which is gone by then.
+    asyncio's cleanup is turned off: it would remove the socket by the temporary path that was used to bind it, and that
+    path is no longer valid by then.
     """
     return await asyncio.start_unix_server(handler, sock=listener, cleanup_socket=False)

@@ -1,4 +1,4 @@
-"""`knarr apply --atomic`: gives the manifests of the command line to a release. kubectl has no such flag."""
+"""`knarr apply --atomic`: applies the manifests of the command line as one release. kubectl has no such flag."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ FindStale = Callable[[set[str]], list[Item]]
 def apply_atomically(
     session: Session, items: Sequence[Item], apply: Apply, params: Mapping[str, str], find_stale: FindStale
 ) -> tuple[list[Object], int]:
-    """Returns the objects as they were written, and the exit code. Raises CommandError, ApiError."""
+    """Apply objects as one release. Returns them as written, and the exit code. Raises CommandError, ApiError."""
     flags = session.flags
     try:
         check_acceptable(flags.accept)

@@ -127,7 +127,7 @@ def _diff_scalar_list(old: list[Any], new: list[Any], scope: _DiffOptions) -> Li
     pairs = _pair_by_key(old, new, _format_go_value)
     added = [after for before, after in pairs if before is None] if scope.changes else []
     deleted = [before for before, after in pairs if after is None] if scope.deletions else []
-    # kubectl sorts the old values before it compares them, so some equal lists get an order, too
+    # kubectl sorts the old values before it compares them, so even some unchanged lists get a $setElementOrder
     moved = scope.changes and sorted(old, key=_format_go_value) != new
     return sorted(added, key=new.index), list(dict.fromkeys(deleted)), new if deleted or moved else []
 

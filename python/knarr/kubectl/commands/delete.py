@@ -65,7 +65,7 @@ def _delete(session: Session, line: Line) -> None:
 
 
 def _point_to_undo(session: Session, deleted: list[Place]) -> None:
-    """After a deletion that takes data along, name the way back, if the cluster has recorded it."""
+    """After a deletion that also deletes data, suggest `knarr undo` if the cluster's history has that deletion."""
     place = next((each for each in deleted if each.served.resource.group_resource in _WITH_DATA), None)
     if place is None:
         return

@@ -165,8 +165,10 @@ def _default_container(session: Session, pod: Object) -> str:
 
 
 class _LinePrinter(AbstractContextManager["_LinePrinter"]):
-    """Prints a log by whole lines, so that several logs can be mixed. Each `with` is one attempt to read it: --follow
-    waits for a container that has not started yet."""
+    """Prints a log by whole lines, so that several logs can be mixed.
+
+    Each `with` block is one attempt to read the log, because --follow retries until the container has started.
+    """
 
     def __init__(self, session: Session, log: LogRequest) -> None:
         self._session = session

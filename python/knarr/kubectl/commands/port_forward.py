@@ -51,7 +51,7 @@ def _port_forward(session: Session, line: Line) -> None:
 
 
 def _listen_on_all(session: Session, ports: list[PortMapping], where: dict[str, bool]) -> list[_Listener]:
-    """Listen on all addresses. `where` says which of them are required; of the others, one is enough."""
+    """Listen on all addresses. `where` maps each to whether it is required. One of the optional addresses is enough."""
     listeners: list[_Listener] = []
     for wanted in ports:
         port, errors, found = wanted, dict[str, str](), list[_Listener]()

@@ -41,7 +41,7 @@ def _scale(session: Session, line: Line) -> None:
             patch_cause(session, place, mutation_params(flags))
         if flags.timeout and how == "none":
             _wait_for_replicas(session, place, flags)
-        if place.served.resource.group in ("", "apps"):  # Other kinds may keep the number elsewhere.
+        if place.served.resource.group in ("", "apps"):  # Other kinds may keep the replica count elsewhere.
             item["spec"] = (item.get("spec") or {}) | {"replicas": replicas}
         show(item)
     raise_all(errors)

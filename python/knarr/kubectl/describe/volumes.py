@@ -228,7 +228,7 @@ def _describe_csi(text: Text, volume: Object) -> None:
     text.field("FSType", volume.get("fsType", ""))
     text.if_present("VolumeHandle", volume, "volumeHandle")
     text.field("ReadOnly", volume.get("readOnly", False))
-    # kubectl indents the values, too, except the first <none>
+    # kubectl also indents the attributes, but not the `<none>` that it prints if there are none
     attributes = [f"    {shorten(pair)}" for pair in label_lines(volume.get("volumeAttributes"))]
     text.field("VolumeAttributes", *attributes)
 

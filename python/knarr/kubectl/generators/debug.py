@@ -22,8 +22,9 @@ from knarr.kubectl.session import Object
 Style = Literal["ephemeral", "copy", "node"]
 
 PROFILES: Final = ("legacy", "general", "baseline", "restricted", "netadmin", "sysadmin")
-#: Profiles whose pods on a node share its network, processes and IPC, and those that also see its files.
+#: With these profiles, a pod that debugs a node shares the node's network, processes and IPC.
 _HOST_NAMESPACE_PROFILES: Final = ("legacy", "general", "netadmin", "sysadmin")
+#: With these profiles, the pod also sees the node's files.
 _HOST_ROOT_PROFILES: Final = ("legacy", "general", "sysadmin")
 _RESTRICTED: Final[Object] = {
     "allowPrivilegeEscalation": False,

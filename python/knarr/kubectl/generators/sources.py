@@ -55,8 +55,8 @@ def read_files(given: Iterable[str]) -> Iterator[Entry]:
 
 
 def read_env_files(given: Iterable[str], kind: str, session: Session | None = None) -> Iterator[Entry]:
-    """Read files with `KEY=value` lines. `kind` appears only in an error message. The session is warned of values
-    that Compose and shells read otherwise."""
+    """Read files with `KEY=value` lines. `kind` appears only in an error message. With a `session`, warn about values
+    that Compose and shells would read differently."""
     for name in given:
         path = Path(name)
         _check_exists(path, name)
@@ -72,7 +72,7 @@ def read_env_files(given: Iterable[str], kind: str, session: Session | None = No
 
 
 def _surprise(value: bytes) -> str:
-    """What a user of Compose does not expect of this value, or ""."""
+    """A warning if kubectl reads this value differently than Compose does; otherwise ""."""
     if value.lstrip().startswith((b'"', b"'")):
         return "keeps its quotes, unlike in Compose; remove them if they are not part of it"
     if re.search(rb"\s#", value):

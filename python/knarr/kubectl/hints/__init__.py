@@ -53,7 +53,7 @@ def add_hints(session: Session, source: str, document: Any, error: Exception) ->
     elif isinstance(error, YamlError):
         hints += _syntax_hints(name, data)
     elif mistakes := list(_find_mistakes(session, document, error)):
-        # The lines of kustomize's output are in no file.
+        # Give no line numbers for kustomize's output, because it is not in any file.
         is_built = "kustomize" in session.flags and session.flags.kustomize
         location = None if is_built else locate(data, document)
         hints += _format_mistakes(name, document, location, mistakes)
@@ -67,7 +67,7 @@ def _syntax_hints(name: str, data: bytes) -> Iterator[str]:
     except YamlError as error:
         parts = re.fullmatch(r"(?:yaml: )?(?:line (\d+): )?(.*)", str(error), re.DOTALL)
         assert parts is not None
-        problem = re.sub(r"(?s)(?<=unknown anchor).*", "", parts[2])  # The name may be a password.
+        problem = re.sub(r"(?s)(?<=unknown anchor).*", "", parts[2])  # The anchor's name may be a password.
         cure = next((f"; {cure}" for words, cure in _SYNTAX_CURES.items() if words in problem), "")
         yield f"{name}{f', line {parts[1]}' if parts[1] else ''}: {problem}{cure}"
 

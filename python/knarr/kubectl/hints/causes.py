@@ -1,4 +1,4 @@
-"""Cures for the causes that the server's validation names, each with its field."""
+"""Suggests a fix for each field error (StatusCause) in a failed validation by the server."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from knarr.kubectl.session import Object, Session
 #: A command in a hint repeats these flags, so that it reaches the same cluster.
 _CLUSTER_FLAGS: Final = ("kubeconfig", "context", "cluster", "server")
 _IMMUTABLE: Final = "immutable|may not change|may not be changed|cannot change|updates to statefulset spec"
-#: Patterns for `Kind field` and for the message, and the cure. The first match counts. {delete} is a command.
+#: Patterns for `Kind field` and for the message, and the fix. The first match counts. {delete} is a command.
 _CURES: Final = (
     (
         "^Job ",
@@ -69,7 +69,7 @@ _CURES: Final = (
     ("", "between 0 and 0777", "write the mode with a leading zero, such as 0644; in JSON that is 420"),
     ("", "^Duplicate", "this value is used twice; make each one unique"),
 )
-#: Words of a message about fields that exclude each other, and those fields.
+#: Mutually exclusive fields, by a phrase in the server's message about them.
 _RIVALS: Final = {
     "more than 1 handler type": ("exec", "httpGet", "tcpSocket", "grpc", "sleep"),
     "when `value` is not empty": ("value", "valueFrom"),
@@ -106,7 +106,7 @@ def _value_at(document: Object, path: FieldPath) -> Any:
 
 
 def _cure_from_neighbours(document: Object, field: str, message: str) -> str:
-    """The cure for a mistake that only the fields around it show, or ""."""
+    """The fix for a mistake that can be recognized only from the neighbouring fields, or ""."""
     outer = field if "more than one field" in message else field.rpartition(".")[0]
     path = tuple(steps_to(outer, document))
     parent = _value_at(document, path)

@@ -36,9 +36,10 @@ class Location:
 
 
 def locate(data: bytes, document: Any) -> Location | None:
-    """Where a document was read from.
+    """Find where in a file a document was read from.
 
-    By now the document may have got a namespace, an annotation, or its List's kind.
+    This takes the most similar object with the same name, because the document may since have been given a namespace,
+    an annotation, or its List's kind.
     """
     namesakes = [each for each in _locations(data) if _name(each.value) == _name(document)]
     return max(namesakes, key=lambda each: _likeness(each.value, document), default=None)

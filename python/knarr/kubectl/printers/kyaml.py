@@ -48,7 +48,7 @@ def _format_string(text: str, margin: str) -> str:
     if "\n" not in text:
         return f'"{_escape_line(text)}"'
     lines = re.findall(r".*\n|.+", text)
-    # A reader drops the white space at the start of a line, up to a backslash.
+    # A YAML parser drops a line's leading white space, so a backslash protects the spaces that belong to the text.
     folded = (margin + ("\\" if line[0] in " \t" else " ") + _escape_line(line) for line in lines)
     return "\\\n".join(['"', *folded, f'{margin}"'])
 

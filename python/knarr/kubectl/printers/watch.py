@@ -18,7 +18,7 @@ from knarr.kubectl.printers.table import TablePrinter, as_table
 from knarr.kubectl.resource.builder import list_pages, selector_params, with_type_meta
 from knarr.kubectl.session import JSON, TABLE, Object, Place, Session
 
-#: Prints an object or a table. event: ADDED, MODIFIED or DELETED, or "" if it is not to be printed.
+#: Prints an object or a table. event: ADDED, MODIFIED or DELETED, or "" to print no event type.
 EventPrinter = Callable[[Object, str], None]
 
 

@@ -135,7 +135,7 @@ class ProxyServer:
                 await sending
                 if switched:
                     await _copy_stream(reader, to_server)
-                # If the server has stopped reading, its output may still be on the way.
+                # If the server has stopped reading, its output may still be on the way. So wait for the client's EOF.
                 await _copy_stream(reader, None)
 
             ends = [asyncio.create_task(_copy_stream(from_server, writer)), asyncio.create_task(follow_client())]
@@ -151,7 +151,10 @@ class ProxyServer:
 
 
 async def _wait_for_close(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-    """Let the client close first. A ping to a closed socket resets the connection, and the unsent output is lost."""
+    """Wait for the client to close first.
+
+    Otherwise a ping from the client to our closed socket would reset the connection, and unsent output would be lost.
+    """
     with suppress(OSError):  # includes the timeout
         writer.write_eof()
         while not reader.at_eof():

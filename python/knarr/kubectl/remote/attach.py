@@ -16,8 +16,10 @@ _ENDED = ("Succeeded", "Failed")
 
 
 def run_attached(session: Session, pod: Object, propagation: str, *, with_service: bool) -> None:
-    """Attach to a newly created pod. --rm deletes the pod afterwards, and `with_service` its Service too. Raises Exit
-    with the container's exit code if it fails, CommandError, ApiError."""
+    """Attach to a newly created pod. --rm deletes the pod afterwards, and also its Service if `with_service` is set.
+
+    Raises CommandError, ApiError, or Exit with the container's exit code if the container fails.
+    """
     namespace, name = pod["metadata"]["namespace"], pod["metadata"]["name"]
     place = Place(session.kind("pods"), namespace, name)
     try:

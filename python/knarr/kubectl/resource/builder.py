@@ -231,7 +231,7 @@ def _kubectl_message(error: YamlError, session: Session) -> str:
     text = str(error)
     for bracket, end in ("[]", "{}"):
         text = text.replace(f"unclosed bracket '{bracket}'", f"did not find expected ',' or '{end}'")
-    if session.is_kubectl:  # Under that name, the message has no addition.
+    if session.is_kubectl:  # When called as `kubectl`, drop knarr's addition that names the character.
         text = re.sub(f"{BAD_CHARACTER}.*", BAD_CHARACTER, text)
     return f"error converting YAML to JSON: {text}"
 

@@ -1,6 +1,6 @@
 """Before a deletion, says which claims' data could not be brought back, and how many objects go with a CRD.
 
-It asks on a terminal.
+On a terminal, it also asks the user to confirm.
 """
 
 from __future__ import annotations

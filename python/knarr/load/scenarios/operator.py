@@ -67,7 +67,8 @@ async def report_readiness(client: Client) -> None:
 async def steps(load: Load) -> None:
     await load.client.create(load.own(CRD))
     await load.client.wait(CRD, "condition=Established")
-    await load.step("pause", duration=5)  # Kubernetes delays each create of a new kind by two seconds for this long.
+    # In the first five seconds of a new kind, Kubernetes delays each create by two seconds.
+    await load.step("pause", duration=5)
     async with asyncio.TaskGroup() as group:
         operator = [group.create_task(part(load.client)) for part in (create_deployments, report_readiness)]
         await load.step("create", object=WEB)

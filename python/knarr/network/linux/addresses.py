@@ -56,7 +56,7 @@ def _request(kind: int, flags: int, body: bytes) -> list[bytes]:
 def list_addresses(family: Family = IPV4) -> list[LinkAddress]:
     """The addresses of all links. Raises OSError."""
     bodies = _request(GET_ADDRESSES, netlink.DUMP, HEADER.pack(family.socket_family, 0, 0, 0, 0))
-    # Without IPv6, a kernel sends all families.
+    # Filter by family, because a kernel without IPv6 answers a request for IPv6 with all families.
     return [_parse(body) for body in bodies if body[0] == family.socket_family]
 
 
@@ -81,8 +81,11 @@ def _identify(link: int, address: str) -> bytes:
 
 
 def add_virtual(link: int, address: str, seconds: int) -> None:
-    """Add an address or set its lifetime. As a deprecated single address, it is never chosen as the source for the
-    subnet. The kernel does not look for a duplicate, because the previous holder may still have it. Raises OSError."""
+    """Add a virtual address, or set its lifetime. Raises OSError.
+
+    It is added as a deprecated single address, so the kernel never chooses it as the source for the subnet. Duplicate
+    address detection is off, because the previous holder may still have the address.
+    """
     body = _identify(link, address)
     if family_of(address) is IPV6:
         body += netlink.encode_attribute(FLAGS, struct.pack("=I", NO_DAD | NO_PREFIX_ROUTE))

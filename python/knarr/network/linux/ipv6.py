@@ -117,7 +117,7 @@ def detect_address(node_ip: str, current: str = "") -> str:
     addresses = list_addresses(IPV6)
     uplinks = {each.link for each in addresses if each.address == source}
     chosen = choose_address((each for each in addresses if each.link in uplinks), current)
-    # If the host has no address of its own, the kernel falls back to the pods' gateway.
+    # Ignore knarr's own links: if the host has no address of its own, the kernel picks the pods' gateway as the source.
     return "" if chosen is None or socket.if_indextoname(chosen.link).startswith(OWN_LINKS) else chosen.address
 
 

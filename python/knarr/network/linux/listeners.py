@@ -88,7 +88,7 @@ def _parse_hex_address(words: str) -> str:
 
 
 def _format_address(packed: bytes) -> str:
-    """The wildcard address becomes ""."""
+    """Format a packed address as text. The wildcard address becomes ""."""
     address = ip_address(packed)
     if isinstance(address, IPv6Address):
         address = address.ipv4_mapped or address

@@ -28,7 +28,8 @@ def render_table(bridge: str, cidrs: Sequence[str], cluster_cidr: str, routed: S
     IPv6 until the agent has read that from the cluster. routed: the ranges that the hosts' network can reach.
 
     Pods may send larger packets than the tunnel allows, so the rules set the maximum segment size when a TCP connection
-    starts. The table of Services has the loopback guard too, but may be loaded after the first pod has started.
+    starts. This table repeats the LOOPBACK_GUARD of the table of Services, because that table may be loaded only after
+    the first pod has started.
     """
     lines = []
     reachable = [ipaddress.ip_network(each, strict=False) for each in routed]

@@ -71,7 +71,8 @@ def _run(session: Session, line: Line) -> None:
     flags = line.flags
     require_only_files(line)
     _validate_flags(flags)
-    if not session.is_rehearsal:  # A plan has its own --accept, and shows the same change with or without --atomic.
+    # `knarr plan` skips this check: it has its own --accept, and shows the same change with or without --atomic.
+    if not session.is_rehearsal:
         _validate_atomic_flags(flags)
     kinds = prunable_kinds(session, flags.prune_allowlist) if flags.prune else []
     apply = _apply_server_side if flags.server_side else _apply_client_side
@@ -235,7 +236,7 @@ def _apply_client_side(session: Session, item: Item, params: Mapping[str, str]) 
 
 
 def _with_configuration(item: Object) -> Object:
-    """The object with its last applied configuration. A release's gate is not part of what the user has applied."""
+    """Add the last-applied annotation. Its value omits a release's gate, because the user did not apply that."""
     annotations = dict(annotations_of(item))
     if (gate := annotations.pop(GATE, None)) is None:
         return with_last_applied(item)
