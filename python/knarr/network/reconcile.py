@@ -26,7 +26,7 @@ FAILURES_TOLERATED = 2
 """Failed rounds before the node is NotReady. A round can collide with a firewall reload or a pod's removal."""
 REASON_CHARACTERS_MAX = 300
 SHORTAGE_HINTS = {
-    # This error's text contains the text of the next error.
+    # ENFILE must come first, because its message contains the message of EMFILE.
     errno.ENFILE: "close other programs' files, or raise the sysctl fs.file-max",
     errno.EMFILE: "raise knarr's hard limit of open files, which is LimitNOFILE with systemd, and restart it",
     errno.ENOMEM: "free some memory",
@@ -39,11 +39,12 @@ async def reconcile(
     changed: Latch | None = None,
     busy_gather_seconds: float = GATHER_SECONDS,
 ) -> None:
-    """Run `step` now, after each change and periodically, until cancelled. busy_gather_seconds: the longest that a
-    change waits for others, while they keep coming.
+    """Run `step` now, after each change and periodically, until cancelled.
 
-    While it keeps raising OSError or NftError, the supervised task is reported as failing, with the hint, unless the
-    error calls for another hint.
+    busy_gather_seconds: the longest time for which changes are batched while more keep coming.
+
+    While `step` keeps raising OSError or NftError, the supervised task is reported as failing. The report has `hint`,
+    unless the error calls for another hint.
     """
     changed = changed or Latch()
     backoff = Backoff(RETRY_SECONDS_FIRST, CHECK_SECONDS)
@@ -74,8 +75,10 @@ async def reconcile(
 
 
 def _hint_for_host_error(error: OSError | NftError) -> str:
-    """The hint for an error that has nothing to do with the step, or "". Libraries and other programs pass on only the
-    text of an errno."""
+    """The hint for an error that has nothing to do with the step, or "".
+
+    Shortages are recognized by their message, because libraries and other programs pass on only the text of an errno.
+    """
     if shortage := next((hint for number, hint in SHORTAGE_HINTS.items() if os.strerror(number) in str(error)), ""):
         return shortage
     if not isinstance(error, CannotStart):

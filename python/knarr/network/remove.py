@@ -28,6 +28,6 @@ def remove_network() -> None:
             nft.remove(f"ip6 {name}")
     firewall.remove()
     routing.remove()
-    with closing(Nft()) as nft:  # The guard stays for as long as the tunnel does.
+    with closing(Nft()) as nft:  # Remove the tunnel's guard only after the tunnel is gone.
         nft.remove(f"{TunnelGuardTable.family} {TunnelGuardTable.name}")
     ip("link", "del", LINK, tolerate="Cannot find device")

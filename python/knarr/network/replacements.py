@@ -44,7 +44,10 @@ class Survey(NamedTuple):
 
 
 def survey(other_network: bool) -> Survey:
-    """Look at the kernel. Links of a pod network count only if pods use another one than ours. Raises OSError."""
+    """Search the kernel for other service proxies and policy engines. Raises OSError.
+
+    The links of another pod network count only with `other_network`, which says that pods do not use knarr's network.
+    """
     engine = (other_network and enforcing_network()) or policy_engine()
     return Survey(
         kube_proxy_rules(), engine, bool(link_index(IPVS_LINK)), other_network and bool(link_index(CILIUM_LINK))
@@ -52,7 +55,10 @@ def survey(other_network: bool) -> Survey:
 
 
 def describe(others: Survey, disabled: Collection[str], has_policies: bool) -> dict[Part, str]:
-    """A message for each part that is on and has a replacement, or is off and has none; "" for the others."""
+    """A message for each part that is enabled although another program does its job, or disabled although none does.
+
+    The other parts get "".
+    """
     messages: dict[Part, str] = {"service-proxy": "", "network-policy": "", "load-balancer": ""}
     if "service-proxy" not in disabled:
         if others.kube_proxy_rules:

@@ -29,7 +29,7 @@ _NO_ROUTE: Final = (errno.ENETUNREACH, errno.EHOSTUNREACH, errno.EACCES, errno.E
 
 
 def misrouted_pods(attached: Sequence[Attachment]) -> Fields | None:
-    """The facts of the route that keeps packets for a pod from the bridge, if there is one. Raises OSError."""
+    """Describe the route that diverts packets for a pod away from the bridge, if there is one. Raises OSError."""
     pod = attached[-1]
     facts = {"address": pod.address, "range": str(pod.gateway.network), "bridge": pod.bridge}
     if (route := _route_to(pod.address)) is None:

@@ -240,14 +240,17 @@ def granted_ports(ingress: list[Object]) -> frozenset[tuple[str, int]] | None:
 
 
 def kept_sockets(item: Object, has_virtual: bool) -> tuple[tuple[str, str, int], ...]:
-    """The address, protocol and number of each port that a load balancer keeps on the nodes, also on those that its
-    status does not list now. The address "" stands for all nodes."""
+    """The address, protocol and number of each port that a load balancer reserves on the nodes.
+
+    This includes nodes that the Service's status does not currently list. The address "" stands for all nodes.
+    """
     status = item.get("status", {})
     ingress = (status.get("loadBalancer") or {}).get("ingress")
     conditions = status.get("conditions")
     if ingress and not matches_record(ingress, conditions):
         return ()
-    has_ipv6 = bool(IPV6.select(item["spec"].get("clusterIPs") or ()))  # A request then chooses a whole node.
+    # With IPv6, a requested loadBalancerIP selects a whole node, and not just that one address.
+    has_ipv6 = bool(IPV6.select(item["spec"].get("clusterIPs") or ()))
     address = "" if has_virtual or has_ipv6 else item["spec"].get("loadBalancerIP") or ""
     return tuple((address, protocol.lower(), number) for protocol, number in sorted(recorded_ports(conditions)))
 
@@ -306,7 +309,7 @@ def parse_slice(item: Object, node: str, warn: Warn = ignore_warning) -> Slice:
 
 def _parse_endpoint(version: int, node: str, item: Object) -> Endpoint:
     """Parse an endpoint of a slice of this IP version. Raises ValueError."""
-    text = item["addresses"][0]  # The API does not define the meaning of the others.
+    text = item["addresses"][0]  # The API does not define the meaning of further addresses.
     address = canonical_address(text)
     if family_of(address).version != version:
         raise ValueError(f"{text!r} is not an IPv{version} address")

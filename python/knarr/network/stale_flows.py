@@ -28,7 +28,10 @@ def delete_stale_flows(is_stale: Callable[[conntrack.Flow], bool], family: Famil
 
 
 class FlowCleaner:
-    """Deletes the flows to removed endpoints of Services. All changes during one background scan share the next."""
+    """Deletes the flows to removed endpoints of Services.
+
+    Changes that arrive during a background scan are batched into the next scan.
+    """
 
     def __init__(self, family: Family = IPV4) -> None:
         self._family = family

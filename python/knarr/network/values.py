@@ -42,7 +42,10 @@ def canonical_address(text: str) -> str:
 
 
 def _is_canonical_ipv6(text: str) -> bool:
-    """The fast path, like `CANONICAL_IPV4`. The C library writes dots only where Python's form differs."""
+    """Whether the text is a canonical IPv6 address. This is a fast path, like `CANONICAL_IPV4`.
+
+    The C library's form differs from Python's only where it has dots, so a text with dots does not count.
+    """
     try:
         return "." not in text and socket.inet_ntop(socket.AF_INET6, socket.inet_pton(socket.AF_INET6, text)) == text
     except OSError, ValueError:

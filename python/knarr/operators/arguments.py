@@ -1,4 +1,4 @@
-"""Checks that all arguments of the framework share."""
+"""The argument checks that all parts of the framework share."""
 
 from __future__ import annotations
 
@@ -82,7 +82,8 @@ def check_labels(name: str, labels: Mapping[str, Any] | None) -> None:
 def check_selector(selector: Mapping[str, Any] | None) -> None:
     """Check a LabelSelector.
 
-    A map of labels is not accepted, because an empty one selects nothing, and an empty LabelSelector everything.
+    A plain map of labels is not accepted, because `{}` would be ambiguous: an empty map selects nothing, but an empty
+    LabelSelector selects everything.
     """
     if selector is None:
         return

@@ -1,7 +1,8 @@
 """Leader election for an operator whose roles may not allow its Lease.
 
-`roles()` without `lease=` cannot know the name that `run` gets, and RBAC cannot allow all Leases but the control
-plane's. Such an operator uses a substitute: the Lease with its account's name, annotated with the requested name.
+Without `lease=`, `roles()` cannot know which Lease name `run` will get, and RBAC has no way to allow every Lease except
+the control plane's. Such an operator uses a substitute: a Lease named after its account, and annotated with the
+requested name.
 Once a substitute exists, a candidate must hold each of the two Leases that it has access to.
 """
 
@@ -31,13 +32,14 @@ class ElectionWithSubstitute(Election):
     def __init__(self, client: Client, name: str, identity: str, substitute: str) -> None:
         super().__init__(client, name, identity)
         self._substitute = Election(client, substitute, identity)
-        # The substitute's holder may work until then, even if it can no longer be read.
+        # The substitute's holder may keep working until this time, even if the substitute can no longer be read.
         self._substitute_valid_until = 0.0
         self._is_substitute_forbidden = False
 
     async def _acquire_or_renew(self, now: str) -> bool:
         is_held = await self._acquire_or_renew_both(now)
-        if not is_held:  # After a change of the roles, another candidate may get the other Lease without waiting.
+        # Stop working at once: after a change of the roles, another candidate may get the other Lease without waiting.
+        if not is_held:
             self._valid_until = 0.0
         return is_held
 
@@ -65,7 +67,7 @@ class ElectionWithSubstitute(Election):
         return True
 
     async def _read_replaced_name(self) -> str | None:
-        """The Lease that the substitute replaces. None if it does not exist; "" if it cannot be used."""
+        """The name of the Lease that the substitute replaces. None if there is no substitute; "" if it is unusable."""
         self._is_substitute_forbidden = False
         try:
             lease = await self._client.get(LEASES, self._substitute._name, self._namespace)
@@ -79,7 +81,7 @@ class ElectionWithSubstitute(Election):
     async def _create_substitute(self) -> None:
         """Create the substitute Lease.
 
-        It starts out as held, so that a holder of the requested Lease has stopped before anyone acquires it.
+        It starts out as held, so that any holder of the requested Lease has stopped before anyone gets the substitute.
         """
         metadata = {"name": self._substitute._name, "annotations": {_SUBSTITUTE_FOR: self._name}}
         spec = {"holderIdentity": f"the holder of {self._name}", "leaseDurationSeconds": DURATION_SECONDS}

@@ -96,7 +96,8 @@ def controller[R: Row](
 def _refuse_takeover(plan: Plan, owner: Row, owned: Mapping[Resource, type[Row]], views: Views) -> None:
     """Refuse to apply an object that the owner does not control.
 
-    Otherwise whoever may create an owner could overwrite another's object, and delete it with the owner.
+    Otherwise anyone who may create an owner could overwrite someone else's object, and then delete that object by
+    deleting the owner.
     """
     controlled = {each.uid for row in owned.values() for each in core_lens(views, row).controlled_by(owner.uid)}
     for write in plan.writes:

@@ -40,7 +40,8 @@ def roles(
     identity = {"name": account, "namespace": namespace}
     made: list[Object] = [{"apiVersion": "v1", "kind": "ServiceAccount", "metadata": identity}]
     for scope, listed in rules.items():
-        # The operator's installations for other namespaces need roles of their own.
+        # Roles outside the watched scope get a suffix, because the operator's installations for other namespaces need
+        # roles of their own there.
         name = account if scope == watch_namespace else f"{account}:{watch_namespace or namespace}"
         # Callers may change the result, so it shares no list with the declarations.
         copies = [{field: list(values) for field, values in rule.items()} for rule in listed]
@@ -66,7 +67,7 @@ def _declared_rules(controllers: Sequence[Controller], watch_namespace: str) -> 
     rules[watch_namespace].append(EVENTS_RULE)
     keyed = [watch.resource for watch in watches if any(isinstance(wakes, Itself) for wakes in watch.wakes)]
     if watch_namespace and not all(resource.namespaced for resource in keyed):
-        rules["default"].append(EVENTS_RULE)  # The Events of cluster-scoped objects are there.
+        rules["default"].append(EVENTS_RULE)  # The Events of cluster-scoped objects go to `default`.
     return rules
 
 

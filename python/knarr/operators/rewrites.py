@@ -39,7 +39,7 @@ class Progress(NamedTuple):
     plans: int  # How many such plans in a row have been executed.
     series: int  # How many of them have continued the current series.
     is_woken: bool
-    has_unsent_plan: bool  # A plan that only a timer has caused does not count.
+    has_unsent_plan: bool  # Whether a plan waits to be executed. A plan caused only by a timer does not count.
     is_suspicious: bool  # The key's writes keep changing although nothing that it reads changes.
 
 
@@ -212,7 +212,8 @@ def _find_rewritten(history: _History, reads: Reads) -> None:
 def _differs(before: Any, after: Any, is_written: bool) -> bool:
     """Whether an object has changed.
 
-    A written object's revision is ignored, because the write and the object's controller change it.
+    If the key has written the object, its revision is ignored, because both that write and the object's own controller
+    change the revision.
     """
     if is_written and before and after:
         return bool(before._replace(revision=0) != after._replace(revision=0))

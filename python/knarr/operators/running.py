@@ -51,7 +51,8 @@ class Operator(Hooks):
         self.required = {watch.resource for each in controllers for watch in each.watches if not watch.deferred}
         self.rewrites = {each.name: Rewrites() for each in controllers}
         self._client = HttpClient(connection, user_agent="knarr-controllers")
-        self._listable_at: dict[Resource, int] = {}  # The failures of a watch when its kind could last be listed.
+        # For each kind, the failure count of its watch at the time when a list of the kind last succeeded.
+        self._listable_at: dict[Resource, int] = {}
         self._warn_once = lru_cache(_WARNINGS_KEPT)(lambda message, text: _log.warning(message, extra={"cause": text}))
 
     def report(self, problem: str) -> None:
@@ -205,7 +206,10 @@ class Operator(Hooks):
         return next((each for each in schemas if kind in each.get("x-kubernetes-group-version-kind", ())), None)
 
     async def _why_unready(self) -> str:
-        """A replica that waits for the Lease is ready if it could take over. Otherwise no rolling update would end."""
+        """Why the operator is not ready; "" if it is.
+
+        A replica that waits for the Lease counts as ready if it could take over. Otherwise no rolling update would end.
+        """
         if self.election is not None and self.election.last_error:
             return f"the Lease is not available: {self.election.last_error}"
         for resource in self.required:

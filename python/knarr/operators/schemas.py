@@ -32,7 +32,7 @@ class Shape:
     items: Shape | None = None  # The shape of the items of an array or map.
 
     def member(self, name: str) -> Shape:
-        """Raises UsageError if there is no such member."""
+        """The shape of a member. Raises UsageError if there is no such member."""
         if name in self.fields:
             return self.fields[name]
         if self.type in ("any", "map"):
@@ -140,7 +140,8 @@ def _check_resource_names(resource: Resource) -> None:
     if "/" in resource.plural:
         return
     similar = [each for each in _built_in_shapes() if resembles(resource, each)]
-    # Other servers may have other versions. A custom kind may have any name, but its group has a dot.
+    # Accept an unknown version, because other servers may have it. Also accept a similar name in another group with a
+    # dot, because a custom kind may have any name.
     same_group = [each for each in similar if each.group == resource.group]
     meant = [each for each in same_group if each.version == resource.version]
     if not same_group and "." not in resource.group:

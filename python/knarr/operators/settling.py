@@ -1,8 +1,8 @@
-"""Lets an operator finish what its own writes have started, so that even a short test meets endless writes.
+"""Lets an operator finish what its own writes have started, so that even a short test detects endless writes.
 
 Only keys whose last plan wrote something new are followed. A key is dropped for good once it rests, fails, stalls, or
-keeps writing without continuing a series. Patience is counted in polls on the operator's own loop, so a busy machine
-gets more time.
+keeps writing without continuing a series (see rewrites.py). Timeouts are counted in polls on the operator's own loop,
+so a busy machine gets more time.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from knarr.operators.running import Operator
 
 _POLL_SECONDS: Final = 0.005
 _JOIN_POLLS: Final = 20  # Keys that write within this many polls are followed too.
-_QUIET_POLLS_MAX: Final = 60  # This is longer than the runner postpones a woken key.
+_QUIET_POLLS_MAX: Final = 60  # This outlasts the time for which the runner postpones a woken key.
 _STALLED_POLLS_MAX: Final = 1000  # the longest wait for a response or a watch event
 _OTHER_PLANS_MAX: Final = 10  # The most plans that do not continue a series. A series begins with the third plan.
 
@@ -75,11 +75,11 @@ def _goes_on(operator: Operator, controller: str, key: str, patience: _Patience)
             is_unseen |= source.view.revision() < revision
         elif row := source.meta.get(namespace, name):
             is_undeleted |= row.deleted is None
-        source.dispatch()  # A view has a change before it wakes the keys.
+        source.dispatch()  # Wake the keys now, because the view may have changes that are not dispatched yet.
     progress = rewrites.progress(key)
     if progress is None or not (is_unseen or is_undeleted or progress.is_woken or progress.has_unsent_plan):
         return False
-    # An `async` reconcile may wait for something that never comes.
+    # A running `async` reconcile does not count as work, because it may wait for something that never comes.
     is_sending = progress.has_unsent_plan or not operator.has_effects
     is_busy = is_sending and not operator.queues[controller].idle()
     return patience.lasts(progress, is_unseen or is_busy or progress.is_suspicious)

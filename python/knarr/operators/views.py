@@ -116,7 +116,7 @@ class CheckedViews(Views):
         resource = watch.resource
         if resource.namespaced and namespace and self._lenses[watch.row].get("", name):
             self._report(f"the given {resource.kind} {name} has no metadata.namespace")
-        # A controller with keys of several kinds looks each key up in all of them.
+        # A miss is normal here, because a controller with keys of several kinds looks up each key in every kind.
         if self._key == f"{namespace}/{name}" or any(lens.get(namespace, name) for lens in self._all_lenses()):
             return
         if "/" in name:

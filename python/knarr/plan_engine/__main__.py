@@ -68,7 +68,7 @@ class _Parent:
 def main() -> None:
     gc.set_threshold(_ALLOCATIONS_BETWEEN_COLLECTIONS)
     logging.disable(logging.CRITICAL)
-    from knarr.cluster import assembly  # Imported here, because the imports allocate the most memory.
+    from knarr.cluster import assembly  # Imported after the GC is tuned, because imports allocate the most memory.
     from knarr.plan_engine.control_plane import ControlPlane
 
     with assembly.temporary_folder() as folder:

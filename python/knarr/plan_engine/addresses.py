@@ -1,4 +1,4 @@
-"""The addresses and ports that a Service loses, and the ports of the nodes that two objects want. Pure functions."""
+"""Finds the addresses and ports that a Service loses, and conflicts over the nodes' ports. Pure functions."""
 
 from __future__ import annotations
 

@@ -44,7 +44,7 @@ def password_harms(before: Mapping[str, object], after: Mapping[str, object]) ->
 
 
 def backup_harms(listing: Object | None, lost: Collection[str], working: Collection[str]) -> Iterator[Harm | Unknown]:
-    """The harms to backups. The first listed master that works makes the backups.
+    """The harms to backups. Backups are made by the first working master in the listing.
 
     listing: the ConfigMap BACKUP_MASTERS. lost, working: names of nodes.
     """

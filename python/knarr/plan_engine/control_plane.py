@@ -65,7 +65,7 @@ def _has_contention(before: State, after: State) -> bool:
 
 
 class ControlPlane:
-    """Call `open`, `load` and `start` first, and `finish` last.
+    """The control plane of a copy. Call `open`, `load` and `start` first, and `finish` last.
 
     The constructor's two callbacks query the real cluster.
     """
@@ -143,8 +143,8 @@ class ControlPlane:
             started.set_result(None)
             return Plan()
 
-        # The witness's watches give each copied kind a view that `Steps` can wait for. It starts with the garbage
-        # collector.
+        # The controller `witness` watches each copied kind, so that each has a view that `Steps` can wait for. It
+        # starts at the same time as the garbage collector.
         watches = tuple(Watch(each, Identity) for each in copied)
         witness = Controller("witness", "witness", watches, (), report_start, workers=1, catalog=True, initial=("/",))
         controllers = map(self._creation.wrap, load(controller_names(is_knarr=is_knarr)))

@@ -113,7 +113,11 @@ def _owner_for(controller: str, key: str) -> Ref | None:
 
 
 def _sample(pod: Object, owner: Ref) -> Object:
-    """A pod for a dry run. Its name must be free, and blocking an owner's deletion would need more rights."""
+    """A copy of a pod for a dry run.
+
+    The copy gets a generated name, because its name must be unused. It turns off blockOwnerDeletion, which would need
+    more rights.
+    """
     metadata = {key: value for key, value in pod["metadata"].items() if key != "name"}
     owners = [each | {"blockOwnerDeletion": False} for each in metadata["ownerReferences"]]
     identity = {"namespace": owner.namespace, "generateName": f"{owner.name}-", "ownerReferences": owners}
@@ -121,7 +125,7 @@ def _sample(pod: Object, owner: Ref) -> Object:
 
 
 def with_changes(pod: Object, sample: Object, admitted: Object) -> Object:
-    """Change a pod as admission has changed a sample of the same template. What is unique to the pod stays."""
+    """Apply to a pod the changes that admission made to a sample of its template. The pod's unique fields stay."""
     metadata = dict(pod["metadata"])
     for name in ("labels", "annotations"):
         given = sample["metadata"].get(name) or {}

@@ -1,4 +1,4 @@
-"""Follows a change from moment to moment, for what the states before and after do not show."""
+"""Follows a change from moment to moment, to find effects that the states before and after it do not show."""
 
 from __future__ import annotations
 

@@ -90,7 +90,10 @@ def _object_ref(view: WorkloadState, ref: Ref) -> ObjectRef:
 
 
 def _has_kept_claim(before: State, after: State, key: Key) -> bool:
-    """Whether a claim existed before the change, and stays. If no claims are known, they may just be unreadable."""
+    """Whether a claim existed before the change, and stays.
+
+    An unknown claim may just be unreadable, so it counts if a ready pod used it before the change.
+    """
     old, new = before.claims.get(key), after.claims.get(key)
     if old is None:
         return any(key[1] in pod.claims and pod.is_ready for own, pod in before.pods.items() if own[0] == key[0])

@@ -1,4 +1,4 @@
-"""What a change does to the entrances. It replays the moments, and compares the rows that each can touch."""
+"""What a change does to the entrances. It replays the change, and compares the rows that each moment affects."""
 
 from __future__ import annotations
 
@@ -197,7 +197,8 @@ def _failure_finding(failure: Failure, keys: list[Key], impact: Impact, *, is_la
     if failure.type != CLOSED:
         return _harm(failure.type, subject, f"requests to {_names(keys)} reach {failure.cause}", impact)
     origin = f" from {format_names(sorted(map(str, failure.clients)))}" if failure.clients else ""
-    if failure.clients and failure.code == "Removed":  # The port was open to all, so these need not be its clients.
+    # Do not name the blocked workloads: the port was open to all, so they may never have used it.
+    if failure.clients and failure.code == "Removed":
         origin = " from other namespaces"
     cause = failure.cause.replace(f"the {subject.kind} {subject.name} ", "it ")
     requests = f"requests{origin} to {_names(keys)}"

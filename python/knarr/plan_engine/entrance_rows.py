@@ -23,7 +23,8 @@ from knarr.plan_engine.records import Ref, State
 CLOSED: Final = "entrance-closed"
 DOUBTED: Final = "entrance"
 _MISLED: Final = "entrance-misled"
-#: These codes depend on which clients run, so they say nothing about a port in the cluster unless a client is shut out.
+#: These codes depend on which clients are running. So for an in-cluster port, they count only if a client has lost
+#: its access.
 _CLIENT_DEPENDENT_CODES: Final = ("ClientNotAllowed", "EgressNotAllowed", "DnsNotAllowed", "UnknownClient")
 #: Pods in these namespaces reach an application's Service only through a route, which has its own row.
 _SYSTEM_NAMESPACES: Final = ("kube-system", BUILT_IN[0])
@@ -176,7 +177,7 @@ class Comparison:
         return _ports_behind(old) <= before - now and OUTSIDE in self._before.table.clients(old)
 
     def _is_moved(self, old: Entrance, servers: Set[Client]) -> bool:
-        """Whether an entrance is only a port behind its pods' name, and another of their ports has become public.
+        """Whether an entrance's Service declares no ports, and another port of the same pods has become public.
 
         Other namespaces then get the new port, as outside clients do. The public row says whether that port works.
         """
@@ -267,9 +268,10 @@ class Comparison:
         return None
 
     def _unproven_port(self, old: Entrance, new: Entrance) -> str:
-        """Names a port that may not work: it got no requests before, or a new program seems to have moved away from it.
+        """The name of a port that may not work, or "".
 
-        For a new program, a probe on the port is proof enough.
+        Either the port got no requests before, or a new program seems to use another port instead. A new program's
+        port is assumed to work if it has a probe.
         """
         used = {(each.protocol, each.port) for each in old.way.targets}
         named = [_named_ports(each) for each in old.way.targets]

@@ -42,7 +42,7 @@ def pending_reasons(
 
 
 def _ask_why(client: HttpClient, key: Key) -> str:
-    """Ask `why` about a pod. Only the scheduler's evidence is the same in each run."""
+    """Ask `why` about a pod. Only the scheduler's evidence is kept, because other evidence differs between runs."""
     from knarr.diagnosis import diagnose
 
     diagnosis = finish(diagnose(client, resources.PODS, key[1], key[0]))

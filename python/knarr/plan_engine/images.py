@@ -67,7 +67,7 @@ class NodeImages:
         return loaded_images(self._inventory.get(resources.CONFIG_MAPS, LOADED_IMAGES))
 
     def pulled_although_loaded(self, spec: Object) -> set[str]:
-        """The loaded images that a pod pulls at each start, although no registry may have them."""
+        """The loaded images that a pod pulls at each start, although they may not be in any registry."""
         containers = (*(spec.get("initContainers") or ()), *spec["containers"])
         images = {each.get("image", "") for each in containers if each.get("imagePullPolicy") == "Always"}
         return {each for each in images if self._loaded and full_image_name(each) in self._loaded}

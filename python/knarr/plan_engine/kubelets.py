@@ -38,8 +38,8 @@ class Kubelets:
         self._started = 0
         self.completing_jobs: set[Ref] = set()
         self.obstacles: dict[str, str] = {}  # Why a pod on a node does not start, by its uid.
-        # Leave alone the existing pods that are still starting. The cause is unknown, unless a needed object is
-        # missing.
+        # Leave alone the existing pods that are still starting, because it is not known what holds them up. The
+        # exception is a pod that lacks a ConfigMap, Secret or key.
         self._left_alone = {
             pod.uid
             for key, pod in inventory.state.pods.items()

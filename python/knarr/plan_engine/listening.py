@@ -108,7 +108,7 @@ def _judge_probe(
             return None
         fault = f"but the program listens on {format_names(list(map(str, ports))) or 'no port that others can reach'}"
     else:
-        # A new program may listen on the port that it declares now. The old program cannot have moved there.
+        # The pod's own declared ports count only for a new program, because an unchanged one keeps its old ports.
         witnesses = [*earlier, *(() if sockets.runs_as_before(workload.namespace, pod) else (pod.program,))]
         if not earlier or any(number == probe.port for each in witnesses for _, number, _ in each.ports):
             return None

@@ -2,8 +2,8 @@
 
 Running pods do not show what a new pod would lack.
 
-Only an obstacle that is new counts. So the same questions are asked just before the first write that could change
-their answers, and not for the namespaces that the change leaves alone.
+Only a new obstacle counts. So the same checks also run just before the first write that could change their results.
+They do not run for the namespaces that the change leaves alone.
 """
 
 from __future__ import annotations
@@ -37,12 +37,12 @@ _ADMITTING: Final = (
     "runtimeclasses",
     "serviceaccounts",
 )
-#: Only the message has the amounts. Source: apiserver `pkg/admission/plugin/resourcequota`.
+#: A quota's refusal has the amounts only in its message. Source: apiserver `pkg/admission/plugin/resourcequota`.
 _EXCEEDED: Final = re.compile(r"exceeded quota: .*, used: (\S+), limited: (\S+)")
 
 
 class NextStarts:
-    """Call `before_write` for each write of the change, and then `judge`."""
+    """Finds workloads that could not start another pod. Call `before_write` for each write, and then `judge`."""
 
     def __init__(self, inventory: Inventory, coverage: Coverage, before: Outlines, images: NodeImages) -> None:
         self._inventory = inventory
@@ -69,7 +69,7 @@ class NextStarts:
             workload = self._before.workload(ref)
             if ref not in self._unmet:
                 self._unmet[ref] = _unmet_needs(needs, ref, workload)
-            # Any new pod may take the room in a quota that a CronJob needs.
+            # Check a CronJob before any kind of write, because any new pod may use up the quota that it needs.
             if ref not in self._refusals and (is_admitting or ref.kind == "CronJob"):
                 self._refusals[ref] = self._refusal(ref, workload)
 

@@ -181,7 +181,7 @@ def claim_record(claim: Object) -> Claim:
         uid=claim["metadata"]["uid"],
         volume=claim["spec"].get("volumeName", ""),
         is_terminating=is_terminating(claim),
-        # A StatefulSet also makes a pod the owner of a claim, when it scales down.
+        # Check the name too, because a StatefulSet that scales down also makes a pod the owner of a claim.
         is_ephemeral=owner is not None and owner.kind == "Pod" and claim["metadata"]["name"].startswith(owner.name),
         phase=(claim.get("status") or {}).get("phase", "Pending"),
         storage_class=claim["spec"].get("storageClassName") or "",

@@ -69,7 +69,8 @@ def run_round(inventory: Inventory, names: list[str]) -> None:
     waiting = [key for key, pod in waiting_pods(inventory).items() if pod["spec"].get("schedulerName") in names]
     if not waiting:
         return
-    for key in waiting:  # Reset the conditions, so that a condition shows that the scheduler's last write has arrived.
+    # Remove the old PodScheduled conditions, so that a new one shows that the scheduler's last write has arrived.
+    for key in waiting:
         if _has_verdict(inventory.get(resources.PODS, key)):
             patch = {"status": {"conditions": [{"type": "PodScheduled", "$patch": "delete"}]}}
             inventory.request("patch", resources.PODS, key, patch, "status")

@@ -32,7 +32,8 @@ _POLL_SECONDS_MAX: Final = 0.02
 _SHORT_TIMER_SECONDS: Final = 0.3  # Controllers delay status writes and first retries by less than this.
 _JUMP_SECONDS_MIN: Final = 1.0
 _HORIZON_SECONDS: Final = 7 * 86400.0
-#: A key whose timer has fired this often without any effect is polling, and the clock no longer stops for it.
+#: A key counts as polling once its timer has fired this often without any effect. The clock's jumps then no longer stop
+#: at that timer.
 _FIRINGS_MAX: Final = 3
 #: The last jumps of the clock before the copy counts as at rest. They give the polling keys time to reach their own
 #: deadlines.
@@ -41,7 +42,10 @@ _CPU_SECONDS_MAX: Final = 900.0
 
 
 class Steps:
-    """`loop` runs the controllers, and follows `knarr.kits.clock`. `on_moment` is called whenever they are idle."""
+    """Moves a copy forward.
+
+    `loop` runs the controllers, and follows `knarr.kits.clock`. `on_moment` is called whenever they are idle.
+    """
 
     def __init__(
         self,

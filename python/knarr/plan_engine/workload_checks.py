@@ -24,7 +24,7 @@ from knarr.planning.kinds import Coverage
 from knarr.planning.pod_data import EndedPod
 from knarr.planning.report import Harm, Unknown
 
-#: The types of harm which already say that a workload gets no new pods, unless they are brief.
+#: A harm of one of these types already says that a workload gets no new pods, unless the harm is brief.
 _FAILED_STARTS: Final = ("admission", "degraded", "downtime", "pending", "quota", "rollback", "stopped")
 
 Selectors = dict[Key, dict[str, str]]

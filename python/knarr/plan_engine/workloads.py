@@ -154,7 +154,7 @@ def _outages(ref: Ref, change: WorkloadChange, pods: _Pods, after: State, *, is_
     if ref.kind in (*BATCH_KINDS, "Node") or not change.ready_before:  # A Node owns its static pods.
         return
     workload = after.workloads.get(ref)
-    # A DaemonSet also wants no pod when its nodes are lost.
+    # Evictions rule out a deliberate stop, because a DaemonSet also wants zero pods when its nodes are lost.
     is_unwanted = not workload.wanted and not pods.evicted and bool(pods.gone) if workload else not pods.evicted
     is_held = ref.kind == "StatefulSet" and pods.held > 0
     held = "; a pod on a lost node is not replaced until the Node is deleted" if is_held else ""

@@ -40,7 +40,7 @@ def _start_engine(errors: IO[bytes], environment: dict[str, str]) -> subprocess.
 
 
 class Child:
-    """The child ends, and removes its files, as soon as its input is closed. So it never outlives this process."""
+    """The child process. It removes its files and exits when its input is closed, so it never outlives this process."""
 
     def __init__(self) -> None:
         self.admit: Callable[[Object], Object] = lambda pod: {}
@@ -55,7 +55,7 @@ class Child:
         self._output = self._process.stdout
 
     def call(self, name: str, **arguments: Any) -> Any:
-        """Raises PlanError."""
+        """Call a method in the child, and return its result. Raises PlanError."""
         reply = self._exchange({"call": name, **arguments})
         while "admit" in reply or "sockets" in reply:
             answer = self.admit(reply["admit"]) if "admit" in reply else self.read_sockets(*reply["sockets"])

@@ -16,7 +16,8 @@ from knarr.client.protocol import Object, Resource
 from knarr.conventions import resource_claims
 from knarr.planning.node_images import IMAGES, summarize_images
 
-#: On a Node: its addresses, separated by spaces. In its status, they would let the copy call the real node.
+#: The annotation with a Node's addresses, separated by spaces. They are moved out of the Node's status, so that the
+#: copy cannot call the real node.
 ADDRESSES: Final = "knarr.dev/real-addresses"
 #: The API version of an owner that was not copied. No server has it, so the garbage collector keeps the dependents.
 UNKNOWN_OWNER: Final = "not-copied.knarr.dev/v1"
@@ -32,7 +33,7 @@ _FINALIZERS: Final = (
 #: Validation reads these annotations of a Secret. Any other annotation may contain a copy of its values.
 _PLAIN_ANNOTATIONS: Final = ("kubernetes.io/service-account.name", "kubernetes.io/service-account.uid")
 _LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
-#: Nobody applies these kinds, and the records of their field managers are a third of their size.
+#: These kinds are copied without managedFields, because nobody applies them, and that field is a third of their size.
 _WITHOUT_MANAGERS: Final = (resources.PODS, resources.REPLICA_SETS, resources.CONTROLLER_REVISIONS, resources.NODES)
 _RESERVED_RANGE: Final = ipaddress.IPv4Network("240.0.0.0/4")  # Routers do not forward this range.
 _DISCARDED_RANGE: Final = ipaddress.IPv6Network("100::/64")  # RFC 6666

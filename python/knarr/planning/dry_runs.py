@@ -21,7 +21,7 @@ _NO_RIGHT: Final = re.compile(r'forbidden: User ".*" cannot \w+ resource')
 _NO_DRY_RUN: Final = re.compile(r'admission webhook ".*" does not support dry run')
 _BY_EXTENSION: Final = re.compile(r"admission webhook|failed calling webhook|AdmissionPolicy")
 _BY_QUOTA: Final = re.compile(r"(exceeded|failed|status unknown for) quota|insufficient quota")
-#: Built-in admission reads these kinds, and changes pods according to the first three.
+#: Built-in admission reads the kinds in `_ADMITTING`, and changes pods according to those in `_DEFAULTING`.
 _DEFAULTING: Final = ("limitranges", "priorityclasses", "runtimeclasses")
 _ADMITTING: Final = (*_DEFAULTING, "namespaces", "resourcequotas", "serviceaccounts", "storageclasses")
 
@@ -31,7 +31,7 @@ def is_quota_refusal(message: str) -> bool:
 
 
 class DryRuns:
-    """`real` must be read-only. Call `note` after each write of the change."""
+    """Sends dry runs to the real server. `real` must be read-only. Call `note` after each write of the change."""
 
     def __init__(self, real: HttpClient) -> None:
         self._real = real
@@ -62,7 +62,7 @@ class DryRuns:
         except ConnectionFailed:
             raise
         except ApiError as error:
-            # The pods that this pod replaces still count for the real quota.
+            # Ignore a quota's refusal, because the real quota still counts the pods that this pod replaces.
             return {} if is_quota_refusal(error.message) else {"refusal": error.message}
         return {} if admitted is None or self._has_written(_DEFAULTING, namespace) else {"pod": admitted}
 
@@ -74,7 +74,8 @@ class DryRuns:
             return False
         if _BY_EXTENSION.search(error.message):
             return True
-        if isinstance(error, TooManyRequests):  # Budgets change during a drain.
+        # A refused eviction does not count, because disruption budgets change during a drain.
+        if isinstance(error, TooManyRequests):
             return target.subresource != "eviction"
         if isinstance(error, NotFound):
             if ("namespaces", target.namespace) not in self._written:

@@ -33,7 +33,7 @@ from knarr.planning.snapshot import Snapshot
 from knarr.planning.writes import Write
 
 _JSON: Final = "application/json"
-#: A command that sleeps this often while the copy is at rest waits in vain. A drain retries after five sleeps.
+#: A command counts as stuck once it has slept this often while the copy is at rest. A drain retries after five sleeps.
 _IDLE_SLEEPS_MAX: Final = 12
 _BOOKKEEPING: Final = ("/metadata/managedFields", "/metadata/resourceVersion")
 _SET_BY_SERVER: Final = ("resourceVersion", "managedFields", "generation")
@@ -149,7 +149,8 @@ class Mirror:
             response = result or _guess_response(target, before, write.body)
         else:
             if write.content_type == PATCH_TYPES["apply"] and before and result:
-                with suppress(Conflict, Invalid):  # Only an apply leaves the field managers that the command expects.
+                # Send the apply itself first, because only an apply sets the field managers that the command expects.
+                with suppress(Conflict, Invalid):
                     self._write_to_copy(resource, write, None)
             response = self._write_to_copy(resource, _request_for_copy(resource, target, write, before, result), result)
         if not write.is_dry_run and (before is None or _content(before) != _content(response)):
@@ -201,7 +202,7 @@ class Mirror:
         except Invalid:
             if result is None:
                 raise
-        # The real server has accepted the object, and may have other ranges or features.
+        # Store the object without validation. The real server, which may have other ranges or features, accepted it.
         cleaned = clean(resource, result)
         if not write.is_dry_run:
             self._child.call("load", resource=resource_fields(resource), objects=[cleaned])
@@ -258,7 +259,7 @@ class Mirror:
         after = self._current(target) if held and target.subresource else item
         self._writes[key] = Write(resource, target.namespace, name, first, after, is_copied=held is not None)
         is_whole = not is_guess and bool(held or not target.subresource)
-        has_masks = held == resources.ENDPOINT_SLICES  # The masks would pass for real addresses.
+        has_masks = held == resources.ENDPOINT_SLICES  # Masked addresses would look real in the report.
         fields = changed_fields(resource.kind, first, after) if is_whole and not has_masks else ()
         self._changes[key] = ObjectChange(
             kind=resource.kind, namespace=target.namespace, name=name, action=action, fields=fields
@@ -278,7 +279,7 @@ def _request_for_copy(
     """The write for the copy: the dry run's result, which has the webhooks' changes, or else the command's own
     write.
     """
-    # A dry run gives all Services the same address and port.
+    # For a Service, use the command's own write, because a dry run gives all Services the same address and port.
     if result is None or resource == resources.SERVICES or target.subresource:
         return write
     dropped = (*_SET_BY_SERVER, "uid", "creationTimestamp", "deletionTimestamp", "deletionGracePeriodSeconds")

@@ -19,7 +19,8 @@ _FAILURES_MAX: Final = 3  # the most failed requests, because each may cost a ti
 class EndedPod(NamedTuple):
     """A pod that a change ends.
 
-    paths: the paths of its own volumes, and whether each may hold data. A pod that is not replaced only restarts.
+    paths: the paths of its own volumes, and whether each may hold data.
+    is_replaced: False if the pod only restarts.
     """
 
     kind: str

@@ -15,7 +15,7 @@ class _Named:
 
     @property
     def title(self) -> str:
-        """Such as `Deployment default/web`."""
+        """The object's name in messages, such as `Deployment default/web`."""
         return f"{self.kind} {self.namespace}/{self.name}" if self.namespace else f"{self.kind} {self.name}".strip()
 
 

@@ -138,7 +138,8 @@ class Snapshot:
         items = page["items"] or []
         if not items and not continue_token(page):
             self._empty.add((resource, namespace))
-        if resource != resources.ENDPOINT_SLICES:  # Few EndpointSlices are copied.
+        # EndpointSlices do not count towards the size limit, because only a few of them are copied.
+        if resource != resources.ENDPOINT_SLICES:
             self._count(resource, len(items) + (page["metadata"].get("remainingItemCount") or 0))
         if resource == resources.SERVICES and items and "." in (address := items[0]["spec"].get("clusterIP", "")):
             self.service_range = str(ipaddress.ip_network(f"{address}/12", strict=False))
@@ -174,7 +175,7 @@ class Snapshot:
         cleaned = [self.cleaner.clean(resource, each) for each in items]
         if resource in (resources.PODS, resources.NAMESPACES):
             return cleaned
-        # Without its finalizers, an object that is being deleted is gone.
+        # Drop the terminating objects that have no finalizers after cleaning, because they are as good as deleted.
         return [
             each
             for each in cleaned
@@ -232,7 +233,7 @@ class Snapshot:
     def _custom_objects(self, served: ServedResource) -> list[Object] | None:
         """The objects of a custom kind.
 
-        None unless they can be read wherever the pods can, because a missing owner would look deleted.
+        None unless the user can read them wherever the user can read pods, because an unread owner would look deleted.
         """
         resource = served.resource
         try:

@@ -90,7 +90,7 @@ def namespace(name: str) -> Object:
 
 
 def definition_of(served: ServedResource) -> Object:
-    """A CRD for a kind whose objects own others. It needs only discovery, which every user may read."""
+    """A CRD for a kind whose objects own others. It is built from discovery alone, which every user may read."""
     resource = served.resource
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
     version: Object = {"name": resource.version, "served": True, "storage": True, "schema": schema}

@@ -8,7 +8,7 @@ from knarr.client.protocol import Object, Resource
 
 
 class Write(NamedTuple):
-    """`before` is None if the object is new or unreadable, and `after` if it is deleted."""
+    """A written object. `before` is None if it is new or unreadable. `after` is None if it is deleted."""
 
     resource: Resource
     namespace: str

@@ -21,7 +21,7 @@ USER_AGENT: Final = "knarr-release"
 NOT_HTTP: Final = "the reply is not HTTP"
 _HEAD_BYTES_MAX: Final = 1024
 _HEADERS_BYTES_MAX: Final = 16 << 10
-#: A small body is read, so that the server logs no broken connection. A stream is not waited for.
+#: Read a small body to its end, so that the server does not log a broken connection. Do not wait for a stream to end.
 _BODY_BYTES_MAX: Final = 256 << 10
 _BODY_SECONDS: Final = 0.05
 _STATUS_LINE: Final = re.compile(rb"HTTP/1\.[01] ([1-5][0-9]{2})\b")
@@ -59,7 +59,7 @@ def try_address(address: str, check: Check) -> Answer:
 def try_pod(http: HttpClient, namespace: str, name: str, check: Check) -> Answer:
     """Send a request through `portforward`. Unlike `proxy`, it passes any Host header, and no NetworkPolicy stops it.
 
-    It connects to the pod's loopback address, so the port may be open there and closed to others.
+    `portforward` connects to the pod's loopback address, so a port that answers may still be closed to other clients.
     """
     errors: list[str] = []
     try:

@@ -79,7 +79,7 @@ class Change(ABC):
 
     #: The command, for the history.
     command: str
-    #: The default namespace. A plan begins with it, if the user may not read all.
+    #: The default namespace. If the user may not read all namespaces, a plan's copy begins with this one.
     namespace: str
     #: Whether to keep a failed release that has only created objects, so that its user can examine it.
     keeps_first_release: bool = False
@@ -94,7 +94,7 @@ class Change(ABC):
 
     @abstractmethod
     def scope(self) -> Collection[ObjectRef]:
-        """The objects that the change writes. Releases with a common object take turns."""
+        """The objects that the change writes. Releases that share an object run one at a time."""
 
     @abstractmethod
     def writes(self) -> Sequence[Write]:
@@ -118,11 +118,11 @@ class Change(ABC):
 
     @abstractmethod
     def route(self, switch: Switch) -> None:
-        """Write the Services, routes and policies that `start` has left."""
+        """Write the Services, routes and policies that `start` has not written."""
 
     @abstractmethod
     def remove(self, switch: Switch) -> None:
-        """Delete what has left the release. The entrances have answered by now."""
+        """Delete the objects that are no longer part of the release. The entrances have answered by now."""
 
     def title(self, ref: ObjectRef) -> str:
         """How messages name an object."""

@@ -50,7 +50,7 @@ class CrashWatch:
 
     def seconds_until_kill(self, refs: Collection[ObjectRef]) -> float:
         """How long a liveness probe may take to end a container of these workloads; 0 unless such a probe has failed
-        since its pod became ready. With the default settings, that is longer than a release watches.
+        since its pod became ready. With a probe's default settings, this time is longer than a release's final watch.
         """
         probed = [pod for workload, pod in self._pods() if ref_of(workload) in refs and _liveness_seconds(pod)]
         ready = {uid_of(each): each for each in probed if is_ready(each)}
@@ -90,7 +90,10 @@ class CrashWatch:
 
 
 def _selector(workload: Object) -> str:
-    """The server generates a Job's selector, anew for each dry run."""
+    """The selector of a workload's pods.
+
+    A Job's pods are selected by the Job's name, because the server generates a new selector for each dry run.
+    """
     return f"job-name={name_of(workload)}" if workload["kind"] == "Job" else selector_of(workload)
 
 

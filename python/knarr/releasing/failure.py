@@ -93,8 +93,8 @@ class Failure:
     def _diagnosis(self, ref: ObjectRef | None) -> Diagnosis | None:
         """The diagnosis of an object, without two kinds of hint from `why`.
 
-        Its rollback commands take back only one object or step. Its advice to give the old pods the new configuration
-        does not fit a failed release.
+        Rollback commands are left out, because they take back only one object or step. The advice to give the old pods
+        the new configuration is left out, because it does not fit a failed release.
         """
         write = next((each for each in self._writes if ref_of_write(each) == ref), None)
         if write is None:
@@ -244,7 +244,7 @@ class Failure:
         checks = self._rollback_checks()
         if changes is None:
             return going_back.restore(self._http, entry, self._writes, checks)
-        # The history keeps a Secret's values only if they are encrypted.
+        # The history keeps a Secret's values only if they are encrypted, so restore other Secrets from memory.
         lost = {Key.of_change(each) for each in changes if each.values_lost}
         secrets = [each for each in self._writes if each.resource == SECRETS and going_back.key_of(each) in lost]
         missing = going_back.restore(self._http, entry, secrets, checks)

@@ -1,4 +1,4 @@
-"""Checks that the ports which a release publishes are free. The load balancer would tell only afterwards."""
+"""Checks that the ports which a release publishes are free. The load balancer would report a conflict too late."""
 
 from __future__ import annotations
 

@@ -203,7 +203,7 @@ class ImageFinder:
             is_tagging = any(each.is_loaded and _has_state(each, "absent") for each in images.values())
             if not (pulling or (is_tagging and time.monotonic() < tagged_by)) or time.monotonic() > waiting.deadline:
                 return images
-            if is_tagging:  # A node repeats its answer to the same attempt.
+            if is_tagging:  # Start a new attempt, because a node gives the same answer for the same attempt.
                 request["attempt"] = os.urandom(8).hex()
             for name in sorted(pulling - announced):
                 waiting.on_pull(name)

@@ -16,10 +16,10 @@ GATEWAY_SECONDS: Final = 7.0
 OTHER_PORT_SECONDS: Final = 60.0
 START_SECONDS: Final = 120.0
 UNUSED_PORT_SECONDS: Final = 10.0
-#: The fewest tries, because one try may take longer than all the times above.
+#: The minimum number of failed tries before a failure counts, because one try may outlast all the times above.
 TRIES_MIN: Final = 3
 _GATEWAY_STATUSES: Final = (502, 503, 504)
-#: The codes for missing pods, which the wait for the rollouts has judged already. The pods' node may be down.
+#: The codes for missing pods. The wait for the rollouts has already judged these pods, and their node may just be down.
 _WITHOUT_PODS: Final = ("NoReadyPod", "NoEndpoints")
 _ENDS: Final = {
     "UnknownClass": "no ingress controller has the class {class}",
@@ -83,8 +83,8 @@ def judge_new_entrances(
 ) -> list[Complaint]:
     """Judge the entrances of one Service or route that have no earlier answer to compare with.
 
-    Many programs use only some of their ports, so this fails only if no port answers. An entrance that did not answer
-    before either fails only with `is_strict`.
+    Many programs use only some of their ports, so this fails only if no port answers. If an entrance was already dead
+    before the release, it fails only with `is_strict`.
     """
     complaints = []
     is_dead = not any(each.is_open for each in trials)
@@ -105,7 +105,7 @@ def judge_new_entrances(
                 )
             complaints.append(Complaint(each, text, seconds, is_failure))
         elif (status := each.outside.status or each.inside.status) >= 500 or status == LOOP_STATUS:
-            # A proxy finds no server while the program behind it starts.
+            # Wait longer after 502 or 504, because a proxy gives these while the program behind it starts.
             seconds = min(OTHER_PORT_SECONDS, start_seconds) if is_bad_gateway(each) else STATUS_SECONDS
             complaints.append(Complaint(each, f"{name} gives {describe_status(status)}", seconds, is_failure=False))
         elif each.outside.status == 404 and 0 < each.inside.status < 400:
@@ -115,7 +115,7 @@ def judge_new_entrances(
 
 
 def is_bad_gateway(trial: Trial) -> bool:
-    """Whether a trial got 502 or 504. 503 may be a page that announces maintenance."""
+    """Whether a trial got 502 or 504. A 503 does not count, because it may be a maintenance page."""
     return (trial.outside.status or trial.inside.status) in (502, 504)
 
 

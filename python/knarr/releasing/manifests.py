@@ -1,6 +1,6 @@
 """The steps of a release of plain manifests. The caller says only how one object is written.
 
-1. Whatever is no workload and no route; new workloads; Services and policies that only let more through.
+1. Everything except workloads and routes; new workloads; Services and policies that only widen access.
 2. Workloads that stop first, such as databases, because the others may need their new version.
 3. Jobs, such as migrations.
 4. The other workloads. A Service that would miss the new pods follows as soon as one of them is ready.

@@ -1,7 +1,8 @@
-"""Finds a port that has changed although the program has got no reason to open it. Pure.
+"""Finds a changed port that the program will probably not open, because nothing tells it to. Pure.
 
-A plan judges ports only while the program's settings stay the same, because any variable may move a port. Usually the
-gate then finds out. But a workload that stops first has no old pod left by then, and one with data does not go back.
+A plan judges ports only if the program's settings stay the same, because any variable may move a port. In other cases,
+the gate usually detects a wrong port. But that is too late for a workload that stops first and has data: its old pod is
+gone by then, and it is not rolled back.
 """
 
 from __future__ import annotations
@@ -23,9 +24,9 @@ _PROBES: Final = ("startup", "readiness", "liveness")
 
 
 def unexplained_port(write: Write, writes: Sequence[Write], probes: Probes) -> str:
-    """A clause about such a port of one workload, to follow its name; "" if it has none.
+    """A clause that describes a workload's unexplained port, to follow the workload's name; "" if it has no such port.
 
-    probes: have tried the entrances before the release.
+    probes: must already have tried the entrances before the release.
     """
     before, after = write.before, write.after
     if not (before and after and has_new_template(write) and stops_first(after) and _writes_data(after)):

@@ -26,7 +26,7 @@ _UNFINISHED: Final = (
 _DEAD_ENTRANCES: Final = ("address-lost", "entrance-closed", "no-endpoints")
 #: The user has asked for these harms explicitly.
 _INTENDED: Final = ("pod-lost", "stopped", *_DEAD_ENTRANCES)
-#: The release itself finds out about the other types of unknown.
+#: The types of unknown that get a warning. The release's own checks settle the other types.
 _LASTING_DOUBTS: Final = ("data-at-risk", "finalizer", "not-read", "operator")
 
 

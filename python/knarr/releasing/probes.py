@@ -44,8 +44,8 @@ class Verification:
     untried: a sentence for each reason why entrances were not tried in full.
     worse: each entrance that answers worse than before, even if that is not yet a failure.
     bad_gateways: the public entrances whose proxy found no server before the release, and still finds none.
-    erring, still_erring: the public entrances that give an error. Before the release, the first did not answer, and the
-    second gave an error too.
+    erring: the public entrances that give an error, and did not answer before the release.
+    still_erring: the public entrances that give an error, and also gave one before the release.
     removed: the entrances that answered before, and that the release has removed.
     unserved: the routes that lead to working pods, while their controller has no ready pod.
     """
@@ -276,7 +276,7 @@ class Probes:
     def _unserved_routes(self, after: dict[Key, Trial]) -> list[Trial]:
         """The silent routes whose controller is down.
 
-        The other surveys leave out the controller's namespace, because going back would not cure its fault.
+        Only this check surveys the controller's namespace, because a rollback would not repair the controller.
         """
         silent = [each for each in after.values() if each.key.kind == "route" and not each.outside.status]
         if not silent:

@@ -1,8 +1,8 @@
 """The record of a release that has not succeeded yet: a Lease in each of its namespaces.
 
-The running command renews the Lease, so releases with a common object take turns. If the command is killed or leaves a
-failed release in place, the Lease stays, and the next release of those objects learns from it what worked before. The
-history does not record Leases, and `admin` in a namespace may write them.
+The running command renews the Lease, so releases that share an object run one at a time. If the command is killed or
+leaves a failed release in place, the Lease stays, and tells the next release of those objects what worked before.
+Leases are used because the history does not record them, and a namespace's `admin` may write them.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class Record:
 
 
 class Turn:
-    """One command's turn with the objects of a release. Its methods raise ApiError."""
+    """One command's lock on the objects of a release. Its methods raise ApiError."""
 
     def __init__(self, http: HttpClient, scope: Collection[ObjectRef], record: Record) -> None:
         self.record = record
@@ -72,9 +72,9 @@ class Turn:
         self._seen: dict[tuple[str, str], float] = {}  # when each version of another Lease was first seen
 
     def take(self, wait: Callable[[str, float], object]) -> Record | None:
-        """Take the turn. Returns the record of an earlier command, which stays in the Lease until `record` is replaced.
+        """Acquire the lock. Returns an earlier command's record, which stays in the Lease until `record` is replaced.
 
-        wait: gets the user of a running release and the seconds to sleep. It raises to give up.
+        wait: called with the user of a running release and the seconds to sleep. It can raise an exception to give up.
         """
         fresh = self.record
         while True:
@@ -104,7 +104,7 @@ class Turn:
                 self._ended.set()
 
     def hand_back(self) -> None:
-        """Keep the record for the next command, which need not wait. If this fails, the Lease expires."""
+        """Release the lock, but keep the record for the next command. If this fails, the Lease expires instead."""
         with suppress(ApiError):
             self.save(is_held=False)
         self._ended.set()
@@ -190,7 +190,10 @@ def _objects_in(lease: Object) -> set[str]:
 
 
 def _record_in(lease: Object) -> Record:
-    """The record in a Lease. Others may write Leases too. A record that cannot be read has nothing to continue."""
+    """Parse the record in a Lease.
+
+    Others may write Leases too, so the record may be malformed. It then counts as having nothing to continue.
+    """
     match _json_in(lease, RELEASE):
         case {
             "user": str(user),

@@ -1,4 +1,4 @@
-"""Reads a workload with its pods, and says how far it is."""
+"""Reads a workload with its pods, and reports the progress of its rollout."""
 
 from __future__ import annotations
 

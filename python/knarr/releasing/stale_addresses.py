@@ -1,4 +1,4 @@
-"""Restarts the programs that keep the address of a pod that a release, or its rollback, has replaced.
+"""Restarts the programs that still use a pod's old address after a release or a rollback has replaced the pod.
 
 The name of a Compose service leads to its pods' own addresses, and a proxy such as nginx resolves it only at its start.
 The stale address shows only when the old pod has stopped, which may be half a minute after the switch.
@@ -40,7 +40,7 @@ def without_paths(checks: Iterable[Check]) -> list[Check]:
 
 
 class StaleAddresses:
-    """Restarts the suspects, each at most once. The methods raise Fault and ApiError."""
+    """Restarts the clients that may have a stale address, each at most once. The methods raise Fault and ApiError."""
 
     def __init__(
         self, http: HttpClient, change: Change, options: Options, switching: Switching, probes: Probes
@@ -93,7 +93,8 @@ class StaleAddresses:
             rollout = read_rollout(self._http, ref_of(workload))
             for pod in rollout.stopping_pods if rollout else ():
                 seconds = DRAIN_SECONDS_MAX + pod["spec"].get("terminationGracePeriodSeconds", 0) + _SLACK_SECONDS
-                is_overdue = time.monotonic() - self._since > seconds  # The pod's node may be down.
+                # Stop waiting for an overdue pod, because its node may be down.
+                is_overdue = time.monotonic() - self._since > seconds
                 if not is_overdue and any(at(each, "state", "running") for each in container_statuses(pod)):
                     return True
         return False

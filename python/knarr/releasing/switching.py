@@ -29,7 +29,8 @@ POLL_SECONDS: Final = 0.2
 OTHER_ANSWER: Final = "if it is meant to answer differently now, use --accept entrance"
 #: If no container of a new pod has started for this long, `why` decides whether the start has failed or is only slow.
 _STALL_SECONDS: Final = 15.0
-#: A restart on change begins about seven seconds after the change, and never on Kubernetes.
+#: How long to wait for the restart of a workload whose configuration has changed. On knarr, it begins after about seven
+#: seconds. On Kubernetes, it never comes.
 _RESTART_SECONDS: Final = 20.0
 
 

@@ -117,7 +117,8 @@ def _must_keep_running(pod: Object, name: str) -> bool:
 def _is_wrong_answer(hold: Hold, old_ports: Collection[int]) -> bool:
     """Whether a held pod gives a wrong answer, and is not merely slow.
 
-    A slow starter may open another port first, such as a metrics port. The old pod then listened on both.
+    A slow starter may open another port first, such as a metrics port. So an open port other than the expected one
+    counts as wrong only if the old pod did not listen on both.
     """
     if hold.reason is HoldReason.NOT_LISTENING:
         open_ports = {int(port) for each in hold.detail.split(", ") if (port := each.rpartition(":")[2]).isdecimal()}

@@ -75,7 +75,10 @@ class Outcome:
 
 
 def release(http: HttpClient, change: Change, options: Options) -> Outcome:
-    """Raises ReleaseFailed. Before the first write, it also raises ApiError and the errors of `change`."""
+    """Run a release.
+
+    Raises ReleaseFailed. Before the first write, it also raises ApiError and the errors of `change`.
+    """
     return _Transaction(http, change, options).run()
 
 
@@ -326,7 +329,7 @@ class _Transaction:
             yield unknown("operator", ref, f"what an operator does with {title(ref)}")
 
     def _unknowns_of_data(self) -> Iterator[Unknown]:
-        """The workloads that keep their pods while their data is missing. Such a pod may well answer."""
+        """The unknowns for workloads that keep their pods while their data is missing. Such pods may still answer."""
         staying = [each.before for each in self._writes if each.before and not stops_pods(each)]
         for ref, finding in find_missing_data(self._http, filter(runs_now, staying)):
             question = f"whether {self._change.title(ref)} keeps its data: {finding.message}\n  {finding.hint}"

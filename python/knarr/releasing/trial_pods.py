@@ -1,4 +1,4 @@
-"""Finds out whether an image has a workload's new command, before the workload's only pod stops for it.
+"""Checks that an image has a workload's new command, before the release stops the workload's only pod.
 
 A short-lived pod looks the command up with the image's shell. It runs nothing of the user's, and gets no volume,
 label, Secret or token.

@@ -36,7 +36,8 @@ from knarr.releasing.survey import Survey
 _THREADS: Final = 8
 _PORTS: Final = {"http": 80, "https": 443}
 _UNTRIED: Final = Answer("untried")
-#: Policies may be meant to keep a Service's clients out, and the clients may have left with the release.
+#: These obstacles are ignored for a Service inside the cluster. A policy may block its clients on purpose, and the
+#: release may have removed the clients.
 _CLIENT_CODES: Final = ("ClientNotAllowed", "EgressNotAllowed", "DnsNotAllowed")
 
 
@@ -77,7 +78,7 @@ class Trial(NamedTuple):
 
     @classmethod
     def from_json(cls, value: Sequence[Any]) -> Trial:
-        """Raises TypeError and ValueError."""
+        """Parse a saved trial. Raises TypeError and ValueError."""
         key, source, backends, end, target, check, inside, outside, is_seen, listeners, has_declared_ports = value
         return cls(
             key=Key(*key),
@@ -197,7 +198,8 @@ class Trials:
 
     def _check_for(self, survey: Survey, row: Entrance, target: Target, pod: Pod, public_host: str) -> Check:
         protocol = protocol_of(survey.pod_object(pod), target.port, _service_port(survey, row))
-        if protocol == "tcp":  # The entrance's clients still speak HTTP, whatever number the container's port has now.
+        # If the entrance spoke HTTP before the release, its clients still do, even if the container's port has changed.
+        if protocol == "tcp":
             protocol = self._protocols.get(row.key, protocol)
         if row.key.kind == "route":
             url = urlsplit(row.key.name)
@@ -282,7 +284,7 @@ def _public_address(survey: Survey, row: Entrance, pod: Object) -> tuple[str, in
         addresses, port = _route_addresses(survey, survey.items[row.source]), url.port or _PORTS.get(url.scheme, 0)
     elif row.key.kind == "published" and row.key.name.startswith("port "):
         addresses, port = list(row.addresses) or [node], published_port(row.key)
-    elif row.key.kind == "published":  # A node's loopback address cannot be reached from here.
+    elif row.key.kind == "published":  # No fallback to the node: its loopback address cannot be reached from here.
         addresses, port = list(row.addresses), published_port(row.key)
     else:
         return "", 0

@@ -81,7 +81,8 @@ class Verifier:
     ) -> None:
         """Watch the workloads. `remove` is called once, when the entrances have answered.
 
-        A new workload may exit while another one is still starting. The watch begins again when it has restarted.
+        A new workload may exit while another one is still starting. The watch starts over once the exited workload has
+        restarted.
         """
         switching = self._switching
         crashes = self._begin(workloads)
@@ -102,7 +103,9 @@ class Verifier:
                 switching.sleep(_POLL_SECONDS)
                 switching.wait_for(awaited)
                 crashes = self._begin(workloads)
-                if problem or not has_paused:  # A worker that ends with 0 every few seconds never lasts a whole watch.
+                # Without a crash, reset the timer only once. Otherwise a worker that exits with 0 every few seconds
+                # would keep the watch from ending.
+                if problem or not has_paused:
                     end = time.monotonic() + seconds
                 has_paused = has_paused or not problem
                 continue

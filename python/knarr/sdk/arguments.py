@@ -89,7 +89,7 @@ def _port(lowest: int) -> Check:
 
 
 def reference(name: str, value: Any) -> None:
-    """Checks what refers to one object."""
+    """Checks an argument that refers to one object."""
     if not _is_kind(value) and not isinstance(value, Target):
         reject_model(value)
         raise wrong_shape(name, "one object, or a string such as 'pod/web-0'", value, InputError)
@@ -109,7 +109,7 @@ def manifest(name: str, value: Any) -> None:
 
 
 def collection(name: str, value: Any, *, strict: bool = False) -> None:
-    """Checks what refers to a kind. An object stands for its kind, unless `strict`."""
+    """Checks an argument that refers to a kind. An object stands for its kind, unless `strict`."""
     if not _is_kind(value):
         raise wrong_shape(name, "a word such as 'pods', or a class of knarr.types", value, InputError)
     if isinstance(value, Mapping) and value.get("metadata"):
@@ -215,7 +215,7 @@ def check_arguments(**arguments: object) -> None:
 
 
 def checked[F: Callable[..., Any]](**special: Check) -> Callable[[F], F]:
-    """Check a method's arguments at each call. special: the checks of those that do not have their usual meaning."""
+    """Check a method's arguments at each call. special: the checks for arguments that lack their usual meaning."""
 
     def decorate(method: F) -> F:
         code = method.__code__
@@ -225,7 +225,7 @@ def checked[F: Callable[..., Any]](**special: Check) -> Callable[[F], F]:
 
         def call(self: object, /, *arguments: Any, **options: Any) -> Any:
             for name, value in (*zip(positional, arguments, strict=False), *options.items()):
-                if name in checks:  # Python reports the others.
+                if name in checks:  # Python itself reports unknown arguments.
                     checks[name](name, value)
             return method(self, *arguments, **options)
 

@@ -171,7 +171,7 @@ class AsyncClient(Planning, Containers, HistoryReading, Undoing, LogSearch):
         }
 
         async def read(params: Query) -> tuple[tuple[Iterable[Any], str], str]:
-            async with self._reading(at, scope) as http:  # The past has only one page.
+            async with self._reading(at, scope) as http:  # A list of a past state has only one page.
                 found = await (http._patient() if patient else http)._list_page(resource, scope, params)
             return (_with_kind(found, resource), found.resource_version), found.continue_token
 

@@ -220,7 +220,10 @@ class Containers:
     async def _pod_and_container(
         self, container: str, namespace: str | None, pod: Any, seconds: float = math.inf
     ) -> tuple[Target, str]:
-        """seconds: the limit for each request, and for the wait for a workload's first pod."""
+        """Resolve a target to a pod and a container.
+
+        seconds: the limit for each request, and for the wait for a workload's first pod.
+        """
         http = copy.copy(self._http)
         http.timeout_seconds = min(http.timeout_seconds, seconds)
         found, _, chosen = await self._resolve_pod(pod, namespace, http=http, seconds=min(seconds, _POD_SECONDS))
@@ -241,7 +244,10 @@ async def _read_pod(http: HttpClient, pod: Target) -> Any:
 
 
 def _choose_container(given: str, pod: Any) -> str:
-    """kubectl's choice. Without the pod it is "", which the server accepts if there is only one container."""
+    """The given container, or else the one that kubectl would choose.
+
+    If the pod could not be read, the default is "", which the server accepts if there is only one container.
+    """
     return given or ("" if pod is None else workloads.default_container(pod, None))
 
 

@@ -1,5 +1,7 @@
-"""`Client` and the history: the entry that each call makes, `history`, and reading the past. `knarr history` shares
-the choice of an object or kind."""
+"""The history in `Client`: the entry that each call makes, the method `history`, and reads of past states.
+
+`knarr history` also uses this module to select an object or a kind.
+"""
 
 from __future__ import annotations
 

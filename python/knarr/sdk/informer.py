@@ -102,7 +102,7 @@ class Informer[Item = Any]:
                 self._check_running()
 
     def _check_running(self) -> None:
-        """A cache that is not being updated must not look like an empty or a current one."""
+        """Raise if the informer has not started or has failed, so that its cache does not look empty or current."""
         if not self._is_started:
             raise InputError("the informer has not started: use it in `async with`")
         if self._task is not None and self._task.done() and not self._task.cancelled():

@@ -16,7 +16,7 @@ from knarr.sdk.objects import InputError, Object
 
 ALL: Final = "*"
 _POLL_SECONDS: Final = 0.05
-#: The classes of knarr.types whose kind's name belongs to another group or version.
+#: The classes of knarr.types that have a prefix, because another group or version has a kind of the same name.
 _PREFIXED_CLASSES: Final = {
     "AutoscalingHorizontalPodAutoscaler": "autoscaling/v1/HorizontalPodAutoscaler",
     "EventsEvent": "events.k8s.io/v1/Event",
@@ -144,10 +144,13 @@ class Kinds:
 
 
 def _check_name(resource: Resource, name: object) -> None:
-    """Reject what cannot be a name. With `missing_ok`, or in a wait for deletion, it would count as a success."""
+    """Reject an invalid name.
+
+    Otherwise its NotFound would count as a success with `missing_ok`, or in a wait for deletion.
+    """
     if not isinstance(name, str) or name in (".", "..") or "/" in name:
         raise InputError(f"{name!r} is not a valid name for a {resource.kind}")
-    # Some other kinds, such as roles, allow nearly any name.
+    # Check only these groups, because some other kinds, such as roles, allow nearly any name.
     if resource.group in ("", "apps", "batch") and resource.kind != "Event" and re.search(r"[=*,\s]", name):
         hint = "to select several, use list or delete_collection with labels="
         raise InputError(f"{name!r} is not a valid name for a {resource.kind}; {hint}")

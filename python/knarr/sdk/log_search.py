@@ -111,7 +111,7 @@ async def _follow(http: HttpClient, query: LogQuery) -> AsyncGenerator[LogLine |
         outage.note_open()
 
     while True:
-        # The server would count the repeated lines towards the limit.
+        # Resume without a limit, because the server would count the repeated lines towards it.
         resumed = replace(cursor.resume(), limit=None) if has_opened else query
         try:
             async with aclosing(_search_once(http, resumed, note_open)) as items:

@@ -53,7 +53,10 @@ def _fields_by_type() -> set[frozenset[str]]:
 
 
 def _absence_hint(name: str, item: Object) -> str:
-    """The API omits empty fields, so a name that it knows is no typo, however similar to one that is present."""
+    """The hint for a missing attribute.
+
+    The API omits empty fields. So a known field name is never treated as a typo, even if the object has a similar one.
+    """
     hint = f"if a field may be absent, read it with .get({name!r})"
     if not did_you_mean(name, item) or any(name in fields for fields in _fields_by_type()):
         return f"; {hint}"

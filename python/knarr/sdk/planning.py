@@ -42,7 +42,7 @@ class Planning(Writing):
 
             try:
                 await copy.apply(what, namespace=namespace, force=force)
-            except CommandStuck:  # `apply` waits for nothing else.
+            except CommandStuck:  # `apply` can get stuck only while it waits for a new CRD's kind.
                 raise PlanError("a plan cannot use a kind that the same change defines: apply its CRD first") from None
 
         return await self._plan("apply", namespace, apply)

@@ -12,7 +12,7 @@ from knarr.values import label_value, qualified_name
 
 Selector = str | Mapping[str, Any] | None
 
-# No object has these as labels, so `status.phase!=Running` would select all.
+# Fields that may be mistaken for labels. No object has such labels, so `status.phase!=Running` would select everything.
 _FIELD_AS_LABEL: Final = re.compile(r"(?:^|,)\s*!?(metadata\.name(?:space)?|status\.phase|spec\.nodeName)(?![\w./-])")
 
 

@@ -21,7 +21,7 @@ _DEFAULT_CONDITIONS: Final = {
     "customresourcedefinitions.apiextensions.k8s.io": "condition=Established",
 }
 _WORDS: Final = ("condition=Ready", "rollout", "delete", "create", "jsonpath={.status.phase}=Running")
-# What only a Job that succeeds can reach, in lower case.
+# The conditions that only a successful Job can meet, in lower case.
 _JOB_SUCCESS: Final = re.compile(
     r"condition=(complete|successcriteriamet)$|jsonpath=\W*status\.(succeeded|completiontime|completedindexes)\b"
 )

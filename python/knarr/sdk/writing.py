@@ -131,7 +131,8 @@ class Writing:
 
         if force and _sets_replicas(item):
             try:
-                return await send(force=False)  # Only a conflict tells that another writer has changed `replicas`.
+                # Try without force first, because only a conflict shows that another writer has changed `replicas`.
+                return await send(force=False)
             except Conflict as conflict:
                 if any(cause.get("field") == ".spec.replicas" for cause in conflict.causes()):
                     await self._warn_of_autoscaler(target, item["spec"]["replicas"])
@@ -140,7 +141,7 @@ class Writing:
     async def _warn_of_autoscaler(self, target: Target, replicas: int) -> None:
         try:
             autoscalers = await self._http.list(HORIZONTAL_POD_AUTOSCALERS, target.namespace)
-        except ApiError:  # The write does not need the right to list them.
+        except ApiError:  # The write must work even if the user may not list autoscalers.
             return
         for autoscaler in autoscalers["items"]:
             scaled = autoscaler["spec"]["scaleTargetRef"]
@@ -230,8 +231,10 @@ class Writing:
             self._warn_of_lost_data()
 
     def _warn_of_lost_data(self) -> None:
-        """Pass on the server's warnings about the bin, and drop its others. The transport keeps only a few, so a
-        deletion also calls this first."""
+        """Pass on the server's warnings about the bin, and drop all other warnings.
+
+        The transport keeps only a few warnings, so a deletion also calls this beforehand to make room.
+        """
         for text in filter(is_loss_warning, self._http.transport.warnings()):
             warn_caller(text)
 
@@ -319,7 +322,7 @@ class Writing:
     async def _replace_taints(self, node: object, pattern: dict[str, Any], new: Items) -> None:
         """Replace the taints that match a pattern.
 
-        Taints are written as a whole list. The resourceVersion protects those that others add meanwhile.
+        Taints are written as a whole list, so the write has a resourceVersion to protect concurrently added taints.
         """
         name = (await self._kinds.target_of_kind(NODES, node)).name
         for attempts_left in reversed(range(_TAINT_ATTEMPTS)):
@@ -375,8 +378,11 @@ class Writing:
                 await self._kinds.wait_for(item, _PREREQUISITE_SECONDS)
 
     async def _retry_in_new_namespace(self, write: Callable[[], Awaitable[Any]]) -> Any:
-        """Retry a write in a new namespace. A pod is rejected until a controller has created its namespace's default
-        ServiceAccount. Retrying needs no right to read that. Only the message tells this error from other denials."""
+        """Retry a write in a new namespace.
+
+        A pod is rejected until a controller has created its namespace's default ServiceAccount. Retrying works without
+        the right to read ServiceAccounts. Only the message distinguishes this error from other denials.
+        """
         start, pause, is_logged = time.monotonic(), 0.02, False
         while True:
             try:
@@ -395,7 +401,7 @@ class Writing:
 
 
 def _sets_replicas(item: Object) -> bool:
-    """Zero does not count, because that is the way to pause an autoscaler."""
+    """Whether an object sets `spec.replicas`. Zero does not count, because that is the way to pause an autoscaler."""
     spec = item.get("spec")
     return isinstance(spec, Mapping) and bool(spec.get("replicas"))
 

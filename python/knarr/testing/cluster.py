@@ -112,7 +112,8 @@ class Cluster:
         """Returns when a Pod can be created. Raises OpenError, OSError, RuntimeError."""
         if self._loop is not None:
             return self
-        if set(_cluster_pids) - {os.getpid()}:  # The parent's threads may have held locks, such as an import's.
+        # A fork is unsafe, because the parent's threads may have held locks, such as an import lock, when it forked.
+        if set(_cluster_pids) - {os.getpid()}:
             raise RuntimeError("a Cluster cannot start in a fork of a process in which one runs: use `spawn` instead")
         with contextlib.ExitStack() as cleanup:
             _cluster_pids.append(os.getpid())

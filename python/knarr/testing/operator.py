@@ -30,7 +30,8 @@ _POLL_SECONDS: Final = 0.005
 _SETTLE_SECONDS_MAX: Final = 5.0  # An operator may never be idle.
 _FINISH_SECONDS_MAX: Final = 120.0  # Endless writes of a status take 10 s to show, on an idle machine.
 _BUGS: Final = (TypeError, AttributeError, NameError, SystemExit)
-# A Status has no reason for these causes: quotas and webhooks respond with the same codes.
+# These errors are recognized by their messages. A Status has no reason for them, and quotas and webhooks respond with
+# the same codes.
 _DENIED: Final = re.compile(r'User "[^"]*" cannot |attempting to grant RBAC permissions')
 _MALFORMED: Final = re.compile(
     r"strict decoding.*|failed to create typed patch.*|cannot unmarshal.*|field not declared in schema", re.DOTALL
@@ -93,7 +94,7 @@ class StrictOperator(Operator):
         first = replace(self.controllers[0], account=self.account)
         for item in roles(first, *self.controllers[1:], watch_namespace=self.namespace, lease="")[1:]:
             for named in (item["metadata"], item.get("roleRef")):
-                if named:  # The test may apply the operator's roles itself.
+                if named:  # Add a prefix, because the test may apply the operator's roles itself.
                     named["name"] = f"knarr:test:{named['name']}"
             self._cleanup.callback(_delete, client, client.apply(item))
         self._ended = asyncio.run_coroutine_threadsafe(self.serve(self._stop, settings=settings), loop)
@@ -126,7 +127,8 @@ class StrictOperator(Operator):
 
     async def _has_settled(self) -> bool:
         watched = {watch.resource for each in self.controllers for watch in each.watches}
-        if watched - self.served.keys() or self.has_effects:  # The test may be about to provide what it waits for.
+        # Do not wait in these cases, because the operator may need something that the test has yet to provide.
+        if watched - self.served.keys() or self.has_effects:
             return True
         return bool(self.queues) and all(queue.idle() for queue in self.queues.values())
 
@@ -166,7 +168,7 @@ def _delete(client: SyncClient, item: Any) -> None:
 
 
 def _describe(error: BaseException) -> str:
-    """The text of an exception such as KeyError says little without its class."""
+    """An error as text. Most errors get their class's name, because a KeyError, for example, says little without it."""
     return str(error) if isinstance(error, (ApiError, UsageError)) else f"{type(error).__name__}: {error}"
 
 

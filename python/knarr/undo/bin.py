@@ -69,7 +69,7 @@ def restored_source(task: Object, volume: str, since: float) -> Object:
 
 class DeletedClaims(NamedTuple):
     times: dict[str, float]  # when a bin last got the data of each deleted claim, by the claim's full name
-    discarded: set[str]  # the claims whose volume went there without their deletion, as with `knarr down --purge`
+    discarded: set[str]  # the claims that were not deleted, but whose volume went to a bin, as by `knarr down --purge`
     unread_nodes: list[str]  # the nodes that have entries in their bins, but have not listed them
 
 

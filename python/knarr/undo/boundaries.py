@@ -1,4 +1,4 @@
-"""Says in a plan if its entry may cover several commands, or only a part of one, and guards Helm's releases."""
+"""Warns if a plan's entry may cover several commands, or only a part of one. It also guards Helm's releases."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ async def check_entry(client: HttpClient, plan: UndoPlan) -> None:
 
 
 def describe_entry(entry: Entry) -> str:
-    """Such as `3f2a91c07e at 2026-01-31 10:02:11 (Deployment shop/web)`."""
+    """An entry in words, such as `3f2a91c07e at 2026-01-31 10:02:11 (Deployment shop/web)`."""
     if isinstance(entry, HelmEntry):
         what = f"helm {entry.helm.verb} of {entry.helm.release}"
     else:
@@ -55,7 +55,8 @@ async def _neighbors(client: HttpClient, entry: Entry) -> list[Entry]:
     )
     found = list(earlier.entries)
     period = _PAUSE_MAX
-    while True:  # The history is read backwards, so finding the nearest later entries needs a period with few entries.
+    # The history is read newest first, so shorten the period until the nearest later entries are within the limit.
+    while True:
         later = await read_commands(
             client, limit=_SEARCHED_ENTRIES, user=entry.user, after=last.revision, until=last.time + period
         )

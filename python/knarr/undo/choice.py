@@ -26,7 +26,8 @@ from knarr.undo.plan import UndoFailed
 from knarr.undo.recreation import is_own_record
 
 _EARLIER_UNDO: Final = re.compile(rf"{UNDO_COMMAND} ([0-9a-f]{{10}})(?: ([^./ ]+)\.?([^/ ]*)/(.+?)(?: -n (\S+))?)?")
-#: The manifests directory is applied with the administrator's certificate, but is nobody's last command.
+#: The program that applies the manifests directory. It uses the administrator's certificate, but its entries never
+#: count as a user's last command.
 _MANIFESTS_PROGRAM: Final = "knarr-manifests"
 _RECENT_ENTRIES: Final = (3, 200)  # how many entries are searched for the user's last command, at first and at most
 #: If the user's last two entries are this close together, two people may have been at work.
@@ -79,7 +80,7 @@ async def _last_entries(client: HttpClient, only: Key | None, namespace: str) ->
         history = await _read_current(client, limit=limit, **filters)
         commands = (each for each in history.entries if each.id and each.program != _MANIFESTS_PROGRAM)
         entries = [each for each in commands if not _only_reads_volumes(each)]
-        # Another person's entries may hide the user's own, which `_check_entry_is_own` looks for.
+        # If the last entry is another person's, read more entries, so that `_check_entry_is_own` finds the user's own.
         if entries and (limit == _RECENT_ENTRIES[-1] or _login_of(entries[0]) in ("", own_origin().login)):
             if namespace and only is None:
                 entries = [*await _later_volume_tasks(client, user, namespace, entries[0]), *entries]
@@ -154,7 +155,7 @@ def _only_reads_volumes(entry: Entry) -> bool:
 def _refuse_later_gap(history: History, entry: Entry) -> None:
     """Refuse an entry if the history has a gap after it.
 
-    The user may mean a change that was not recorded, and not this older one. Raises UndoFailed.
+    The user may want to undo a change that was lost in the gap, and not this older entry. Raises UndoFailed.
     """
     if ends := [gap.until for gap in history.gaps if gap.until > entry.changes[-1].time]:
         until = local_time(max(ends), round_up=True)

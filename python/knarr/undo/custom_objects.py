@@ -1,7 +1,7 @@
 """Adapts a plan to the operators that watch its custom objects. Pure.
 
-An operator acts as soon as it sees its object. So the object comes after all that it owned or deleted, and it has its
-status from the first moment. Without the status, it would count as new, and finished work would run again.
+An operator acts as soon as it sees its object. So the object is recreated after everything that it owned or deleted,
+and is created together with its status. Without the status, it would count as new, and finished work would run again.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ def _sort_custom_creations(plan: UndoPlan, effects: Sequence[Effect]) -> None:
 
 
 def _leave_out_ownerless(facts: Facts, plan: UndoPlan) -> None:
-    """Leave out objects that an operator derived from an owner that stays deleted, unless the user asks for them."""
+    """Leave out an operator's derived objects if their owner stays deleted, unless the user asks for them."""
     ownerless = {
         step.key
         for step in plan.steps
@@ -99,7 +99,7 @@ def _ownership_depth(effect: Effect, deleted: dict[str, Effect]) -> int:
 
 
 def _with_status_guard(step: Step) -> Step:
-    """Add a resourceVersion to a creation, so that a master that would drop the status refuses it.
+    """Add a resourceVersion to a creation. A master that would drop the status then refuses the creation instead.
 
     The masters may run different releases.
     """
@@ -110,7 +110,7 @@ def _with_status_guard(step: Step) -> Step:
 def _is_left_to_operator(step: Step, owners: set[str]) -> bool:
     """Whether the operator is to create this object instead of the undo.
 
-    A workload must not start while its operator does not know what it has done before.
+    A workload must not start while its operator lacks the status that records the earlier work.
     """
     is_owned = step.action == "create" and controller_uid(step.before) in owners
     return is_owned and recreation.is_replaceable(step.key, step.before)

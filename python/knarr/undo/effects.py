@@ -82,7 +82,8 @@ def with_taken_along(own: Sequence[Effect], later: Sequence[Change]) -> list[Eff
             effects[key] = replace(effects[key], after=None)
 
     count = -1
-    while count != len(gone):  # In a foreground deletion, dependents go before their owners.
+    # Repeat until nothing is added, because in a foreground deletion, dependents are deleted before their owners.
+    while count != len(gone):
         count = len(gone)
         for change in finalizer_deletions(finalizations, beginnings, gone):
             take_along(change)
@@ -196,8 +197,11 @@ def _has_changed(effect: Effect) -> bool:
 
 
 def _serves_new_claim(effect: Effect, new_claims: set[Key]) -> bool:
-    """Whether the entry has only prepared a volume for a claim that it has created, as an undo does. The binder has
-    changed the same field since, and releases the volume again when the claim goes."""
+    """Whether an effect only prepared a volume for a claim that the same entry created, as an undo does.
+
+    Such an edit needs no undo: the binder has since changed the volume's claimRef, and releases the volume again when
+    the claim is deleted.
+    """
     if not effect.is_edit or not effect.key.is_a(PERSISTENT_VOLUMES):
         return False
     claim = at(effect.after, "spec", "claimRef") or {}

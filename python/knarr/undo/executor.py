@@ -37,7 +37,10 @@ class _Replaced(UndoFailed):
 
 
 class StalePlan(Exception):
-    """The garbage collector has just deleted an object, so the history now has it. Only rescues were written."""
+    """The garbage collector has deleted an object before its rescue step ran, so the history now has that deletion.
+
+    Only rescue steps have been written so far.
+    """
 
 
 def dependent_steps(steps: Sequence[Step]) -> list[bool]:
@@ -115,7 +118,7 @@ class Executor:
     # Writing
 
     async def run(self) -> None:
-        """Raises UndoFailed."""
+        """Carry out the steps. Raises UndoFailed."""
         plan = self._plan
         dependents: list[tuple[Step, Object]] = []  # the objects that wait for an owner
         try:
@@ -177,7 +180,7 @@ class Executor:
         return sorted(found, key=lambda each: not each[0].key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS))
 
     async def _with_webhooks[Result](self, step: Step, write: Callable[[], Awaitable[Result]]) -> Result:
-        """Repeat a write until the webhooks that earlier steps have brought back respond."""
+        """Retry a write while a webhook that earlier steps have restored is still starting."""
         end = time.monotonic() + self._seconds
         is_announced = False
         while True:
@@ -337,7 +340,7 @@ class Executor:
 
 
 async def wait_until_gone(client: HttpClient, key: Key, resource: Resource, uid: str, seconds: float) -> bool:
-    """Returns False if the object with this uid is still there after that time."""
+    """Wait until the object with this uid is gone. Returns False if it is still there after `seconds`."""
     end = time.monotonic() + seconds
     while True:
         try:

@@ -28,7 +28,9 @@ class BinSearch(NamedTuple):
 
     entry: str = ""  # ID@NODE
     problem: str = ""  # why the volume's node could not be asked
-    newer: str = ""  # ID@NODE of later data of the claim. The former data gets a new id if it is restored and replaced.
+    # ID@NODE of a later bin entry of the claim. It may hold the former data, which gets a new id if it is restored and
+    # then replaced.
+    newer: str = ""
 
 
 @dataclass(slots=True)
@@ -44,7 +46,7 @@ class Facts:
     owner_keys: dict[str, Key] = field(default_factory=dict)  # the keys of the deleted objects' owners, by uid
     listed: list[Listed] = field(default_factory=list)  # possible dependents and contents
     volumes: dict[str, Object] | None = None  # all PersistentVolumes, if they matter and the user may read them
-    # By claim; lacks the claims that the user may not search for.
+    # The result of searching the bins for each claim, except for the claims that the user may not search for.
     bins: dict[Key, BinSearch] = field(default_factory=dict)
     bin_problems: dict[str, BinProblem] = field(default_factory=dict)  # the problems of the volumes at stake, by name
     # The first revisions of the entries that release 0.5 has undone.

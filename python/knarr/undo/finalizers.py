@@ -33,7 +33,7 @@ class Finalization(NamedTuple):
 
     @property
     def seconds(self) -> float:
-        """The deletionTimestamp. For a pod, that is the end of its grace period."""
+        """When the deletion began. A pod's deletionTimestamp includes its grace period, so that is subtracted."""
         metadata = at(self.removal.before, "metadata")
         return seconds_or_zero(metadata["deletionTimestamp"]) - float(metadata.get("deletionGracePeriodSeconds") or 0)
 
@@ -78,7 +78,7 @@ def finalizer_deletions(
         if not is_possible or uid_of(deletion.before) in gone:
             continue
         covering = [each for each in finalizations if each.covers(deletion)]
-        # The operator may finalize several objects at once.
+        # The operator may finalize several objects at once, so prefer those that the deleted object mentions.
         named = [each for each in covering if each.is_mentioned_in(deletion)]
         owner = controller_uid(deletion.before or {})
         if any(each.uid in gone for each in named or covering) and (not owner or owner in gone):
@@ -95,6 +95,6 @@ def _foreign_finalizers(item: Object | None) -> set[str]:
 def _is_by_operator(change: Change) -> bool:
     """Whether an operator made a change.
 
-    A person who removes a finalizer by hand may have deleted unrelated objects meanwhile.
+    People do not count, because someone who removes a finalizer by hand may have deleted unrelated objects meanwhile.
     """
     return change.user.startswith(_ACCOUNT_PREFIX) or (bool(change.user) and not change.command)

@@ -247,9 +247,9 @@ class _LimitCheck:
         return self._keeps_added_subject(key, effect.before, effect.after)
 
     def _later_bindings(self) -> dict[Key, str]:
-        """The bindings that were added under the entry's limits, perhaps with its rights.
+        """The bindings that were added while the entry's limits applied, perhaps using rights that the entry granted.
 
-        Each has the id of its entry.
+        Each binding maps to the id of the later entry that added it.
         """
         namespaces = granted_namespaces(self._effects.values())
         return {

@@ -113,7 +113,7 @@ def _claims_of_workloads(facts: Facts, effects: Iterable[Effect]) -> Iterator[tu
         key, before = effect.key, effect.before
         if before is None or not key.is_a(*WORKLOADS):
             continue
-        # A deleted claim lasts only while its pods do. So it is lost if the entry or its undo replaces them.
+        # A terminating claim lasts only as long as its pods, so it is lost if the entry or its undo replaces the pods.
         if effect.deleted and recreation.is_made_anew(key, before):
             own = [] if effect.is_taken_along else _all_claims(before)
             yield from ((key, claim) for claim in own if _was_terminating(facts, claim))

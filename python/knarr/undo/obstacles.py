@@ -52,7 +52,7 @@ async def start_obstacles(client: HttpClient, facts: Facts, plan: UndoPlan, need
     for key, item in workloads.items():
         rows = data_table([_with_kind(key, item)]).values()
         claims |= {Key.of(kinds.PERSISTENT_VOLUME_CLAIMS, key.namespace, row.claim): key for row in rows if row.claim}
-    # A node takes a moment to report a volume that was just restored.
+    # Skip the claims that the plan writes, because a node takes a moment to report a volume that was just restored.
     left_out = named | {step.key for step in plan.steps}
     claims = {claim: user for claim, user in claims.items() if claim not in left_out}
     notes, unread = await _removed_needs(client, facts, workloads, named)
@@ -83,7 +83,10 @@ def _with_kind(key: Key, item: Object) -> Object:
 async def _removed_needs(
     client: HttpClient, facts: Facts, workloads: dict[Key, Object], named: set[Key | None]
 ) -> tuple[list[Note], list[str]]:
-    """The notes, and the objects that the user may not read. What was missing before the entry too is no difference."""
+    """Notes about removed objects that the workloads need, and the names of needed objects that the user may not read.
+
+    An object that was already missing before the entry gets no note.
+    """
     users: dict[Key, dict[str, Key]] = {}  # the users of each needed object, by the key of its data, or ""
     for workload, item in workloads.items():
         for need in pod_needs(at(item, *POD_SPEC_PATHS[_with_kind(workload, item)["kind"]])):

@@ -29,7 +29,7 @@ def overwriter_warnings(steps: Sequence[Step]) -> list[Note]:
 
 
 def _managing_tool_warning(item: Object, action: str, recorded: set[Release]) -> Note | None:
-    """The tool that manages an object.
+    """A warning about the tool that manages an object, if there is one.
 
     Flux and Argo CD come first, because they may install a Helm chart. recorded: the releases whose records change back
     too, so that Helm agrees with the result.

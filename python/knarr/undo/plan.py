@@ -1,4 +1,4 @@
-"""What an undo will do, and what it has to say."""
+"""The plan of an undo: its steps, and its messages for the user."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ class Step:
     live: Object = field(default_factory=dict, repr=False)  # the object when the plan was made
     body: Object = field(default_factory=dict, repr=False)  # what the object is to become
     owners: tuple[Object, ...] = ()  # references with the former uids, which are set once all owners exist
-    is_rescue: bool = False  # The step takes a dependent from the garbage collector, which may be faster.
+    is_rescue: bool = False  # The step removes a dependent's owners before the garbage collector deletes it, if it can.
     subresource: str = ""
     bin_entry: str = ""  # ID@NODE
 

@@ -57,7 +57,7 @@ class _Planner:
             self._plan_object(effect)
         self._plan_needed_claims()
         self._wait_for_dependents()
-        if plan.waits:  # The history does not yet have all that the deletion takes along.
+        if plan.waits:  # The deletion is still cascading, so the history does not have all of it yet.
             waiting = UndoPlan(facts.entry, waits=plan.waits)
             volumes.plan_rescue(facts, waiting)
             return waiting
@@ -312,9 +312,11 @@ class _Planner:
                 self._plan_rest_of_creation(effect, claim, live)
 
     def _wait_for_doomed_claims(self, claims: list[Key]) -> None:
-        """Wait for claims that go with their pods. An operator may be too slow to take claims back from pods that are
-        stopping, and new pods would then start empty. So these claims go first, and come back with their data. The wait
-        must not end a pod that still runs.
+        """Wait for the deletion of claims that are owned by their pods.
+
+        An operator may be too slow to take claims back from stopping pods, and new pods would then start empty. So the
+        undo lets these claims be deleted first, and then restores them with their data. The wait must not end a pod
+        that still runs.
         """
         facts = self._facts
         present = {key: claim for key in claims if (claim := present_object(facts, key))}
@@ -370,8 +372,8 @@ class _Planner:
     def _order_steps(self) -> None:
         """Sort the steps.
 
-        Deletions come last, when nothing needs their objects any more, unless the name is needed. An undo that only
-        removes rights does so before it changes their limits.
+        Deletions come last, when nothing needs their objects any more, unless another step needs the name. An undo
+        that only revokes rights revokes them before it changes the limits that came with them.
         """
         created = {step.key for step in self._plan.steps if step.action == "create"}
         bindings = [step for step in self._plan.steps if step.key.is_a(*limits.BINDINGS)]
@@ -392,7 +394,7 @@ class _Planner:
         for step in (each for each in plan.steps if each.action == "delete"):
             key = step.key
             edits = [each for each in facts.others_changes(key) if each.category == "edit" and not is_by_undo(each)]
-            # These deletions were of an earlier object.
+            # Ignore deletions, because they concern an earlier object of the same name.
             edits = [each for each in edits if not each.verb.startswith("delete")]
             if edits:
                 plan.warnings.append(Note(f"{key} is deleted, although it was changed {author_of(edits[-1])}", key=key))
@@ -400,7 +402,7 @@ class _Planner:
 
 
 def _rescue(dependent: Listed) -> Step:
-    """Remove an object's owners now, and give it the new ones at the end."""
+    """A step that saves a dependent from the garbage collector: it removes the owners now, and sets new ones later."""
     live = dependent.item
     free = live | {"metadata": {name: value for name, value in live["metadata"].items() if name != "ownerReferences"}}
     step = Step(action="update", key=dependent.key, resource=dependent.resource, before=free, after=live, live=live)

@@ -27,7 +27,7 @@ from knarr.undo.plan import UndoFailed
 from knarr.undo.rights import Rights
 
 _METADATA: Final = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8s.io,application/json"
-#: Dependents in other namespaces are looked for until this long after their owner was gone.
+#: How long after an owner's deletion to look for its dependents in other namespaces.
 _DEPENDENTS_PERIOD: Final = timedelta(hours=1)
 _TEARDOWN_CHANGES_MAX: Final = 2000  # the most changes that are searched for the state of an object before its deletion
 _NEVER_LISTED: Final = ("events", "leases", "controllerrevisions", "endpointslices")

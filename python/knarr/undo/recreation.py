@@ -18,8 +18,9 @@ from knarr.undo.reversal import COUNTERS
 ACCOUNT_TOKEN: Final = "kubernetes.io/service-account-token"
 _BOOTSTRAP_TOKEN: Final = "bootstrap.kubernetes.io/token"
 #: The order of creation. The objects that others need come first. Workloads follow, so that no pod starts without its
-#: policies. Then come custom objects, so that their webhooks can start, and no operator makes anew what is about to
-#: come back. Quotas come late, because they could refuse older objects. A tenant gets its rights only after its limits.
+#: policies. Then come custom objects, so that their webhooks can start first, and no operator recreates an object that
+#: the undo is about to restore. Quotas come late, because they could refuse older objects. A tenant gets its rights
+#: only after its limits.
 _FIRST: Final = (
     (kinds.CUSTOM_RESOURCE_DEFINITIONS, kinds.NAMESPACES),
     (kinds.STORAGE_CLASSES, kinds.PRIORITY_CLASSES, kinds.RUNTIME_CLASSES, kinds.INGRESS_CLASSES, kinds.DEVICE_CLASSES),
@@ -89,7 +90,7 @@ def is_made_anew(key: Key, item: Object) -> bool:
 
 
 def is_replaceable(key: Key, item: Object) -> bool:
-    """Whether nothing is lost if an operator makes this object anew, instead of the undo."""
+    """Whether the undo can let an operator recreate this object without losing anything."""
     return is_derived(key, item) and not key.is_custom and not key.is_a(kinds.JOBS)
 
 
@@ -210,7 +211,7 @@ def _prepare_job(key: Key, item: Object, body: Object) -> Note | None:
 
 
 def _has_chosen_node(pod: Object) -> bool:
-    """Whether the pod's author has named its node. The scheduler owns no fields."""
+    """Whether the pod's author has set nodeName. A nodeName from the scheduler has no field manager."""
     managers = at(pod, "metadata", "managedFields") or ()
     return any(at(each, "fieldsV1", "f:spec", "f:nodeName") is not None for each in managers)
 

@@ -165,8 +165,10 @@ def _merge(path: Path, before: Any, after: Any, live: Any, conflicts: list[Path]
 
 
 def _has_separate_fields(path: Path, before: Object | None, after: Object | None, live: Object | None) -> bool:
-    """Whether an object that is absent on one side may count as empty there. Half a probe or half a container is
-    worse than a conflict, but half of the labels is fine."""
+    """Whether an object that is absent on one side may count as empty there, and be merged field by field.
+
+    That is fine for labels. But a partly merged probe or container is worse than a conflict.
+    """
     if None not in (before, after, live):
         return True
     if path and isinstance(path[-1], Item):

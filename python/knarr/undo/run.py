@@ -56,7 +56,7 @@ class _Checked(NamedTuple):
 
 
 async def undo(client: HttpClient, request: Request) -> UndoPlan:
-    """Returns the plan, which is carried out unless it has refusals or this is a dry run.
+    """Plan an undo, and carry it out unless the plan has refusals or this is a dry run. Returns the plan.
 
     Raises UndoFailed, HistoryUnavailable and ApiError.
     """
@@ -65,7 +65,7 @@ async def undo(client: HttpClient, request: Request) -> UndoPlan:
     )
     history = await _read_entry(client, entry_id, author, only, request)
     command = command_of(history.entries[0].id, only)
-    with one_command(command, is_separate=True):  # A later run knows these writes by the command.
+    with one_command(command, is_separate=True):  # A later run recognizes these writes by the command.
         plan = await _plan_and_write(client, history, only, request)
     plan.undo_entry = await _entry_made_by(client, plan) if plan.is_done and plan.steps else earlier_undo
     return plan

@@ -1,4 +1,4 @@
-"""Reads what an entry did not change but its undo depends on: claims and their data, limits, and erased objects.
+"""Reads what an undo depends on besides its entry's own changes: claims and their data, limits, and erased objects.
 
 This module adds to the facts of reading.py, in the same order: live objects before their history, tasks before volumes,
 and volumes before the bin. Each kind is read with one list, however many objects it has.
@@ -98,7 +98,7 @@ class _Reader:
     async def read_erasures(self, effects: Sequence[Effect]) -> None:
         """Read the erasures that concern these effects.
 
-        reading.py has read all changes of the namespaces in which the entry has deleted something.
+        Namespaces in which the entry has deleted something are skipped, because reading.py has read all their changes.
         """
         facts = self._facts
         followed = {each.key.namespace for each in effects if each.deleted} - {""}
@@ -161,7 +161,7 @@ class _Reader:
         users = list(filter(may_need_data, effects))
         unchecked = []
         for effect in users:
-            # The creations by controllers say which claim had a name at the time of the entry.
+            # Include controllers' writes: their creations show which claim had a given name at the time of the entry.
             is_read = await self._read_kind(_CLAIMS, effect.key.namespace, include="all")
             if not is_read and takes_claims(effect):
                 text = f"you may not list claims, so it is not known whether {effect.key} finds its data"

@@ -258,7 +258,7 @@ def _loss_note(facts: Facts, what: str, key: Key, volume: Object) -> Note:
 
 
 def former_data_hint(facts: Facts, claim: Key, former: Object) -> str:
-    """The hint for a deleted claim whose name another claim has now."""
+    """The hint for a deleted claim if another claim has taken its name."""
     volume, search = volume_key(former), facts.bins.get(claim)
     if search is not None and search.entry and _was_bound(facts, former):
         return f"to give the new claim the former data, run `{_bin_restore_command(claim, search.entry)} --stop-pods`"
@@ -276,7 +276,7 @@ def deletes_scaled_claims(workload: Object | None) -> bool:
 
 
 def owning_pod_name(claim: Object | None) -> str:
-    """The name of the pod to which a StatefulSet has given a claim, so that both go together; or ""."""
+    """The name of the pod that owns a claim, or "". A StatefulSet sets this owner to delete the claim with the pod."""
     name = at(claim, "metadata", "name") or ""
     pods = (each.get("name", "") for each in owners_of(claim) if each.get("kind") == "Pod")
     return next((pod for pod in pods if name.endswith(f"-{pod}")), "")

@@ -18,7 +18,7 @@ _SERVERS: Final = (kinds.DEPLOYMENTS, kinds.STATEFUL_SETS, kinds.DAEMON_SETS, ki
 
 
 def is_webhook_starting(error: ApiError, steps: Sequence[Step], step: Step) -> bool:
-    """Whether a step has failed at a webhook whose server or Service the steps before it bring back."""
+    """Whether a step has failed because of a webhook, and earlier steps restore that webhook's server or Service."""
     if (namespace := _webhook_namespace(error)) is None:
         return False
     position = _position(steps, step)

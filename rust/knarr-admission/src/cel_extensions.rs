@@ -1,5 +1,5 @@
-//! Finds the expressions that older masters cannot compile. Such a master would deny the requests that they match, or
-//! skip the policy, so they must not be stored during an upgrade.
+//! Finds the expressions that older masters cannot compile. These expressions must not be stored during an upgrade,
+//! because an older master would deny the matching requests, or skip the policy.
 
 use knarr_schema::path::Path;
 use knarr_value::Value;
@@ -8,7 +8,8 @@ const EXPRESSION_FIELDS: [&str; 4] = ["rule", "expression", "messageExpression",
 const EXPRESSION_LISTS: [&str; 5] =
     ["x-kubernetes-validations", "validations", "variables", "matchConditions", "auditAnnotations"];
 
-/// Returns the path of the first such expression in a CRD, a policy or a webhook configuration.
+/// Returns the path of the first expression that older masters cannot compile, in a CRD, a policy or a webhook
+/// configuration.
 pub fn find_use(value: &Value, path: &Path<'_>) -> Option<String> {
     let mut items = value.items().iter().enumerate();
     items.find_map(|(index, item)| find_use(item, &path.index(index))).or_else(|| {

@@ -62,7 +62,8 @@ impl Failures {
         self.add(invocation.policy, Some(invocation.binding), "Invalid", why);
     }
 
-    /// The response to the request, unless nothing has failed. It has the first error's message, and all as causes.
+    /// The denial of the request, or None if nothing has failed. It has the first error's message, and lists all errors
+    /// as causes.
     pub fn into_denial(self, request: &Attributes<'_>) -> Option<Denial> {
         let (reason, message) = self.0.first().cloned()?;
         let causes = self.0.into_iter().map(|(_, message)| (String::new(), message, String::new())).collect();

@@ -16,7 +16,7 @@ use crate::variables::{NULL, RequestVariables, read_namespace_object};
 
 const ANNOTATION_BYTES_MAX: usize = 10 * 1024;
 const FAILURE_ANNOTATION: &str = "validation.policy.admission.k8s.io/validation_failure";
-/// How many failures that annotation lists.
+/// The maximum number of failures that `FAILURE_ANNOTATION` lists.
 const AUDITED_FAILURES_MAX: usize = 50;
 
 /// The policies that have bindings.
@@ -183,7 +183,7 @@ impl Policies {
     /// The policies whose rules name a resource, with their bindings.
     pub(crate) fn candidates(&self, group: &str, plural: &str) -> impl Iterator<Item = &(Arc<Policy>, Vec<Binding>)> {
         self.0.iter().filter(move |(policy, _)| {
-            // Stored policies skip policies and bindings, so that a broken one can be fixed.
+            // A stored policy does not apply to requests for policies and bindings, so that a broken one can be fixed.
             let is_protected = group == GROUP && !plural.ends_with("webhookconfigurations") && !policy.is_from_manifest;
             !is_protected && !is_review(group, plural) && policy.matching.may_match(group, plural)
         })

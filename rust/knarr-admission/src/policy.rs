@@ -307,7 +307,7 @@ mod tests {
         assert_eq!(annotation("''"), (None, 0));
         assert_eq!(annotation("null"), (None, 0));
         assert_eq!(annotation("string(object.nope)"), (None, 1));
-        // Annotations may not ask about permissions, although they compile.
+        // An annotation that uses the authorizer compiles, but fails when it is evaluated.
         assert_eq!(annotation("string(authorizer.path('/').check('get').allowed())"), (None, 1));
     }
 }

@@ -116,7 +116,7 @@ impl Webhook {
 
     /// Whether any rule names the resource, ignoring all other criteria.
     pub fn may_match(&self, group: &str, plural: &str) -> bool {
-        // Stored webhooks skip the objects that configure admission, so that a broken one can be fixed.
+        // Stored webhooks do not apply to the objects that configure admission, so that a broken webhook can be fixed.
         let is_exempt = is_review(group, plural) || (group == GROUP && !self.is_from_manifest);
         !is_exempt && self.matching.may_match(group, plural)
     }

@@ -20,7 +20,7 @@ fn user(name: &str, groups: &[&str]) -> User {
     User { name: name.to_owned(), groups: groups.iter().map(|group| (*group).to_owned()).collect(), ..User::default() }
 }
 
-/// The pod ns/mine and those in the list run on n1; the volume pv has the claim ns/pvc.
+/// Fake objects: the pod ns/mine and the pods in the list run on n1, and the volume pv has the claim ns/pvc.
 #[derive(Default)]
 struct Held(Arc<Mutex<Vec<Value>>>);
 

@@ -76,8 +76,8 @@ pub trait File: Send {
 
 /// One directory of files.
 pub trait Disk: Send + Sync {
-    /// Creates a file with `size` zero bytes, written and synced, so that later writes change no metadata. It must not
-    /// exist.
+    /// Creates a file with `size` zero bytes, written and synced, so that later writes change no metadata. The file
+    /// must not exist yet.
     fn create(&self, name: &str, size: u64) -> Result<Box<dyn File>, DiskError>;
     /// Opens an existing file for reading and writing.
     fn open(&self, name: &str) -> Result<Box<dyn File>, DiskError>;

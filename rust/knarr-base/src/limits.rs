@@ -39,8 +39,9 @@ pub const ENTRY_BYTES_MAX: usize = 1 << 20;
 pub const SYNC_BYTES_MAX: usize = 4 << 20;
 /// Bytes of one log segment. The file is preallocated, so this is also the minimum size of a log.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
-/// Bytes of the very first log segment. A new store does not have to wait until a large one is filled with zeros (0.45
-/// s for 64 MiB on a slow disk, 0.03 s for this). The first large one is created in the background.
+/// Bytes of the very first log segment. It is small, so that a new store need not wait until a large segment is filled
+/// with zeros (on a slow disk, 0.45 s for 64 MiB, and 0.03 s for this size). The first large segment is created in the
+/// background.
 pub const FIRST_SEGMENT_BYTES: u64 = 4 << 20;
 /// Bytes of applied entries kept in memory for members that lag behind. A member that lags further gets a snapshot.
 pub const ENTRY_CACHE_BYTES_MAX: usize = 16 << 20;
@@ -50,8 +51,8 @@ pub const ENTRIES_FOR_RECEIVER_BYTES_MAX: usize = 512 << 20;
 /// The log must have grown by at least this many bytes before a snapshot is taken, even if the last one was small.
 /// Otherwise a small store would write snapshots all the time.
 pub const SNAPSHOT_LOG_BYTES_MIN: u64 = 64 << 20;
-/// The log must also have grown by this many times the last snapshot. A snapshot is compressed to about a seventh, so
-/// reading and compressing all data costs several times what the size of its file suggests.
+/// Before a snapshot is taken, the log must also have grown by this multiple of the last snapshot's size. A snapshot is
+/// compressed to about a seventh, so reading and compressing all data costs several times what its file size suggests.
 pub const SNAPSHOT_LOG_RATIO: u64 = 4;
 /// Bytes of one page of a snapshot before compression. A page is read under one lock and has one checksum.
 pub const SNAPSHOT_PAGE_BYTES: usize = 256 << 10;
@@ -88,7 +89,7 @@ pub const REQUEST_BODY_BYTES_MAX: usize = 3 << 20;
 /// this, lists wait and then get 429.
 pub const UNREAD_RESPONSE_BYTES_MAX: usize = 1 << 30;
 /// Bytes of a body or stored object above which a write is processed outside the I/O threads. Such a write takes about
-/// a millisecond, so that the change of threads adds little.
+/// a millisecond, so switching threads adds little.
 pub const INLINE_BYTES_MAX: usize = 32 << 10;
 /// Maximum number of validation errors in one response. Further errors are only counted.
 pub const CAUSES_MAX: usize = 1_000;
@@ -142,11 +143,13 @@ pub const MESSAGES_IN_FLIGHT_MAX: usize = 256;
 
 /// Steps of the search for one pod's devices, over all nodes. A step takes some 35 ns, so other pods wait 0.15 s.
 pub const DEVICE_SEARCH_STEPS_MAX: u64 = 4_000_000;
-/// Steps on each node that do not count towards that limit, so that ordinary claims never reach it in a large cluster.
+/// Steps on each node that do not count towards `DEVICE_SEARCH_STEPS_MAX`, so that ordinary claims never reach that
+/// limit in a large cluster.
 pub const DEVICE_SEARCH_FREE_STEPS: u64 = 2_000;
 /// Devices that are allocated for one pod at once: 16 full claims. The search recurses this deep.
 pub const DEVICES_PER_POD_MAX: usize = 512;
-/// The compiled device selectors that are kept, in steps that compiling them took: thousands of ordinary ones, or 32 MB.
+/// The size of the cache of compiled device selectors, measured in compilation steps: thousands of ordinary selectors,
+/// or 32 MB.
 pub const DEVICE_SELECTOR_CACHE_STEPS_MAX: u64 = 8_000_000;
-/// The lists of selectors whose results a device remembers, at eight bytes each.
+/// Maximum number of selector lists whose results are cached for each device. A result takes eight bytes.
 pub const DEVICE_SELECTOR_RESULTS_MAX: usize = 8;

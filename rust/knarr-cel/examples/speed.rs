@@ -16,7 +16,7 @@ const EXPRESSIONS: [&str; 7] = [
     "'%s has %d'.format([self.name, self.replicas]) == 'web has 3'",
 ];
 
-#[allow(clippy::disallowed_methods)] // It measures.
+#[allow(clippy::disallowed_methods)] // A benchmark needs the real clock.
 fn nanoseconds(times: u32, mut run: impl FnMut()) -> f64 {
     let start = std::time::Instant::now();
     (0..times).for_each(|_| run());

@@ -25,7 +25,7 @@ pub enum Attribute {
     Int(i64),
     Text(Str),
     Version(Str),
-    /// Selectors can read a list, but it meets no constraint.
+    /// Selectors can read a list attribute, but a list never satisfies a claim's constraint.
     List(Vec<Attribute>),
     Unsupported,
 }

@@ -51,7 +51,8 @@ enum Dialect {
     Standard,
     /// Has the types of patches.
     Mutation,
-    /// Has `cel.bind`. A scheduler evaluates these, so they also pay for work that is free in Kubernetes.
+    /// Has `cel.bind`. The scheduler evaluates device selectors, so they are also charged for work that is free in
+    /// Kubernetes.
     Device,
 }
 

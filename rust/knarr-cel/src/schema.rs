@@ -187,7 +187,7 @@ mod tests {
         ]);
         assert_eq!(decl.field("a__dash__b").map(|f| f.json_name.as_str()), Some("a-b"));
         assert!(decl.field("9").is_none() && decl.field("any").is_none() && decl.json_field("any").is_some());
-        // {} and "replicas":1, "a-b":true, "9":1,
+        // The smallest JSON has the braces, plus `"replicas":1,`, `"a-b":true,` and `"9":1,`.
         assert_eq!(decl.bytes_min, 2 + (8 + 1 + 4) + (3 + 4 + 4) + (1 + 1 + 4));
     }
 }

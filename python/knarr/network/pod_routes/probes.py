@@ -1,7 +1,7 @@
 """Sends probes along the pods' path: from this node's pod gateway to the gateways of other nodes.
 
-The peer's kernel answers them, so its load does not matter. The answers wait in this kernel until they are read, so a
-late reader loses none.
+The peer's kernel answers the probes, so the load on the peer does not matter. The local kernel queues the answers until
+they are read, so none is lost if this process reads them late.
 
 Source: RFC 792, RFC 4443, RFC 3542, raw(7).
 """
@@ -28,7 +28,7 @@ ECHO_REPLY = {IPV4: 0, IPV6: 129}
 HEADER_BYTES = {IPV4: 20, IPV6: 40}
 SOL_RAW, ICMP_FILTER, IPV6_FREEBIND = 255, 1, 78
 SMALL_BYTES = 64
-LARGE_PINGS = 3  # A lossy link must not look like a small MTU.
+LARGE_PINGS = 3  # Send several, so that packet loss is not mistaken for a small MTU.
 REPLIES_MAX = 256
 
 
@@ -70,7 +70,7 @@ async def _probe_fully(sources: Mapping[Family, str], targets: Sequence[Target])
             family = family_of(each.gateway)
             for size in (*[each.packet_bytes] * LARGE_PINGS, SMALL_BYTES):
                 pingers[family].ping(each.gateway, size)
-            # The host comes last: on a slow link, its answer then shows that the others have had their time.
+            # Probe the host last. On a slow link, its answer then shows that the other probes had time to return.
             connections[each] = _connect(stack, sources[family], each.gateway), _connect(stack, "", each.address)
         await asyncio.sleep(WAIT_SECONDS)
         hosts = {each: _outcome(*to_host) for each, (_, to_host) in connections.items()}

@@ -77,11 +77,12 @@ def judge(answers: Answers) -> Fault | None:
         return None
     if not answers.host:
         return Fault.SILENT
-    return Fault.PATH if answers.agent else None  # `knarr down` removes the routes, while the Node is still Ready.
+    # It is no fault if the peer's agent has stopped: `knarr down` removes the routes while the Node is still Ready.
+    return Fault.PATH if answers.agent else None
 
 
 def describe(faults: Mapping[Target, Fault]) -> list[Fields]:
-    """The fields of the first fault, with all peers that share it; empty if there is none."""
+    """The report's fields for the first fault, naming all peers that have it; empty if there is no fault."""
     if not faults:
         return []
     # A fault of IPv4 usually explains the same peer's fault of IPv6.

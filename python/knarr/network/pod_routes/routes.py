@@ -15,7 +15,8 @@ derived from its node's address:
     forwarding   0a:6b:c0:a8:02:0a is behind 192.168.2.10
 
 IPv6 ranges are routed directly if, in addition, both nodes have an IPv6 address in one subnet. Otherwise they take the
-same tunnel, so that a host needs no IPv6 address. Their gateway there is link-local, and also follows from the address:
+same tunnel, so that a host needs no IPv6 address. In the tunnel, the gateway of an IPv6 range is a link-local address,
+which is also derived from the node's address:
 
     route        fd00:0:0:2::/64 via fe80::c0a8:20a dev knarr-vxlan
 
@@ -99,7 +100,8 @@ def parse_peer(node: Mapping[str, Any], warn: Warn = ignore_warning) -> Peer | N
     networks = parse_each(parse_network, cidrs, warn)
     ranges = tuple(each for each in networks if isinstance(each, IPv4Network))
     link = parse_link(node)
-    # A node gets its IPv6 range before it says how to reach that range. A hollow node never says so.
+    # Ignore a node's IPv6 range until the node reports that it routes IPv6, because the range is assigned earlier.
+    # A hollow node never reports its link, so its range counts at once.
     has_ipv6 = link is None or link.routes_ipv6
     ipv6_ranges = tuple(each for each in networks if has_ipv6 and isinstance(each, IPv6Network))
     for address in parse_each(parse_address, node_addresses(node), warn):
@@ -139,11 +141,13 @@ def gateway_of(ranges: Sequence[Network]) -> str:
 
 
 def is_direct(here: LocalNode, peer: Peer) -> bool:
-    """Whether pods' packets need no tunnel. Both ends get the same result, as a node that tunnels to nobody has no
-    link to receive on."""
+    """Whether pods' packets reach the peer without the tunnel.
+
+    Both nodes must get the same result, because a node that tunnels to nobody has no VXLAN link to receive on.
+    """
     if here.always_tunnel or peer.address not in here.segment:
         return False
-    if peer.link is None:  # An earlier release goes by the subnet alone.
+    if peer.link is None:  # The peer runs an earlier release, which decides by the subnet alone.
         return True
     return not here.is_on_vpn and not peer.link.needs_tunnel and here.address in peer.link.subnet
 

@@ -295,7 +295,8 @@ def make_tunnel(local_node: LocalNode) -> None:
 def adjust_tunnel(found: dict[str, Any] | None, local_node: LocalNode) -> None:
     """Correct the MTU and the IPv6 address without interrupting traffic. found: None for a new link.
 
-    The first address of an IPv6 range stands for all its routers, so the node uses its gateway's address here too.
+    The link gets the address of the node's IPv6 gateway. Unlike with IPv4, it cannot use the first address of the
+    range, because that is the anycast address of the subnet's routers.
     """
     if found is not None and found["mtu"] != local_node.tunnel_mtu:
         ip("link", "set", TUNNEL, "mtu", str(local_node.tunnel_mtu))

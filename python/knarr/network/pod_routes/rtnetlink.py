@@ -32,7 +32,7 @@ CREATE = 0x200 | 0x400  # NLM_F_EXCL | NLM_F_CREATE
 ROUTE = struct.Struct("=BBBBBBBBI")
 MAIN_TABLE, UNICAST, ON_LINK = 254, 1, 0x4
 UNREACHABLE = 7  # a type of route, like UNICAST
-CLONED = 0x200  # The flag of what the kernel has learned about one destination, such as its path's MTU.
+CLONED = 0x200  # Marks a cached route, which holds what the kernel has learned about a destination, such as its MTU.
 ADDRESS_BYTES = {int(socket.AF_INET): 4, int(socket.AF_INET6): 16}
 UNIVERSE, ANY_SCOPE = 0, 255
 DESTINATION, LINK, GATEWAY, TABLE = 1, 4, 5, 15  # attributes of a route
@@ -151,7 +151,7 @@ def look_up(address: str) -> Route:
     _, prefix, _, _, table, *_ = ROUTE.unpack_from(body)
     attributes = dict(parse_attributes(body[ROUTE.size :]))
     (link,) = struct.unpack("=i", attributes.get(LINK, bytes(4)))
-    if TABLE in attributes:  # The header has room for only one byte.
+    if TABLE in attributes:  # The header has only one byte for the table's id.
         (table,) = struct.unpack("=I", attributes[TABLE])
     return Route(f"{_format_address(attributes.get(DESTINATION, bytes(4)))}/{prefix}", link, table)
 

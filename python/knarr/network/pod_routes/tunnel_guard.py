@@ -29,7 +29,7 @@ class TunnelGuardTable(Table):
         self._addresses: tuple[IPv4Address, Collection[IPv4Address]] | None = None
 
     def base(self) -> list[str]:
-        # Older kernels look up the way back only in the hook prerouting.
+        # The reverse-path check is in the prerouting hook, because older kernels support it only there.
         return self.replacement(f"""
     set own {{ type ipv4_addr; }}
     set nodes {{ type ipv4_addr; }}

@@ -1,8 +1,8 @@
 """Watches NetworkPolicies, and updates the tables `knarr-policies` accordingly: `ip`, `ip6` and `bridge`.
 
-As long as a cluster has no policy, its nodes watch nothing else for them, and only guard their ports (`port_guard.py`).
-From the first one on, each node also watches the namespaces and its own pods, and the peers that the policies of these
-pods name (`scopes.py`). It holds only the policies of its pods' namespaces (`policy_watch.py`).
+While a cluster has no policy, each node watches only for policies, and guards its ports (`port_guard.py`). Once a
+policy exists, each node also watches the namespaces, its own pods, and the peers named in the policies of these pods
+(`scopes.py`). A node holds only the policies of its pods' namespaces (`policy_watch.py`).
 """
 
 from __future__ import annotations
@@ -154,7 +154,8 @@ class Enforcer:
     async def secure_pod(self, uid: str, new: bool = False) -> None:
         """Wait until the policies and the guard of the pod's running sandbox are in force. Raises NetworkError.
 
-        new: the pod has had no container yet. Only then is the API asked, so that restarts work while it is down.
+        new: the pod has had no container yet. The API is queried only for a new pod, so that containers can restart
+        while the API is down.
         """
         running = [each for each in self._local.pods() if each.pod["metadata"]["uid"] == uid]
         if not running or not self._enabled:  # A pod in the host's network is not found.
@@ -272,7 +273,10 @@ class Enforcer:
             applied.set()
 
     async def _guard_without_policies(self, has_new_pods: bool) -> None:
-        """Remove the tables of policies, and keep only the guard. A kernel without it is asked again for new pods."""
+        """Remove the tables of policies, and keep only the port guard.
+
+        If the kernel does not support the guard, loading it is retried only when there are new pods.
+        """
         attachments = self._default_attachments()
         unused: list[Table] = [*self._tables.values(), *([] if attachments else [self._ports])]
         for table in unused:

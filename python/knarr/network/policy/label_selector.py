@@ -1,6 +1,7 @@
 """A LabelSelector that is parsed once, because a policy's selectors are matched against many pods.
 
-`knarr.pods.selects` reads the whole selector and all labels in each call. Here a match costs only the smaller of them.
+`knarr.pods.selects` reads the whole selector and all labels in each call. Here the cost of a match depends only on the
+size of the selector or of the labels, whichever is smaller.
 """
 
 from __future__ import annotations

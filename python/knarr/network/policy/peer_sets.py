@@ -1,4 +1,4 @@
-"""The sets of pods that the policies of this node's pods name: by selectors, or by the name of a port.
+"""The sets of peer pods for this node's policies. A policy names a set by selectors, or by the name of a port.
 
 A user is a namespace whose policies name a set. Several users can share a set, and each is charged for all its members.
 """

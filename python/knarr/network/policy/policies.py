@@ -10,7 +10,7 @@ Selected peers are a set of addresses, which is shared by all rules with the sam
     pods_91c0    10.244.0.9, 10.244.3.2
 
 So a new pod changes elements only. Traffic between a pod and its own node is always allowed, as in Kubernetes: it is
-not forwarded. Services are resolved before, so a policy is about pods and their ports.
+not forwarded. A Service's address is translated before these rules run, so they see only pods and their ports.
 
 Each address family has a table with the same chains and sets, and with its own addresses and ipBlocks.
 """
@@ -319,7 +319,10 @@ def rule_count(rule: AllowRule) -> int:
 
 
 def _rule_count_in_family(rule: AllowRule) -> int:
-    """How many nftables rules a rule counts as. Each rule has its own copy of its lists, which count as extra rules."""
+    """How many nftables rules a policy rule counts as.
+
+    Each nftables rule has its own copy of the lists that it matches against, so those lists count as extra rules.
+    """
     peers = peer_matches(rule, "")
     ports = port_matches(rule)
     return len(peers) * len(ports) + _list_weight(peers) * len(ports) + _list_weight(ports) * len(peers)

@@ -161,7 +161,7 @@ class PolicyState:
         before = self.pods.get(key)
         if before == pod:
             return False
-        # A changed address bypasses pacing, so that it never keeps the chain of its previous pod.
+        # A change of address bypasses pacing, so that a reused address never keeps the chain of its previous pod.
         moved = not (before and pod and (before.namespace, before.addresses) == (pod.namespace, pod.addresses))
         if before:
             del self.pods[key]
@@ -207,7 +207,7 @@ class PolicyState:
     def _add_families(self) -> None:
         """Start to compute a new family's elements.
 
-        This happens only before a round, so that they are complete after it.
+        This happens only at the start of a round, so that the elements are complete when the round ends.
         """
         for family in self._local_families - self.desired.keys():
             self.desired[family] = DesiredState()
@@ -333,7 +333,8 @@ class PolicyState:
         for direction, rule in rules:
             has_names = direction == EGRESS and any(port.name for port in rule.ports or ())
             if has_names and (rule.peers is None or not all(isinstance(peer, PeerSelector) for peer in rule.peers)):
-                return {Scope()}  # Watch all pods: any may be the destination, and each resolves the port name.
+                # Watch all pods: any pod may be the destination, and the named port's number depends on that pod.
+                return {Scope()}
         scopes: list[Scope] = []
         for peer in (each for each in sets if isinstance(each, PeerSelector)):
             if peer.namespaces is None or not peer.namespaces.key_count:

@@ -5,8 +5,9 @@ frames would not pass the policies at all. Its link-local address serves only to
 no other address than its own. A pod with an ingress policy receives only what is addressed to it, because a broadcast
 would not find its chain.
 
-A cluster without policies needs the guard too, because the shares of connections and DNS go by address, and a pod could
-take its neighbours' traffic with ARP. There, pods that were given rights over their network stay free to route.
+A cluster without policies needs the guard too: the shares of connections and DNS are counted by address, and a pod
+could take its neighbours' traffic with ARP. In such a cluster, pods with network privileges are exempt, so that they
+can route.
 """
 
 from __future__ import annotations
@@ -46,8 +47,10 @@ IPV6_RULES = f"""
 
 @dataclass(frozen=True, slots=True)
 class TargetChain:
-    """Accepts the neighbour advertisements for these addresses. Older nftables has no name for that field, and cannot
-    look it up in a set together with the port."""
+    """A chain that accepts neighbour advertisements whose target is one of these addresses.
+
+    Older nftables has no name for the target field, and cannot look it up in a set together with the port.
+    """
 
     addresses: tuple[str, ...]
 
@@ -105,9 +108,10 @@ class PortGuardTable(Table):
 
 
 def may_route(pod: Object) -> bool:
-    """Whether a pod asks for what routers, VPNs and virtual machines need. Pod Security `baseline` forbids all of it.
+    """Whether a pod asks for any of the privileges that routers, VPNs and virtual machines need.
 
-    NET_RAW counts only if it is added, although runtimes also grant it by default.
+    Pod Security `baseline` forbids all of them. NET_RAW counts only if the pod adds it explicitly, although runtimes
+    also grant it by default.
     """
     spec = pod["spec"]
     if any(each["name"].endswith(_FORWARDING_SYSCTLS) for each in at(spec, "securityContext", "sysctls") or ()):

@@ -1,5 +1,7 @@
-"""Tells external load balancers whether to use this node: for any Service (port 10256), and for one that needs ready
-endpoints here (its `healthCheckNodePort`). Tells the host's own programs the proxy's mode and metrics (port 10249).
+"""Serves the proxy's health checks and metrics.
+
+Port 10256 tells external load balancers whether to use this node at all. A Service that needs ready endpoints on this
+node is checked at its `healthCheckNodePort`. Port 10249 serves the proxy's mode and metrics to the host's own programs.
 
 Source: kube-proxy, `pkg/proxy/healthcheck/{proxy,service}_health.go` and `cmd/kube-proxy/app/server.go`.
 """

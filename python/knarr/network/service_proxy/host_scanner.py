@@ -29,7 +29,7 @@ def reserved_ports(tcp_ports: Iterable[int] = ()) -> frozenset[Port]:
 
 
 def _normalize(host_port: Socket) -> Socket:
-    """Write a pod's hostIP as the host's addresses are written. Otherwise another spelling would evade the checks.
+    """Convert a pod's hostIP to the form of the host's addresses, so that another spelling cannot evade the checks.
     Raises ValueError."""
     address = host_port.address and canonical_address(host_port.address)
     return host_port._replace(address="" if address in (IPV4.unspecified, IPV6.unspecified) else address)

@@ -40,7 +40,7 @@ class SyncTimer:
         self._pending: dict[tuple[str, str], tuple[float, str]] = {}  # the time and the address type
 
     def put(self, item: Mapping[str, Any]) -> None:
-        """Record an EndpointSlice's trigger time if it is new. A pod's removal leaves the old time in place."""
+        """Record an EndpointSlice's trigger time if it is new. After a pod's removal, a slice has its old time."""
         metadata = item["metadata"]
         if not (stamp := (metadata.get("annotations") or {}).get(TRIGGER_TIME)):
             return

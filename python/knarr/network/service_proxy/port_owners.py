@@ -5,8 +5,8 @@
     3. a pod's hostPort            6. an external IP
 
 Among equals, the oldest Service wins. Only a host knows its programs, so the addresses of other nodes are left to their
-own proxies. A load balancer comes before an external IP also while this node does not serve it, as when its pod
-restarts.
+own proxies. A load balancer takes precedence over an external IP even while this node does not serve the load balancer,
+as when its pod restarts.
 
 A node port, a hostPort without an address and a listener on all addresses each count for both families.
 """
@@ -144,7 +144,8 @@ class PortOwners:
             return ""
         anywhere = Socket("", protocol, port)
         if rank == ASSIGNED and not service.balanced and address not in self._node_addresses:
-            # Ignore wildcard listeners such as sshd: kube-vip and the like add the Service's own address to a link.
+            # Ignore wildcard listeners such as sshd. The address belongs to the Service, even if a program such as
+            # kube-vip has added it to one of the host's links.
             is_cluster = address in self._own and socket in self._host.servers
             return CLUSTER if is_cluster else PROGRAM if socket in self._host.listeners else ""
         if not self._host.servers.isdisjoint((socket, anywhere)):

@@ -184,7 +184,7 @@ class Proxy:
             log.debug("services applied: %d elements changed", touched)
 
     def _apply_ranges(self) -> None:
-        """Ranges change only between rounds, so that a round sees one set of families."""
+        """Apply the pod ranges. This happens only between rounds, so that a round sees one set of families."""
         if self._cluster_cidr != self._applied_cidr:
             self._applied_cidr = self._cluster_cidr
             self._scan_at = 0.0  # A new table must protect the host's addresses of its family from the start.

@@ -1,4 +1,6 @@
-"""What a Service may cost a node. Addresses, ports and endpoints multiply, so small objects could use up its memory.
+"""Limits what a Service may cost a node.
+
+Addresses, ports and endpoints multiply, so even small objects could use up the node's memory.
 
 The unit is an entry: about one element of nftables. A Service beyond its limit keeps the part that fits.
 """
@@ -138,7 +140,7 @@ def _fit_endpoints(service: Service, backends: Backends, costs: _EntryCosts, roo
 class ServiceQuotas:
     """Divides each namespace's share among its Services. A Service keeps what it holds, and the others queue.
 
-    Once all namespaces together hold `total`, each can still grow to `minimum`.
+    All namespaces together are limited to `total`. Even at that limit, each namespace can still grow to `minimum`.
     """
 
     def __init__(self, size: int, total: int = sys.maxsize, minimum: int = 0) -> None:

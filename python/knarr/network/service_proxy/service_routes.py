@@ -1,4 +1,4 @@
-"""Routes to the Service ranges, on a host without a default route, as many are for IPv6.
+"""Adds routes to the Service ranges on a host without a default route. Many hosts lack one for IPv6.
 
 The kernel looks for a route before it applies the Services' rules to a connection of the host itself. Without a route,
 pods in the host's network reach no Service. No packet to a Service takes these routes, and they vanish with the link.
@@ -79,7 +79,7 @@ class ServiceRoutes:
 
 def has_route(address: str) -> bool:
     with socket.socket(family_of(address).socket_family, socket.SOCK_DGRAM) as probe:
-        # Connecting a datagram socket sends nothing. The error means that the route exists, but no source for it.
+        # Connecting a datagram socket sends nothing. EADDRNOTAVAIL means that there is a route, but no source address.
         return probe.connect_ex((address, 9)) in (0, errno.EADDRNOTAVAIL)
 
 

@@ -90,7 +90,7 @@ class ServiceState:
             desired.put(("",), elements)
 
     def set_lost_nodes(self, names: frozenset[str]) -> None:
-        """Avoid the endpoints on these nodes, which the cluster takes for ready until its grace period ends."""
+        """Avoid the endpoints on these nodes. The cluster still considers them ready until its grace period ends."""
         changed = names ^ self._lost_nodes
         self._lost_nodes = names
         if changed:
@@ -108,7 +108,7 @@ class ServiceState:
             self._mark_dirty(self.exposed)
 
     def set_pod_ranges(self, cluster_cidr: str) -> None:
-        """Set the ranges of all pods. Services have rules only in the families of these."""
+        """Set the ranges of all pods. Services have rules only in the families of these ranges."""
         ranges = [ip_network(each, strict=False) for each in cluster_cidr.split(",")]
         if ranges != self._pod_ranges:
             self._pod_ranges = ranges
@@ -282,7 +282,10 @@ class ServiceState:
         return [family for family in service.families if family in self.families and family not in answered]
 
     def dns_replacement(self, address: str) -> Key | None:
-        """The Service with this cluster IP, if it has a ready DNS server of its own. Tenants cannot replace ours."""
+        """The Service with this cluster IP, if it has a ready DNS server of its own.
+
+        Only a Service in kube-system can replace knarr's DNS server, so tenants cannot.
+        """
         for key in self.cluster_users.get(address, ()):
             if key[0] == "kube-system" or address not in self.answered_here:
                 slices = self.backends.get(key, Backends()).slices.values()

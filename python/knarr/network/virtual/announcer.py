@@ -117,7 +117,7 @@ class Announcer:
             await leases.close()
 
     def _bridge_restart(self) -> None:
-        """Leave the addresses of Services on the link that no other node can take."""
+        """If no other node can take a Service's address, leave it on the link while this process restarts."""
         if self._candidates is None:
             return
         with suppress(OSError):  # The link is gone.
@@ -126,7 +126,7 @@ class Announcer:
                 self._present.remove(address)
 
     async def _keep_renewing(self, leases: Leases) -> None:
-        """Renew until the process stops, and no other host is about to take an address from it."""
+        """Keep renewing the Lease. Returns once the process is stopping and no address awaits a handover."""
         election = self._election
         while True:
             self._update_candidates()
@@ -159,7 +159,7 @@ class Announcer:
         return self._election.record(_random_text(), host, hardware, is_last and self._is_exiting)
 
     async def _renew(self, leases: Leases, record: Record, must_write: bool) -> None:
-        """Raises ApiError, TimeoutError."""
+        """Renew once: exchange Leases, update the election, and send beats. Raises ApiError, TimeoutError."""
         async with asyncio.timeout(REQUEST_SECONDS if self._election.has_peers() else ALONE_REQUEST_SECONDS):
             records = await leases.renew(record if must_write else None, sorted({self._name, *self._peers}))
         own = records.pop(self._name, Record())
@@ -239,7 +239,10 @@ class Announcer:
             self._present = self._present - gone
 
     def _set_links(self, links: Mapping[Family, Link | None]) -> None:
-        """A family that loses its link does not disturb the other one. The beats use the first link."""
+        """Open and close sockets to match these links.
+
+        A family that loses its link does not disturb the other family. The beats use the first link.
+        """
         for family, port in list(self._ports.items()):
             if port.link != links.get(family):
                 self._loop.remove_reader(port)

@@ -15,7 +15,7 @@ NO_ADDRESS = "0.0.0.0"
 
 
 class ArpSocket(LinkSocket):
-    """The socket for ARP. It sends only requests. A demand is in the padding."""
+    """The socket for ARP. It sends only requests, and marks a demand in the packet's padding."""
 
     ethertype = ETH_P_ARP
 

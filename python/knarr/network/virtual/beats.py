@@ -1,4 +1,6 @@
-"""Beats between the candidates of a link: unicast Ethernet frames, which need no port and pass IP firewalls.
+"""Beats: the heartbeats between the candidates on a link.
+
+They are unicast Ethernet frames, which need no port and pass IP firewalls.
 
 Source: packet(7).
 """

@@ -1,8 +1,9 @@
 """Decides which virtual addresses this host answers for. It is pure: the caller passes the time, Leases and packets.
 
 Each candidate has one Lease for all its addresses. In a renewal, it reads all candidates' Leases, and then sends the
-others a beat on the link. It first writes its own only if the content has changed, or if another candidate misses its
-beats or is of a release without them. So an idle cluster writes nothing, and the Leases still decide who holds what.
+others a heartbeat ("beat") on the link. Before the read, it writes its own Lease, but only if the content has changed,
+or if another candidate misses its beats or runs a release without beats. So an idle cluster writes nothing, and the
+Leases still decide who holds what.
 
             no live host claims it, and            the claim is stored, and a candidate
             this is the first live candidate       just held it, or nobody answers probes
@@ -11,15 +12,15 @@ beats or is of a release without them. So an idle cluster writes nothing, and th
        |<------ a higher term; or no renewal, and a rival answers or a standby does not -'  |
        '<------ LEAVING: answers until its successor does <------- no longer a candidate ---'
 
-A Lease has expired when this host has seen neither a change nor a beat for a while, so clocks need not agree. Before
-the first one, a Lease proves no holder: it may be from before a restart or from a snapshot, and another machine may
-answer by now.
+A Lease has expired when this host has seen neither a change nor a beat for a while, so clocks need not agree. Until the
+first change or beat, a Lease does not prove who holds an address: it may be from before a restart or from a snapshot,
+and another machine may answer for the address by now.
 
 ARP here stands also for IPv6's neighbour discovery. Each address is elected by itself, whatever its family.
 
-A slow or absent API must not cost an address. So a holder that cannot renew keeps it while all standbys answer ARP: it
-would hear any of them take over. But the rest of the cluster may have chosen other candidates meanwhile, and that news
-can arrive long after the next renewal. So after an outage, ARP counts for more than the Leases at first.
+A slow or absent API must not take an address down. So a holder that cannot renew keeps its address while all standbys
+answer ARP, because it would hear any of them take over. But the rest of the cluster may have chosen other candidates
+meanwhile, and that news can arrive long after the next renewal. So just after an outage, ARP overrides the Leases.
 """
 
 from __future__ import annotations
@@ -92,7 +93,7 @@ class _Claim:
 class Actions:
     """What to do on the link now."""
 
-    lifetimes: dict[str, int] = field(default_factory=dict)  # all addresses to have, with their seconds
+    lifetimes: dict[str, int] = field(default_factory=dict)  # the addresses to keep on the link; values in seconds
     announce: list[str] = field(default_factory=list)
     demand: list[str] = field(default_factory=list)  # probe these addresses, and tell a former holder to let go
     probe: list[str] = field(default_factory=list)
@@ -116,7 +117,7 @@ class Election:
         self._heard_at: dict[str, float] = {}
         self._lost_at: dict[str, float] = {}
         self._renewed_at = -math.inf
-        self._doubts_until = -math.inf  # until then, an outage has only just ended
+        self._doubts_until = -math.inf  # after an outage, ARP overrides the Leases until this time
 
     @property
     def lost(self) -> frozenset[str]:
@@ -157,11 +158,11 @@ class Election:
         )
 
     def is_stored(self, record: Record) -> bool:
-        """Whether this host's Lease says the same."""
+        """Whether this host's Lease already has this record, apart from the nonce."""
         return replace(record, nonce=self._stored.nonce) == self._stored
 
     def owes_writes(self) -> bool:
-        """Whether another candidate would take this host for lost unless its Lease keeps changing."""
+        """Whether this host must keep writing its Lease, because another candidate would otherwise consider it lost."""
         return any(peer.record.needs_writes_of(self._name) for peer in self._peers.values() if not self._is_gone(peer))
 
     def listeners(self) -> list[str]:
@@ -176,7 +177,10 @@ class Election:
         return peer.observed_seconds >= GONE_SECONDS
 
     def on_renewed(self, stored: Record, peers: Mapping[str, Record], beats: Collection[str], now: float) -> None:
-        """Process a renewal: this host's Lease, the others that were read after it, and the beacons of new beats."""
+        """Process a renewal.
+
+        stored: this host's Lease. peers: the other Leases, which were read after it. beats: the beacons of new beats.
+        """
         self._stored = stored
         self._observe(peers, beats, now)
         if HOLD_SECONDS < now - self._renewed_at < math.inf:
@@ -294,7 +298,8 @@ class Election:
         is_overdue = now - self._renewed_at > OVERDUE_SECONDS
         for address, claim in list(self._claims.items()):
             if claim.held_since is None and claim.is_unopposed(now) and not is_overdue:
-                self._hold(address, now)  # A slow API must not delay this until the next renewal, when it is overdue.
+                # Do not wait for the next renewal, because a slow API could make that renewal overdue.
+                self._hold(address, now)
             if claim.held_since is None:
                 if is_overdue:
                     claim.silent_since = math.inf

@@ -38,7 +38,7 @@ class Leases(Protocol):
 
 
 class MasterLeases:
-    """The Leases for the API's address. A master renews through its own server, which proves that it works."""
+    """The Leases for the API's address. A master renews through its own server, to prove that the server works."""
 
     def __init__(self, name: str, connection: Connection) -> None:
         self._name = name

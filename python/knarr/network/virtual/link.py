@@ -85,7 +85,8 @@ class LinkSocket(ABC):
 
     def __init__(self, link: Link) -> None:
         self.link = link
-        self._own: set[bytes] = set()  # Another link of this host may be in the same network, and answer too.
+        # The hardware addresses of all of this host's links, because another link in the same network may answer too.
+        self._own: set[bytes] = set()
         for _, name in socket.if_nameindex():
             with suppress(OSError):  # A pod's link may be gone by now.
                 self._own.add(_query(name, SIOCGIFHWADDR)[1])

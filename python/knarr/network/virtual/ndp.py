@@ -46,7 +46,8 @@ def encode(kind: int, flags: int, source: bytes, destination: bytes, target: byt
     """A whole IPv6 packet."""
     unchecked = MESSAGE.pack(kind, 0, 0, flags, target) + options
     covered = source + destination + struct.pack("!II", len(unchecked), ICMPV6) + unchecked
-    checksum = -int.from_bytes(covered) % 0xFFFF  # A number and the sum of its 16-bit words have the same remainder.
+    # Modulo 0xFFFF, a number equals the sum of its 16-bit words, so this is the Internet checksum.
+    checksum = -int.from_bytes(covered) % 0xFFFF
     header = HEADER.pack(VERSION, len(unchecked), ICMPV6, HOP_LIMIT, source, destination)
     return header + MESSAGE.pack(kind, 0, checksum, flags, target) + options
 
@@ -67,8 +68,10 @@ class NeighbourSocket(LinkSocket):
         super()._bind()
 
     def announce(self, address: str) -> None:
-        """Announce an address to all hosts. Without OVERRIDE, a neighbour would keep the previous holder. ROUTER agrees
-        with the answers of a node's kernel. The source is the address itself, so that no neighbour changes its cache
+        """Announce an address to all hosts.
+
+        Without the OVERRIDE flag, a neighbour would keep the previous holder. The ROUTER flag is set because a node's
+        kernel sets it in its own answers. The source is the announced address, so that no neighbour changes its cache
         entry for the host's own address.
         """
         target = _packed(address)

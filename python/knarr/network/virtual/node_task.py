@@ -19,7 +19,7 @@ from knarr.network.virtual.pool import SUBNET_ANNOTATIONS, VirtualConfig
 
 
 class PoolMember:
-    """own_node: returns this node's Node object."""
+    """Runs this node's part in the address pool. own_node: returns this node's Node object."""
 
     def __init__(
         self, name: str, config: VirtualConfig, proxy: Proxy, own_node: Callable[[], Mapping[str, Any]]
@@ -80,7 +80,7 @@ class PoolMember:
         self._proxy.changed.set()
 
     def _subnets(self) -> dict[str, str | None]:
-        """The annotations of the Node."""
+        """The Node's annotations that name the pool's subnet in each family. None if this node is not in the subnet."""
         subnets: dict[str, str | None] = {}
         for family, key in SUBNET_ANNOTATIONS.items():
             pool = family.select(self._config.pool)

@@ -32,7 +32,7 @@ class Record:
     missed: frozenset[str] = frozenset()  # the other candidates whose beats do not arrive
 
     def needs_writes_of(self, name: str) -> bool:
-        """Whether only a changing Lease tells this record's host that the named candidate is alive."""
+        """Whether this record's host gets no beats from the named candidate, and so needs it to write its Lease."""
         return not self.stopped and (not self.beacon or name in self.missed)
 
     def holds(self, address: str) -> bool:

@@ -70,7 +70,10 @@ def _files_of_volume(volume: Object, keys_of: KeysOf) -> Iterator[tuple[str, int
 
 
 def changed_mounts(old: Object, former: Object, new: Object, container: Object) -> Iterator[str]:
-    """The paths of other volumes that are gone, or mounted in another way."""
+    """The paths whose mount is gone or has changed.
+
+    For lasting volumes and projected files, only the mount options are compared here.
+    """
     earlier, volumes, mounts = _volumes(old), _volumes(new), mounts_of(container)
     for path, mount in mounts_of(former).items():
         volume = earlier.get(mount["name"])
@@ -97,6 +100,6 @@ def _is_lasting(volume: Object | None) -> bool:
 
 def _source(volume: Object | None, container: Object, mount: Object) -> tuple[Object, str]:
     fields = {key: value for key, value in (volume or {}).items() if key != "name"}
-    if "emptyDir" in fields:  # An emptyDir's limit is compared with the other limits.
+    if "emptyDir" in fields:  # Ignore its sizeLimit, which unprobed.py checks along with the other limits.
         fields["emptyDir"] = at(fields, "emptyDir", "medium") or ""
     return fields, sub_path(container, mount)

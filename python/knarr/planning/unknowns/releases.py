@@ -1,7 +1,7 @@
 """Finds releases that replace a working program or configuration, where nothing would stop a broken version.
 
-For a workload with an address or data, any field counts that can keep a program from serving. For other workloads, only
-a new image or command counts.
+For a workload with an address or data, every field that can keep a program from serving counts. For other workloads,
+only a new image or command counts.
 """
 
 from __future__ import annotations
@@ -67,7 +67,8 @@ def _describe_replacement(change: Change, workload: WorkloadChange) -> str:
         gap = ""
     elif not workload.ready_lowest or (has_host_port and workload.kind == "DaemonSet"):
         gap = "the old pod stops before the new one has shown that it works"
-    elif not is_exposed and at(after, "spec", "minReadySeconds"):  # Such a program can only fail by crashing.
+    # A program that gets no requests can fail only by crashing, and minReadySeconds catches that.
+    elif not is_exposed and at(after, "spec", "minReadySeconds"):
         gap = ""
     else:
         gap = _probe_doubt(old, new, differences, services) or _unready_pods_doubt(change, workload.namespace, services)
@@ -195,7 +196,7 @@ def _probe_doubt(old: Object, new: Object, changed: Iterable[str], services: lis
     targets = [each.get("targetPort") or each["port"] for each in ports if each.get("protocol", "TCP") == "TCP"]
     used = pod_specs.ports_by_container(new, targets)
     suspects = set(changed)
-    if suspects - used.keys():  # The whole pod, or an init container.
+    if suspects - used.keys():  # The change affects the whole pod, or an init container.
         suspects |= {name for name, numbers in used.items() if numbers} or {new["containers"][0]["name"]}
     had_gate = {each["name"] for each in pod_specs.all_containers(old) if pod_specs.has_gating_probe(each)}
     for container in pod_specs.running_containers(new):

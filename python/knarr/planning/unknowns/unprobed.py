@@ -1,7 +1,7 @@
 """The changes to a pod that may break it even though its probe passes.
 
-A probe is trusted only with the fields of an ordinary release. Any other field, including future ones, is reported
-here.
+A passing probe counts as proof only for the fields that an ordinary release changes. A change to any other field,
+including future ones, is reported here.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ def _other_resources(container: Object) -> set[tuple[str, str]]:
 
 
 def _path_sources(pod: Object, container: Object) -> dict[str, list[object]]:
-    """Where the open variables of each subPathExpr come from, by the mount's path."""
+    """Where the unresolved variables of each subPathExpr come from, by the mount's path."""
     entries = {each["name"]: each.get("valueFrom") for each in container.get("env") or ()}
     metadata = {f"metadata.labels['{key}']": value for key, value in labels_of(pod).items()}
     metadata |= {f"metadata.annotations['{key}']": value for key, value in annotations_of(pod).items()}

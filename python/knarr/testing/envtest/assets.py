@@ -35,7 +35,10 @@ def write_to_cache() -> Path:
 
 
 def write(directory: Path) -> Path:
-    """Returns the absolute path. Raises Refusal if other programs would be replaced, and OSError."""
+    """Write the scripts into a directory, and return its absolute path.
+
+    Raises Refusal if other programs would be replaced, and OSError.
+    """
     scripts = {
         "etcd": _server_script("etcd", etcd.__name__, "knarr's stand-in for etcd", "-S"),
         "kube-apiserver": _server_script("kube-apiserver", apiserver.__name__, f"Kubernetes v{KUBERNETES}"),
@@ -52,7 +55,11 @@ def write(directory: Path) -> Path:
 
 
 def _server_script(name: str, module: str, version: str, *options: str) -> str:
-    """envtest searches the help for optional flags before each start. The shell responds faster than Python."""
+    """The shell script of a stand-in.
+
+    envtest searches the help for optional flags before each start. The script prints the help itself, because the shell
+    responds faster than Python.
+    """
     return f"""case ${{1:-}} in
 -h | --help) echo "knarr's stand-in for {name}. docs/reference/envtest-flags.md lists its flags."; exit ;;
 --version) echo "{version}"; exit ;;

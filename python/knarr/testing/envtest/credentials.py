@@ -16,7 +16,7 @@ _P256_PREFIX: Final = b"KEY-----\nMIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEH"
 
 
 class Credentials:
-    """The constructor and `install` raise Refusal."""
+    """The certificates and keys that the flags name. The constructor and `install` raise Refusal."""
 
     def __init__(self, flags: Flags) -> None:
         self.cert_dir = directory = Path(flags.text("cert-dir"))
@@ -33,8 +33,11 @@ class Credentials:
         self._read_token_keys(flags, directory)
 
     def _read_token_keys(self, flags: Flags, directory: Path) -> None:
-        """Older releases of envtest generate an RSA key, with which knarr cannot sign. Only the server uses that key,
-        so it is replaced. A key of the suite's own is never replaced."""
+        """Read the keys that sign and verify ServiceAccount tokens.
+
+        Older releases of envtest generate an RSA key, with which knarr cannot sign. Only the server uses that key, so
+        it is replaced. A key that the suite supplies is never replaced.
+        """
         if path := flags.text(_SIGNING_FLAG):
             if _P256_PREFIX in (pem := _read_pem(_SIGNING_FLAG, path)):
                 self._files["sa.key"] = pem

@@ -20,7 +20,7 @@ class Parts(NamedTuple):
 
 
 def chosen_parts(default: str = "none") -> Parts:
-    """Raises Refusal."""
+    """The parts that KNARR_ENVTEST chooses. Raises Refusal."""
     text = os.environ.get(VARIABLE, "").strip() or default
     if text == "none":
         return Parts()

@@ -16,8 +16,11 @@ PARENT_POLL_SECONDS: Final = 1.0
 
 
 def run_stand_in(serve: Callable[[Flags, Callable[[], bool]], None]) -> None:
-    """`serve` gets a function that tells whether the suite still runs. envtest starts its programs in process groups
-    of their own, so Ctrl-C does not reach them."""
+    """Run a stand-in's `serve` function.
+
+    `serve` gets a function that tells whether the suite still runs. It needs that because envtest starts its programs
+    in process groups of their own, so Ctrl-C does not reach them.
+    """
     parent = os.getppid()
     for number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(number, lambda *_: sys.exit(0))

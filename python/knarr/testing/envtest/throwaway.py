@@ -18,8 +18,10 @@ from knarr.testing.envtest.parts import chosen_parts
 
 
 def run_with_cluster(command: Sequence[str]) -> int:
-    """Returns the exit code as a shell would. The cluster serves until the program has ended, so that it can clean up
-    after a signal. Raises Refusal, OSError."""
+    """Run a program, and return its exit code as a shell would. Raises Refusal, OSError.
+
+    The cluster serves until the program has ended, so that the program can clean up after a signal.
+    """
     parts = chosen_parts("all")
     if shutil.which(command[0]) is None:
         raise Refusal(f"{command[0]}: no such program, or it is not executable")
@@ -45,7 +47,8 @@ class _Program:
         self._target = 0  # The argument for kill(2), while the program runs.
         self._early_signal = 0
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT):
-            if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:  # nohup ignores it.
+            # Under nohup, SIGHUP must stay ignored.
+            if number != signal.SIGHUP or signal.getsignal(number) != signal.SIG_IGN:
                 signal.signal(number, self._forward)
 
     def _forward(self, number: int, _frame: object) -> None:
@@ -66,7 +69,7 @@ class _Program:
             environment.pop(name, None)
         group, sign = (None, 1) if has_terminal else (0, -1)
         with _watchdog() as pipe:
-            # The child names itself, because this process may be killed as soon as the program runs.
+            # The child sends its own id to the watchdog, because this process may be killed once the program runs.
             def register() -> None:
                 os.write(pipe, b"%d\n" % (sign * os.getpid()))
 

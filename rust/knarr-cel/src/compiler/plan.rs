@@ -78,8 +78,8 @@ pub enum Op {
     Otherwise {
         sides: OperandPair,
         value: bool,
-        /// Whether an `a` that is not optional is an error, as in Kubernetes. Otherwise it is the result, as it was in
-        /// earlier releases. The standard dialect is not strict: such a release may have stored the expression.
+        /// Whether a non-optional `a` is an error, as in Kubernetes. Otherwise `a` is the result, as in earlier
+        /// releases. The standard dialect is not strict, because an earlier release may have stored the expression.
         is_strict: bool,
     },
     List(Vec<(Op, bool)>),

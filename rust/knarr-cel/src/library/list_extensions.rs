@@ -69,7 +69,8 @@ fn flatten<'a>(list: &List<'a>, depth: i64) -> Result<Vec<Val<'a>>> {
     Ok(flat)
 }
 
-/// `visited` counts the items of all lists. The cost of the call covers only the outermost one.
+/// Appends a list's items to `flat`, flattening up to `depth` levels. `visited` counts the items of all lists against
+/// the size limit, because the cost of the call covers only the outermost list.
 fn append_flattened<'a>(list: &List<'a>, depth: i64, flat: &mut Vec<Val<'a>>, visited: &mut usize) -> Result<()> {
     *visited += list.len();
     check_list_size(*visited)?;
@@ -97,7 +98,7 @@ fn sort_by_keys<'a>(list: &List<'a>, keys: &List<'a>) -> Result<Vec<Val<'a>>> {
     order.into_iter().filter_map(|at| list.get(at)).collect()
 }
 
-/// Sorting needs a total order, so NaN comes after all numbers.
+/// Compares two sort keys. Sorting needs a total order, so NaN comes after all numbers.
 fn compare_keys(a: &Val<'_>, b: &Val<'_>) -> Result<Ordering> {
     match (a, b) {
         (Val::Double(a), Val::Double(b)) => Ok(a.partial_cmp(b).unwrap_or_else(|| a.is_nan().cmp(&b.is_nan()))),

@@ -442,7 +442,7 @@ mod tests {
         assert!(find_overloads("authorizer").is_none());
     }
 
-    /// Every word of every signature is a type: else it would be read as a letter.
+    /// Every word in a signature must be a known type, because an unknown word would be parsed as a type parameter.
     #[test]
     fn only_capital_letters_are_parameters() {
         for (_, signature, rule) in GLOBAL_FUNCTIONS.iter().chain(MEMBER_FUNCTIONS) {

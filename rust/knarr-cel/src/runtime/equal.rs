@@ -55,7 +55,7 @@ fn equal_lists(a: &List<'_>, b: &List<'_>) -> Result<bool> {
                     _ => return Ok(false),
                 }
             }
-            // The lengths also agree if `b` repeats one item and lacks another.
+            // Equal lengths are not enough: `b` may repeat one item and lack another. So check the unmatched items.
             for (item, _) in set.items.iter().zip(&matched).filter(|(_, matched)| !**matched) {
                 if !set.find(item)?.is_some_and(|at| matched[at]) {
                     return Ok(false);

@@ -25,7 +25,7 @@ pub fn check_list_size(items: usize) -> Result<()> {
 pub struct MemoryUsage(usize);
 
 impl MemoryUsage {
-    /// The number of values that take as much memory.
+    /// The memory usage, in units of the size of one `Val`.
     pub fn as_values(&self) -> u64 {
         (self.0 / size_of::<Val<'_>>()) as u64
     }
