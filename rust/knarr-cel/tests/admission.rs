@@ -1,7 +1,7 @@
-//! Goal: expressions of policies have the same types, values, prices and errors as in Kubernetes.
+//! Goal: the expressions of admission policies have the same types, values, costs and errors as in Kubernetes.
 //!
-//! Method: as in `recorded.rs`, with the variables of `testdata/admission.json`. The authorizer allows `get`, and its reason
-//! is the question. Both sides compile the expressions as those of mutations.
+//! Method: as in `recorded.rs`, with the variables of `testdata/admission.json`. The authorizer allows only `get`, and
+//! returns the checked attributes as its reason. Both knarr and Kubernetes compile the expressions as mutations.
 
 use knarr_cel::activation::{Activation, Inputs, Variables};
 use knarr_cel::admission::Environment;

@@ -1,5 +1,5 @@
-//! Goal: a short expression cannot exhaust the stack or the memory. Method: expressions that multiply their tree, their types
-//! or their values are compiled and evaluated on a test's thread, whose stack is that of the server's threads.
+//! Goal: a short expression cannot exhaust the stack or the memory. Method: compile and evaluate expressions whose
+//! syntax trees, types or values grow very large. A test's thread has the same stack size as the server's threads.
 
 use std::sync::Arc;
 

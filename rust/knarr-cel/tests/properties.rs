@@ -118,7 +118,7 @@ proptest! {
         prop_assert_eq!(cost > limit, value == Err(EvalError::Limit), "{} cost {}", source, cost);
     }
 
-    /// A policy's expressions see data of any type, and itself among its variables.
+    /// A policy's expression may get data of any type, and a variable may refer to itself. Neither causes a panic.
     #[test]
     fn dynamic_data_causes_no_panic(source in expression(), limit in 0u64..500) {
         let source = source.replace("self", "object").replace("x", "variables.a");
@@ -144,7 +144,8 @@ proptest! {
         prop_assert_eq!(run(), (result, left));
     }
 
-    /// The estimate is an upper limit, so that a rule that is accepted cannot surprise. It ignores a few small things.
+    /// The estimate is an upper limit, so that an accepted rule is never unexpectedly expensive. The test allows a
+    /// margin, because the estimate ignores a few small costs.
     #[test]
     fn no_evaluation_costs_much_more_than_its_estimate(source in expression()) {
         let Ok(expression) = compile(&source) else { return Ok(()) };

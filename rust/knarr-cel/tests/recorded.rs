@@ -1,4 +1,4 @@
-//! Goal: expressions have the same types, values, prices and errors as in Kubernetes.
+//! Goal: expressions have the same types, values, costs and errors as in Kubernetes.
 //!
 //! Method: `testdata/record` asked Kubernetes' own code about every expression in `testdata/expressions.txt`. Each answer is
 //! compared. `cargo test -p knarr-cel --test main recorded -- --nocapture` prints all differences.
@@ -65,7 +65,7 @@ fn decl(schema: &Value, root: bool) -> Decl {
     declared.nullable(is("nullable"))
 }
 
-/// What knarr says, in the form of the recorded answers.
+/// Returns knarr's result for an expression, in the format of the recorded answers.
 fn answer(source: &str, root: &Arc<Decl>, object: &Value, old: &Value) -> Value {
     let variable = |name, optional| Variable { name, decl: root.clone(), optional };
     let mut answer = value!({"expression": source});

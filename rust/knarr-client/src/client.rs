@@ -29,13 +29,13 @@ use crate::{Error, Socket, metrics};
 /// How often a request to a busy server is retried, and the longest wait before each attempt.
 const BUSY_RETRIES: u32 = 5;
 const BUSY_WAIT_MAX: Duration = Duration::from_secs(10);
-/// How often a read is retried after its connection broke, and a write that was never sent.
+/// The number of retries after a broken connection. A write is retried only if it was never sent.
 const BROKEN_RETRIES: u32 = 3;
 /// The most warnings that are kept for [`Client::take_warnings`].
 const WARNINGS_MAX: usize = 100;
 /// A stream without data for this long is dead, because bookmarks arrive every minute.
 const SILENCE_MAX: Duration = Duration::from_secs(330);
-/// The response header with which a stopping master asks a node to move.
+/// The response header with which a stopping master asks a node to switch to another master.
 const LEAVING: &str = "knarr-leaving";
 
 /// One request. Its path is percent-encoded and includes the query.
@@ -117,7 +117,7 @@ impl Client {
         self.with_servers(order_servers(number, self.inner.pool.servers.clone()))
     }
 
-    /// Creates a client with its own connections, which changes servers together with this one.
+    /// Creates a client with its own connections. The new client and this client always switch servers together.
     #[must_use]
     pub fn sibling(&self) -> Self {
         self.with_pool(self.inner.pool.sibling())

@@ -41,9 +41,9 @@ const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(15)).with_retries(4);
 /// Maximum number of requests on one HTTP/2 connection; then another one is opened. Servers written in Go allow 100.
 const STREAMS_MAX: usize = 100;
-/// The limit of streams if the server allows this many, as a master does for a node.
+/// Replaces `STREAMS_MAX` if the server allows at least this many streams, as a master does for a node.
 const GENEROUS_STREAMS_MAX: usize = 1_000;
-/// HTTP/2: flow control window for one response. It is large, because lists are.
+/// HTTP/2: flow control window for one response. It is large, because list responses are large.
 const STREAM_WINDOW_BYTES: u32 = 2 << 20;
 /// A connection's window is as large as all its streams' windows together, so that unread watches never block other
 /// responses.
@@ -61,7 +61,7 @@ pub type Body = Full<Bytes>;
 /// A connection that accepts requests.
 pub enum Sender {
     Http1(http1::SendRequest<Body>),
-    /// With the number of requests that it may carry at once. That can rise when the server's settings arrive.
+    /// The sender, and its limit of concurrent requests. The limit can rise when the server's settings arrive.
     Http2(http2::SendRequest<Body>, Arc<AtomicUsize>),
 }
 
@@ -70,7 +70,7 @@ pub enum Sender {
 pub struct Dialer {
     pub multiplexed: Arc<ClientConfig>,
     pub plain: Arc<ClientConfig>,
-    /// The certificate that both configurations show.
+    /// The client certificate that both TLS configurations present.
     pub certificate: Arc<ClientCertificate>,
     pub server_name: String,
     pub proxy: Option<Proxy>,
@@ -154,7 +154,8 @@ impl Dialer {
                 .map_err(failed)?;
             let streams_max = Arc::new(AtomicUsize::new(STREAMS_MAX));
             let allowed = streams_max.clone();
-            // Each request polls the connection. Its error also appears in the running requests.
+            // Each request wakes this task, which keeps the stream limit current. The task's result can be
+            // ignored, because a connection error also fails the running requests.
             tokio::spawn(std::future::poll_fn(move |context| {
                 let is_generous = connection.current_max_send_streams() >= GENEROUS_STREAMS_MAX;
                 allowed.store(if is_generous { GENEROUS_STREAMS_MAX } else { STREAMS_MAX }, Ordering::Relaxed);

@@ -12,7 +12,7 @@
 //! ```
 //!
 //! The back-off is the same as in client-go's reflector: it starts at 0.8 s and doubles up to 30 s, with jitter. If a
-//! working watch breaks, it starts at 0.2 s, because then probably only the server has gone, and another one is
+//! working watch breaks, the back-off starts at 0.2 s, because probably only one server has gone, and another is
 //! available at the same address. If no server is reachable, the delay ends as soon as the client has a connection.
 
 use std::hash::{BuildHasher, RandomState};
@@ -141,7 +141,7 @@ impl Client {
                     Err(Interruption::Unreachable(why)) => {
                         observer.failed(&why);
                         // End the back-off early if another request of this client reaches a server. That server may
-                        // still be starting, so the delays after further failures begin anew.
+                        // still be starting, so reset the back-off to a short delay.
                         tokio::select! {
                             () = back_off(&mut state, None) => {}
                             _ = opened.changed() => state.backoff = BACKOFF_RECONNECT,

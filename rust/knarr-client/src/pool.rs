@@ -78,7 +78,7 @@ impl Pool {
         }
     }
 
-    /// Creates a pool with its own connections, which changes servers together with this one.
+    /// Creates a pool with its own connections. The new pool and this pool always switch servers together.
     pub fn sibling(&self) -> Self {
         Self { current: self.current.clone(), ..Self::new(self.dialer.clone(), self.servers.clone()) }
     }

@@ -30,7 +30,8 @@ pub struct ClientCertificate {
 }
 
 impl ClientCertificate {
-    /// How often the certificate has been set. A handshake that begins after this call shows no older certificate.
+    /// How many times the certificate has been set. A handshake that begins after this call presents the certificate
+    /// of this generation or a newer one.
     pub fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
     }

@@ -27,7 +27,7 @@ impl Budget {
         self.left == 0
     }
 
-    /// All steps so far, including the free ones of each node.
+    /// All steps so far, including each node's free steps, which are not deducted from the budget.
     pub fn spent(&self) -> u64 {
         self.spent
     }
@@ -38,9 +38,9 @@ impl Budget {
         if self.is_exhausted() { Err(Failure::SearchLimit) } else { Ok(()) }
     }
 
-    /// The part of the budget that one node may use. It shrinks towards the free steps, so that an easy node still gets
-    /// enough after any number of hard ones. Only an expensive selector, which is not interrupted, exhausts the whole
-    /// budget.
+    /// The part of the budget that one node may use. A node's first `DEVICE_SEARCH_FREE_STEPS` steps are free, and the
+    /// part shrinks towards that number, so an easy node still gets enough steps after any number of hard nodes. Only
+    /// an expensive selector can exhaust the whole budget, because its evaluation is not interrupted.
     pub(crate) fn part_for_node(&self) -> Self {
         Self::new(if self.is_exhausted() { 0 } else { self.left / 4 + DEVICE_SEARCH_FREE_STEPS / 2 })
     }

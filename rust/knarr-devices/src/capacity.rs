@@ -118,7 +118,7 @@ impl RequestPolicy {
         }
         let rounded = i64::try_from(i128::from(requested.as_i64_ceil()) + self.distance_to_step(requested))
             .map_err(|_| format!("{too_large}: rounding request {requested} up to the next step passes MaxInt64"))?;
-        // A sum has the notation of its first term.
+        // Return `rounded` in the notation of `step`: a sum of quantities keeps the notation of its first term.
         Ok(step.add(&Quantity::new(rounded).sub(&step)))
     }
 

@@ -41,7 +41,7 @@ pub struct Alternative {
     pub tolerations: Vec<Toleration>,
     /// The tolerations as written, which the allocation repeats.
     pub raw_tolerations: Value,
-    /// Zero for an exact request.
+    /// This alternative's contribution to [`Claim::score`]. Zero for an exact request.
     pub score: i64,
     /// The end of an error message, if the request uses something unknown.
     unsupported: Option<String>,

@@ -1,4 +1,4 @@
-//! The requests of a pod's claims, with everything looked up that is the same on all nodes.
+//! The requests of a pod's claims, prepared for the search. Whatever is the same on all nodes is looked up only once.
 
 use std::sync::Arc;
 
@@ -21,7 +21,7 @@ pub struct Demand {
 pub struct Request {
     pub claim: Arc<Claim>,
     pub claim_index: usize,
-    /// The two indices in [`Demand::requests`].
+    /// This alternative is at `[index][rank]` in [`Demand::requests`].
     pub index: usize,
     pub rank: usize,
     pub spec: Alternative,

@@ -39,7 +39,7 @@ pub struct Shortage {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Cause {
-    /// The start of the request's first selector that is false.
+    /// The abbreviated text of the request's first selector that does not match.
     Selector(Str),
     InUse,
     /// Another request of the same pod needs the device.

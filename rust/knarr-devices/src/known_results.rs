@@ -1,4 +1,4 @@
-//! The results of selectors that a device remembers.
+//! A device's cache of selector results.
 
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
@@ -20,8 +20,8 @@ impl KnownResults {
         self.0.iter().map(|slot| slot.load(Relaxed))
     }
 
-    /// Adds a result. If all slots are taken, it replaces an arbitrary one: replacing the oldest would always miss when
-    /// selectors come in a cycle.
+    /// Adds a result. If all slots are taken, it evicts an arbitrary entry. Evicting the oldest would make every lookup
+    /// miss when the selectors are used in a cycle.
     pub fn insert(&self, code: u64) {
         let arbitrary = || self.codes().fold(code, |hash, known| mix(hash ^ known)) as usize % self.0.len();
         self.0[self.codes().position(|known| known == 0).unwrap_or_else(arbitrary)].store(code, Relaxed);

@@ -26,7 +26,7 @@ pub struct Usage {
     pub consumed: Amounts,
 }
 
-/// What follows from the slices of one generation.
+/// A summary of the slices of one pool generation.
 #[derive(Clone, Debug)]
 pub struct Generation {
     number: i64,
@@ -76,7 +76,8 @@ impl Pool {
         self.usage.get(device)
     }
 
-    /// Checks the newest slices that a node has of this pool. None means that the pool has moved to other nodes.
+    /// Validates and summarizes `visible`, a node's newest slices of this pool. Returns None if the pool has moved to
+    /// other nodes.
     pub fn generation_of(&self, visible: &[&Arc<Slice>]) -> Result<Option<Cow<'_, Generation>>, Cause> {
         let newest = self.newest.get_or_init(|| {
             let number = self.slices.iter().map(|slice| slice.generation).max();

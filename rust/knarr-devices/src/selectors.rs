@@ -13,7 +13,7 @@ use knarr_value::{Str, Value};
 use crate::slice::{Device, PoolId};
 use crate::{Budget, Failure, HashMap};
 
-/// The fixed steps of compiling a selector, and of evaluating it for a device.
+/// The base cost, in budget steps, of compiling a selector and of evaluating it for a device.
 const COMPILE_STEPS: u64 = 200;
 const EVALUATION_STEPS: u64 = 30;
 const MISSING_KEY_HINT: &str = ". consider using CEL optional chaining (.? followed by orValue()) or guarding the check with has() for optional fields";
@@ -25,8 +25,8 @@ pub fn sources_of(owner: &Value) -> Vec<Str> {
 
 #[derive(Debug)]
 pub struct Selectors {
-    /// The list has the codes from here to `first_code + compiled.len()`: one for each number of selectors that a
-    /// device can pass. No other list in the process has these codes.
+    /// A device caches its result as the code `first_code + n`, where `n` is the number of selectors that it passed.
+    /// No other list in the process uses the codes from `first_code` to `first_code + compiled.len()`.
     first_code: u64,
     compiled: Vec<Result<Selector, knarr_cel::Error>>,
 }
@@ -52,8 +52,8 @@ impl Selectors {
         Ok((passed < count).then_some(passed))
     }
 
-    /// Counts the selectors before the first false one. The result is remembered even if it has used up the budget,
-    /// so that the next attempt gets further.
+    /// Counts the selectors before the first false one. The result is cached even if the evaluation has used up the
+    /// budget, so that the next attempt gets further.
     fn evaluate(
         &self,
         owner: &dyn Display,

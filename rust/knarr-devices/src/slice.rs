@@ -27,7 +27,7 @@ pub struct Slice {
     pub(crate) consumed_counter_sets: BTreeSet<Str>,
     pub(crate) counters: Amounts,
     pub(crate) has_binding_conditions: bool,
-    /// The allocator does not check compatibility groups, so it treats such a slice as missing.
+    /// The allocator does not check compatibility groups, so it treats a slice that uses them as missing.
     pub(crate) has_compatibility_groups: bool,
 }
 

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 use crate::support::*;
 
-/// The memory of each device, and the cores of all together.
+/// The memory of each device, and the number of cores that all devices share.
 const MEMORY: i64 = 4;
 const CORES: i64 = 6;
 
@@ -22,7 +22,7 @@ struct Device {
 struct Request {
     count: usize,
     memory: i64,
-    /// By the index of a device.
+    /// Whether the request accepts each device, by the device's index.
     accepts: Vec<bool>,
 }
 

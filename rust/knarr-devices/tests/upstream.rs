@@ -42,7 +42,7 @@ fn run(case: &Value) -> Result<Vec<Value>, Failure> {
     allocate(&inventory, Node { name: case.str_at(&["node", "metadata", "name"]), labels: &labels }, &claims)
 }
 
-/// Share IDs are random.
+/// Replaces the random share IDs with a fixed value, so that allocations can be compared.
 fn with_fixed_share_ids(allocations: &[Value]) -> Vec<Value> {
     let mut allocations = allocations.to_vec();
     let results = allocations.iter_mut().filter_map(|each| each.path_mut(&["devices", "results"])?.as_list_mut());

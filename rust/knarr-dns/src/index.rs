@@ -48,8 +48,8 @@ pub enum Service {
     Headless {
         endpoints: Vec<Endpoint>,
     },
-    /// A headless Service whose name leads only to its first `healthy_count` endpoints. The others get all of them,
-    /// so that a container that is starting finds itself and its peers.
+    /// A headless Service whose name resolves only to its first `healthy_count` endpoints. A query from one of the
+    /// remaining endpoints gets all endpoints, so that a starting container finds itself and its peers.
     HealthyFirst {
         endpoints: Vec<Endpoint>,
         healthy_count: usize,

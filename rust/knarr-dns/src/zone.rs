@@ -28,7 +28,7 @@ const ALIASES_MAX: usize = 11;
 /// Maximum number of endpoint and port pairs that a query visits. Less than a tenth of that fits into a response.
 const TARGETS_MAX: usize = 65_536;
 const SPECIFICATION: &str = "1.1.0";
-/// The namespace and name of the Service at which this server answers.
+/// The namespace and name of this DNS server's own Service.
 const DNS_SERVICE: (&str, &str) = ("kube-system", "kube-dns");
 
 /// The records of one type at a name that exists. There may be none.

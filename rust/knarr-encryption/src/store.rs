@@ -1,4 +1,4 @@
-//! A store that encrypts Secrets. Calls for other keys are passed on after a check of their prefix.
+//! A store that encrypts Secrets. Calls for other paths cost only a prefix check, and go straight to the inner store.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -21,15 +21,15 @@ const SPACE: KeySpace = KeySpace::Cluster;
 /// The number of records read at a time. They are decrypted after the inner store's lock is released.
 const PAGE_RECORDS: usize = 256;
 
-/// A store whose Secrets are encrypted in `inner`, from the moment that the record [`KEYRING`] exists there. Their
-/// values cannot be used in a [`Compare::Value`].
+/// A store that encrypts Secrets before writing them to `inner`, once the record [`KEYRING`] exists there. The value of
+/// a Secret cannot be used in a [`Compare::Value`].
 #[derive(Clone)]
 pub struct EncryptedStore {
     inner: Arc<dyn Store>,
     cipher: Arc<Cipher>,
 }
 
-/// The keys, shared with the sinks. The inner store owns the sinks, so the reference to it is weak.
+/// The keys, shared with the sinks. The inner store owns the sinks, so `inner` is weak to avoid a cycle.
 struct Cipher {
     inner: Weak<dyn Store>,
     keys: RwLock<Keys>,

@@ -1,4 +1,5 @@
-//! Goal: users of an encrypted store see what they wrote, and the store below it never does. Method: both are read.
+//! Goal: users of an encrypted store read back what they wrote, but the inner store never sees the plaintext.
+//! Method: read from both stores.
 
 #![allow(clippy::unwrap_used)]
 

@@ -62,7 +62,8 @@ pub fn to_store_error(status: &Status) -> StoreError {
     let text = status.message();
     let says = |part: &str| text.contains(part);
     if says(NO_SPACE) {
-        // Do not report `QuotaExceeded`, which promises that deletions work: in etcd, they write a marker key.
+        // Do not report `QuotaExceeded`, which promises that deletions still work. Our deletions also write a marker
+        // key, so a full etcd rejects them.
         StoreError::External { message: text.to_owned() }
     } else if says("request is too large") || status.code() == Code::ResourceExhausted {
         StoreError::TooLarge { bytes: 0, bytes_max: 0 } // the caller knows the size

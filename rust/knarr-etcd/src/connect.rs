@@ -26,7 +26,7 @@ pub struct Options {
     pub prefix: String,
     /// Identifies the cluster whose data is under the prefix.
     pub cluster: String,
-    /// Whether to fail if the prefix is empty, because the cluster has stored data there before.
+    /// Whether to fail if the prefix holds no data. Set this if the cluster has stored data there before.
     pub must_exist: bool,
     /// This master's name, which is unique in the cluster.
     pub name: String,

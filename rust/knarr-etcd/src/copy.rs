@@ -1,10 +1,10 @@
 //! Copies another store into an etcd, and checks the copy.
 //!
-//! Clients compare revisions, so they must never go back. In a new etcd, every record gets the revision that it had:
-//! etcd counts one for each transaction, and the gaps are filled with transactions that only write the key
-//! `PREFIX/copy`. If etcd is already beyond the first revision, because others use it, the records get new revisions,
-//! all of which are greater than those of the source. The exception is a gap that would take hours to fill, as a
-//! restored backup has: then revisions do go back, and clients list again because theirs are too large.
+//! Revisions must never decrease, because clients compare them. In a new etcd, every record keeps its revision. Each
+//! transaction adds one to etcd's revision, so the copy fills the gaps with transactions that only write the key
+//! `PREFIX/copy`. If other users have already moved etcd past the first record's revision, the records get new
+//! revisions, all greater than the source's. The exception is a gap that would take hours to fill, as in a restored
+//! backup. Then revisions do decrease, and clients list again because their revisions are too large.
 
 use bytes::Bytes;
 use knarr_base::Revision;
@@ -81,7 +81,7 @@ pub fn copy(from: &dyn Store, options: &Options) -> Result<CopyReport, CopyError
     }
     // Merge the spaces by revision. Records of both may have the same revision.
     records.sort_by_key(|(_, record)| record.mod_revision);
-    // The copy must not finish an upgrade. Only a new store has no feature level yet.
+    // Keep the source's feature level, because a copy must not finish an upgrade. Only a new store has no level yet.
     let level = Some(from.standing().level).filter(|level| *level > 0).unwrap_or(options.level);
     EtcdThread::start()?.handle.block_on(write_records(records, newest, &Options { level, ..options.clone() }))
 }

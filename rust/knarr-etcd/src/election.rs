@@ -114,7 +114,7 @@ impl Shared {
                     Err(StoreError::LeaseNotFound { .. }) => {
                         tracing::warn!("this master's lease in etcd has expired");
                         self.update_group(|group| group.lease = 0);
-                        continue; // the others should know at once that this master is back
+                        continue; // register again at once, so that the other masters know that this one is back
                     }
                     Err(_) if renewed.elapsed() > TTL => self.update_group(|group| group.lease = 0),
                     Err(_) => {}

@@ -24,8 +24,7 @@ use crate::preflight::to_connect_error;
 use crate::read_lease::RevisionQueue;
 use crate::shared::Shared;
 
-/// How many revisions before the current one are read as history, so that clients continue their watches after a
-/// restart.
+/// The number of past revisions that are loaded as history, so that clients can resume their watches after a restart.
 const INITIAL_HISTORY_REVISIONS: u64 = 10_000;
 /// How long one read may take, including retries at other members.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
@@ -55,7 +54,7 @@ async fn open_etcd_watch(
         progress_notify: true,
     };
     let create = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
-    let _ = requests.send(create).await; // the receiver is below
+    let _ = requests.send(create).await; // cannot fail: this function still holds the receiver
     let client = Client::new(calls.current_member().1);
     let stream = client.watch(require_leader(ReceiverStream::new(outgoing))).await?.into_inner();
     Ok((requests, stream))
@@ -64,7 +63,7 @@ async fn open_etcd_watch(
 impl Shared {
     /// The first revision from `wanted` on that etcd has not compacted.
     async fn first_readable_revision(&self, wanted: Revision) -> Result<Revision, CallError> {
-        // Ask with a read first. For a watch, etcd decodes all history from its start, and blocks writes meanwhile.
+        // Try a read first. A watch makes etcd decode all history from the start revision, and block writes meanwhile.
         let read = RangeRequest { revision: wanted.0.cast_signed(), ..RangeRequest::count(self.layout.cluster_key()) };
         match self.client.range(RESPONSE_TIMEOUT, read).await {
             Ok(_) => Ok(wanted),
@@ -89,7 +88,8 @@ impl Shared {
         Ok(None)
     }
 
-    /// Loads the state at a recent revision, and returns the current one. The watch then adds the history in between.
+    /// Loads the state at a recent revision, and returns etcd's current revision. The watch then adds the history
+    /// between the two.
     pub async fn load(&self) -> Result<Revision, CallError> {
         let marker = RangeRequest::count(self.layout.cluster_key());
         let answer = self.client.range(RESPONSE_TIMEOUT, marker).await?;
@@ -125,7 +125,7 @@ impl Shared {
             if self.barrier().await.is_ok() {
                 return Ok(());
             }
-            // A pager's timeout grows, so the response may queue behind the watch's data.
+            // Use a pager for its growing timeout, because the response may queue behind the watch's data.
             let marker = RangeRequest::count(self.layout.cluster_key());
             let answer = Pager::new().read(&self.client, marker).await.map_err(failed)?;
             revision = revision_of(answer.header.as_ref());
@@ -193,7 +193,8 @@ impl Shared {
             self.client.fail_over(member);
             return Ok(());
         };
-        // While an awaited revision is missing: since when no change has arrived, and when to request progress.
+        // Set while an awaited revision is missing. Holds the time since which no change has arrived, and the time of
+        // the next progress request.
         let mut behind: Option<(Instant, Instant)> = None;
         let mut queue = RevisionQueue::default();
         loop {
@@ -232,7 +233,8 @@ impl Shared {
                 }
                 Ok(Some(message)) if !message.canceled => {
                     if !message.events.is_empty() {
-                        // A busy watch can lag all the time. Reopening it would add a replay to etcd's load.
+                        // Restart the stall timer. A busy watch can lag all the time, and reopening it would
+                        // add a replay to etcd's load.
                         behind = behind.map(|(_, ask_at)| (Instant::now(), ask_at));
                     }
                     self.queue_revisions(message, &mut queue);
@@ -278,7 +280,7 @@ impl Shared {
                 let found = answer.kvs.first().map_or(0, |kv| kv.mod_revision);
                 if found == revision.0.cast_signed() { Ok(true) } else { Err(restored()) }
             }
-            // The watch reports a compaction if it matters.
+            // A compacted revision passes the check. If the compaction has dropped needed history, the watch says so.
             Err(failure) => Ok(matches!(StoreError::from(failure), StoreError::Compacted { .. })),
         }
     }

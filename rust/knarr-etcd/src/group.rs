@@ -90,8 +90,8 @@ impl Group {
         }
     }
 
-    /// The feature level that all masters support, or None while one is missing. That one may be an old master that
-    /// is only cut off from etcd, and will write again.
+    /// The feature level that all masters support, or None while a master is missing. The missing master may run an
+    /// old release and only be cut off from etcd, in which case it will write again.
     pub fn supported_level(&self) -> Option<u32> {
         let is_complete = self.expected.as_ref()?.iter().all(|name| self.masters.contains_key(name));
         self.masters.values().map(|(_, level)| *level).min().filter(|_| is_complete)

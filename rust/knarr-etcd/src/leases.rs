@@ -30,7 +30,7 @@ impl Shared {
         }
         let id = i64::try_from(lease).unwrap_or(0);
         if id == 0 {
-            return Err(StoreError::LeaseExists { lease }); // etcd would choose a number
+            return Err(StoreError::LeaseExists { lease }); // for 0, etcd would choose an id itself
         }
         let request = LeaseGrantRequest { ttl: seconds, id };
         let call = |client: Client| client.lease_grant(request);

@@ -82,7 +82,8 @@ impl Shared {
         bytes > self.history_bytes_max.load(Ordering::Relaxed)
     }
 
-    /// Drops history in memory until it fits, but none after `settled`: transactions in progress still read it.
+    /// Drops history in memory until it fits into `history_bytes_max`. Keeps the history after `settled`, because
+    /// transactions in progress still read it.
     fn shrink_history(&self, settled: Revision) {
         let bytes_max = self.history_bytes_max.load(Ordering::Relaxed);
         for space in KeySpace::ALL {

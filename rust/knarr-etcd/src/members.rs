@@ -41,7 +41,7 @@ pub async fn fetch_member_statuses(client: &FailoverClient) -> Vec<Member> {
         members.extend(answer.await);
     }
     if client.is_full() {
-        // Only the role `root` sees etcd's alarm.
+        // Only the role `root` sees etcd's alarm, so report the full database for members that hid their status.
         for member in members.iter_mut().filter(|member| member.healthy && member.version.is_empty()) {
             (member.healthy, member.problem) = (false, "its database is full".into());
         }

@@ -12,9 +12,9 @@
 //! So while the owner reads from memory, the others show nothing newer than the key: no reads, no changes to watchers,
 //! no acknowledged writes. Everything older is in the owner's memory, too.
 //!
-//! If the owner does not respond, etcd deletes the key with its lease. An owner that was only paused or cut off knows
-//! this from its clock: it reads from memory for at most [`LEASE_VALIDITY`] after it has sent a successful renewal, and
-//! etcd keeps the lease for longer than that after receiving it.
+//! If the owner does not respond, its lease expires and etcd deletes the key. An owner that was only paused or cut off
+//! relies on its clock: it reads from memory for at most [`LEASE_VALIDITY`] after it has sent a successful renewal.
+//! etcd keeps the lease for longer than that after receiving the renewal.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -56,7 +56,8 @@ impl<T> RevisionQueue<T> {
         self.waiting.push_back((revision, changes, deletes));
     }
 
-    /// Pops the next revision. If `is_blocked` by another's read lease, returns None until its deletion is queued.
+    /// Pops the next revision. `is_blocked` means that another master has the read lease. In that case, returns None
+    /// until the deletion of the key `sole` is queued.
     pub fn pop_ready(&mut self, is_blocked: bool) -> Option<(Revision, T)> {
         if is_blocked && self.deletions == 0 {
             return None;

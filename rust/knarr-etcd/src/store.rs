@@ -27,8 +27,9 @@ const RESIGN_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long opening waits for a leader. A dead one keeps the leadership for some seconds.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Several masters send their deferrable writes whenever the wall clock is a multiple of this, so that etcd syncs and
-/// replicates them together. They remain separate transactions, because a watch cannot resume within a revision.
+/// With several masters, a deferrable write waits until the wall clock reaches a multiple of this period, so that etcd
+/// syncs and replicates many writes together. They remain separate transactions, because a watch cannot resume within a
+/// revision.
 const DEFERRAL_PERIOD_MICROS: u64 = 50_000;
 
 /// Metrics of a running store.

@@ -95,9 +95,9 @@ impl Service<Uri> for Connector {
             tcp.set_nodelay(true);
             let stream = tcp.call(member).await.map_err(io::Error::other)?.into_inner();
             let mut stream = connector.reload().connect(name, stream).await?;
-            // In TLS 1.3, a server rejects the client's certificate only after the handshake. Wait for its first bytes,
-            // so that this is reported as a failed connection, and not as a call with an unknown outcome. A proxy may
-            // wait for the client instead.
+            // In TLS 1.3, a server rejects the client's certificate only after the handshake. Wait for the server's
+            // first bytes, so that a rejection is reported as a failed connection, not as a call with an unknown
+            // outcome. The wait has a timeout, because a proxy may wait for the client to send first.
             if let Ok(Err(error)) = tokio::time::timeout(GREETING_TIMEOUT, stream.fill_buf()).await {
                 return Err(error);
             }

@@ -1,6 +1,6 @@
-//! Goal: a master that is the only one reads without asking etcd, and never returns old state after another one has
-//! come; and if the leader dies, another master leads. Method: a real etcd. One master runs in a process of
-//! its own, so that it can be paused and killed.
+//! Goal: a cluster's only master reads without asking etcd, but never returns stale state after a second master has
+//! joined. If the leader dies, another master leads. Method: a real etcd. One master runs in a separate process, so
+//! that it can be paused and killed.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -17,7 +17,7 @@ use tokio::runtime::Runtime;
 use crate::peer::{self, Etcd, signal, wait};
 
 const SPACE: KeySpace = KeySpace::Cluster;
-/// For the process of a master: the directory of etcd, and its address.
+/// The environment variable that passes etcd's directory and address to a master's process.
 const MASTER: &str = "KNARR_TEST_MASTER";
 
 fn runtime() -> Runtime {
@@ -93,7 +93,7 @@ impl Drop for Process {
     }
 }
 
-/// The process of [`Process`]; nothing in an ordinary run of the tests.
+/// The main function of the child that [`Process`] starts. Does nothing in an ordinary test run.
 #[test]
 fn master() {
     let Ok(setting) = std::env::var(MASTER) else { return };
@@ -132,7 +132,8 @@ fn a_paused_master_does_not_return_old_state() {
     let runtime = runtime();
     drop(etcd.open("b")); // etcd responds
     let mut master = Process::start(&etcd);
-    // For a second, which is shorter than its lease; then until another master has written without it.
+    // First pause the master for a second, which is shorter than its lease. Then pause it until another master has
+    // completed a write.
     for (round, pause) in [1, 120].into_iter().enumerate() {
         master.wait_for_sole();
         master.signal("STOP");

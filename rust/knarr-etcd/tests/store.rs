@@ -1,4 +1,4 @@
-//! Goal: a store on a real etcd behaves like every store, with several masters too, and survives what happens to an etcd.
+//! Goal: a store on a real etcd behaves like every store, with several masters too, and survives etcd's failures.
 //! Method: etcd's own program on loopback; its members are killed, its history is compacted, its data replaced.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
@@ -71,14 +71,14 @@ fn masters_share_one_etcd_and_one_of_them_leads() {
     leading(&a);
     assert!(!b.standing().leads && b.standing().leader == Some(a.standing().member));
     let runtime = runtime();
-    // What one has acknowledged, the other one sees after a barrier.
+    // After a barrier, a master sees every write that the other master has acknowledged.
     for number in 0..100 {
         let value = number.to_string();
         let written = runtime.block_on(a.txn(put(SPACE, "key", value.clone()))).unwrap().revision;
         assert!(runtime.block_on(b.barrier()).unwrap() >= written);
         assert_eq!(&b.get(SPACE, b"key", None).unwrap().unwrap().value[..], value.as_bytes());
     }
-    // Keys of others in the same etcd only move the revision on.
+    // A write outside the prefix advances the revision, but adds no history.
     let before = b.revision(SPACE);
     etcd.ctl(&["put", "/another/key", "x"]);
     assert!(runtime.block_on(b.barrier()).unwrap() > before);
@@ -273,7 +273,7 @@ fn a_start_does_not_make_etcd_read_its_old_history() {
         for _ in 0..60 {
             other.txn(put(SPACE, "old", vec![7; 1_000_000])).await.unwrap();
         }
-        // These fill the revisions that a start reads as history.
+        // Write 10,000 small revisions, so that the history that a master loads at startup contains only these.
         for _ in 0..100 {
             let writes: Vec<_> = (0..100).map(|key| tokio::spawn(other.txn(put(SPACE, key.to_string(), "")))).collect();
             for write in writes {
@@ -468,7 +468,7 @@ fn large_objects_are_loaded_over_a_slow_link() {
     for key in keys {
         runtime.block_on(store.txn(put(SPACE, key, vec![7; 720_000]))).unwrap();
     }
-    // Otherwise they would arrive as history, through the watch.
+    // Compact, or else the keys would arrive as history through the watch, and not in pages.
     etcd.ctl(&["compact", &store.revision(SPACE).0.to_string()]);
     store.close();
     let link = runtime.block_on(slow_link(etcd.address(0), Arc::default()));
@@ -518,7 +518,7 @@ fn a_lagging_watch_that_makes_progress_is_not_reopened() {
     let forwarded = Arc::default();
     let link = runtime.block_on(slow_link(etcd.address(0), Arc::clone(&forwarded)));
     etcd.open_with(&peer::options(&etcd.dir, vec![link], "b"));
-    // A reopened watch gets again what was on its way. Keys and framing add less than a tenth.
+    // Keys and framing add less than 10%. More would mean that the watch was reopened and received some data twice.
     let percent_of_values = forwarded.load(Ordering::Relaxed) * 100 / (REVISIONS * VALUE_BYTES);
     assert!((100..110).contains(&percent_of_values), "{percent_of_values} %");
 }

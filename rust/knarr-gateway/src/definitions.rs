@@ -1,7 +1,7 @@
 //! Follows the objects that define custom kinds and aggregated APIs.
 //!
-//! Python reads them (`apiserver/crds/definitions.py`) and reports back. A request for a kind that is not served
-//! first waits for the definitions that this member has received meanwhile: another master may already serve it.
+//! Python reads them (`apiserver/crds/definitions.py`) and reports back. A request for an unknown kind first waits
+//! until Python has processed all definitions received so far, because another master may already serve that kind.
 
 use std::sync::Arc;
 use std::time::Duration;

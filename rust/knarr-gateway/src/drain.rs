@@ -1,7 +1,7 @@
 //! Moves the nodes of a master that is about to stop to the other masters, a few at a time.
 //!
-//! The master keeps serving, and releases its connections at random times within a period that grows with its nodes.
-//! New connections are released from the start. On a released connection, /readyz fails and each response has the
+//! The master keeps serving, and releases its connections at random times within a period that grows with its node
+//! count. New connections are released immediately. On a released connection, /readyz fails and each response has the
 //! header [`LEAVING`]. A node sees that at its next probe, and moves if another master is ready.
 
 use std::sync::{Arc, OnceLock};
@@ -20,11 +20,12 @@ use crate::wire::reply::Reply;
 pub const LEAVING: HeaderName = HeaderName::from_static("knarr-leaving");
 
 const NODE_LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/";
-/// The other masters can take this many nodes at the same moment, so nobody waits for them.
+/// A master with at most this many nodes need not drain, because the other masters can take them all at once.
 const NODES_AT_ONCE: usize = 50;
 /// The period in which connections are released grows by this much for each node.
 const PERIOD_PER_NODE: Duration = Duration::from_millis(10);
-/// The longest time until the last node has noticed its release. Rarer polls leave less of it for the period.
+/// The longest time until the last node has noticed its release. It covers the release period and the wait for the
+/// node's next poll, so the period is shorter when nodes poll less often.
 const NOTICED_WITHIN: Duration = Duration::from_secs(50);
 /// The least time that a node gets to notice its release.
 const NOTICE_MIN: Duration = Duration::from_secs(10);
@@ -75,8 +76,8 @@ impl Drain {
         Arc::strong_count(&self.nodes) - 1
     }
 
-    /// Takes a request for /readyz, and estimates how many nodes send them. An agent polls on the connection of its
-    /// Lease. Up to release 0.5, it had an anonymous one for that.
+    /// Records a request for /readyz, and estimates how many nodes poll that path. An agent polls on the connection
+    /// that renews its Lease. Agents up to release 0.5 poll on an anonymous connection.
     pub(crate) fn count_polling_nodes(&self, peer: &Peer) -> usize {
         if peer.certificate.is_node() {
             peer.counted_as_node.get_or_init(|| self.nodes.clone());
@@ -84,7 +85,7 @@ impl Drain {
         self.node_count().max(peer.connection.anonymous_count())
     }
 
-    /// Recognizes the connection of a node, and marks the responses on a released one.
+    /// Counts the connection as a node's if it renews a node Lease. Marks each response on a released connection.
     pub(crate) fn process_reply(&self, peer: &Peer, request: &Parts, reply: &mut Reply) {
         let (path, succeeded) = (request.uri.path(), reply.status().is_success());
         if request.method == Method::PUT && succeeded && path.starts_with(NODE_LEASES) {

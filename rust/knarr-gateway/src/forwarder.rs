@@ -1,9 +1,9 @@
 //! Connects a host to a working master: it accepts TCP connections on loopback and forwards their bytes unchanged.
 //!
 //! A kubeconfig can name only one server; on the hosts of a cluster it names this forwarder. All connections go to one
-//! chosen master. Once a second, or as seldom as a master of many nodes says, the forwarder asks it for
-//! `/readyz`. It switches to another master if the chosen one is gone, if it is not ready while another is,
-//! or if it has been silent for five seconds. It then closes all connections, and the clients reconnect. If the old
+//! chosen master. The forwarder probes its `/readyz` once a second; a master with many nodes can ask for a longer
+//! interval. The forwarder switches masters if the chosen one is gone, is not ready while another is, or has been
+//! silent for five seconds. The forwarder then closes all connections, and the clients reconnect. If the old
 //! master still serves, a connection is closed only once its client pauses, so that its requests get their responses.
 //! A silent master whose host still accepts connections is only slow, and is kept while no other is ready.
 //!
@@ -14,7 +14,7 @@
 //!   chosen ----------------------------------> another, or none until one answers
 //! ```
 //! A master prefers its own server whenever that is ready. Every other host ranks the masters in a random order of its
-//! own, which spreads the nodes over them. When a master that it ranks higher is restarted or added, it moves there
+//! own, which spreads the nodes over them. When a higher-ranked master is restarted or added, the host moves there
 //! after a random delay, so that the connections even out again.
 //!
 //! A master of an earlier or unrelated [`Group`] counts as gone, even if no other responds.
@@ -48,15 +48,15 @@ const CONNECTIONS_MAX: usize = 4_096;
 const LEAVING_GRACE: Duration = Duration::from_secs(60);
 const BUFFER_BYTES: usize = 8 << 10;
 
-/// The only master probes its own server this many times less often, because there is no other to switch to.
+/// Multiplies the probe interval on a cluster's only master, because there is no other master to switch to.
 const ONLY_MASTER_FACTOR: u32 = 10;
 
 /// Renewals replace at most this many probes in a row, because only a probe brings the master's announcements.
 pub const REPLACED_PROBES_MAX: u32 = 5;
 
-/// A node returns to its usual master at a random time in this range, so that a restarted master gets its nodes
-/// gradually, and only once they have resumed their watches at the others. The unit is the probe interval, which is one
-/// second except in tests.
+/// A node returns to its usual master after a random delay in this range. So a restarted master gets its nodes back
+/// gradually, and only after they have resumed their watches at the other masters. The unit is the probe interval,
+/// which is one second except in tests.
 pub const RETURN_SECONDS: (u64, u64) = (30, 80);
 
 /// Requests /readyz on a connection that a client has through this forwarder. Yields None if there is no response.
@@ -106,7 +106,7 @@ struct ForwarderState {
     shared_probe: OnceLock<SharedProbe>,
     /// The latest response of each master.
     responses: parking_lot::Mutex<HashMap<SocketAddr, Readiness>>,
-    /// What the latest ready master has announced.
+    /// The Lease interval that a ready master announced last.
     lease_interval_seconds: parking_lot::Mutex<Option<u32>>,
 }
 
@@ -414,18 +414,19 @@ impl ForwarderState {
     }
 
     async fn is_ready_on_shared_connection(&self, master: SocketAddr) -> bool {
-        // A master of release 0.5 counts only anonymous connections, so it would let all nodes poll every second.
+        // Skip a master of release 0.5, which announces no Lease interval. It counts polling nodes only by their
+        // anonymous connections, so with shared connections it would let all nodes poll every second.
         let last = self.last_response(master).filter(|last| last.ready && last.lease_interval_seconds.is_some());
         let (Some(probe), Some(member)) = (self.shared_probe.get(), last.and_then(|last| last.member)) else {
             return false;
         };
-        // The connection leads to another master if the chosen master has not accepted it, or was chosen only
-        // afterwards.
+        // Check who responded. The shared connection leads to another master if the chosen master did not accept it,
+        // or was chosen after the connection was opened.
         let readiness = probe().await.filter(|readiness| readiness.member.as_ref() == Some(&member));
         readiness.is_some_and(|readiness| self.assess_health(master, readiness) == Health::Ready)
     }
 
-    /// Waits until the next probe is due. Returns true if a renewal comes first, which counts only if probes are rare.
+    /// Waits until the next probe is due. If probes are rare, a Lease renewal also ends the wait, and returns true.
     async fn wait_for_probe_or_renewal(&self, factor: u32) -> bool {
         if factor <= POLL_FACTOR_USUAL_MAX {
             sleep(self.timeouts.probe_interval * factor).await;

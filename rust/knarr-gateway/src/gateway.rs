@@ -184,8 +184,8 @@ impl Gateway {
         }))
     }
 
-    /// Serves on `listener` until `stop` becomes true. Run it on a tokio runtime. The owner of the machinery calls its
-    /// `tick`.
+    /// Serves on `listener` until `stop` becomes true. Run it on a tokio runtime. This does not call
+    /// `Machinery::tick`, which is left to the machinery's owner.
     pub fn serve(
         self: Arc<Self>,
         listener: std::net::TcpListener,

@@ -14,12 +14,12 @@ use crate::wire::reply::{self, Reply, text};
 pub const POLL_FACTOR: HeaderName = HeaderName::from_static("knarr-poll-factor");
 /// A header of /readyz with the master's Raft group and member id, as ID/RECOVERIES/FOUNDED/MEMBER.
 pub const GROUP: HeaderName = HeaderName::from_static("knarr-group");
-/// A header of /readyz with the seconds between two renewals of a node's Lease. A master that sends it also counts the
-/// probes on a node's own connection for [`POLL_FACTOR`].
+/// A header of /readyz with the seconds between two renewals of a node's Lease. The header also signals that the
+/// master counts probes on a node's authenticated connection when it computes [`POLL_FACTOR`].
 pub const LEASE_INTERVAL: HeaderName = HeaderName::from_static("knarr-lease-interval");
 /// The largest poll factor while Leases have their usual interval. Agents of release 0.5 accept no larger one.
 pub(crate) const POLL_FACTOR_USUAL_MAX: u32 = 10;
-/// The largest poll factor. A node gets no new pods until it has left a master that is frozen.
+/// The largest poll factor. It limits how long a node stays with a frozen master, where it gets no new pods.
 pub const POLL_FACTOR_MAX: u32 = 30;
 /// The poll factor grows by one for every this many polling nodes.
 const POLLS_MAX: usize = 200;
@@ -29,7 +29,7 @@ pub struct Health {
     checks: RwLock<Vec<Check>>,
     results: Family<CheckResults, 2>,
     group: RwLock<Option<HeaderValue>>,
-    /// 0 if none is announced.
+    /// The value of [`LEASE_INTERVAL`]; 0 if no interval is announced.
     lease_interval_seconds: AtomicU32,
 }
 
@@ -81,8 +81,8 @@ impl Health {
         self.lease_interval_seconds.store(seconds, Relaxed);
     }
 
-    /// The seconds between two polls of a node. They grow with the nodes. Beyond the usual limit they equal the interval
-    /// of the Leases, so that renewals can replace the polls.
+    /// A node's poll interval in seconds, which grows with the number of nodes. Beyond `POLL_FACTOR_USUAL_MAX` it
+    /// equals the Lease interval, so that renewals can replace the polls.
     pub fn poll_factor(&self, polling_nodes: usize) -> u32 {
         match u32::try_from(polling_nodes / POLLS_MAX + 1) {
             Ok(factor) if factor <= POLL_FACTOR_USUAL_MAX => factor,

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! The client sends the term that it knows, and gets a response when that has changed. After [`POLL_TIMEOUT`] it gets a
-//! response in any case. The client sends the term with its writes, in the header `Knarr-Term`. They are refused once
-//! another master leads.
+//! response in any case. The client sends the term with its writes, in the header `Knarr-Term`. The writes are refused
+//! once another master leads.
 
 use std::time::Duration;
 

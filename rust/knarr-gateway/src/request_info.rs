@@ -213,7 +213,8 @@ fn parse_resource_path(path: &str) -> Option<ResourcePath<'_>> {
 mod tests {
     use super::*;
 
-    /// verb group/version namespace resource/name/subresource, or the verb and the path alone.
+    /// Checks the parsed request. `expected` is `verb group/version namespace resource/name/subresource`, or only the
+    /// verb and the path for a non-resource path.
     fn check(method: &str, url: &str, expected: &str) {
         let method: Method = method.parse().expect("a method");
         let (path, query) = url.split_once('?').unwrap_or((url, ""));

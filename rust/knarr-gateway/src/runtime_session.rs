@@ -19,7 +19,7 @@ use crate::wire::splice::{READ_BYTES, close_backend, close_client, write_and_flu
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The runtime counts as idle when it has sent nothing for this long.
 const IDLE_AFTER: Duration = Duration::from_millis(100);
-/// How long a client that only watches a container may read nothing. The container cannot write meanwhile.
+/// How long a client that only views a container's output may go without reading. The container cannot write meanwhile.
 pub const WATCHER_STALL_MAX: Duration = Duration::from_secs(60);
 
 /// Who ended a session.
@@ -29,7 +29,7 @@ enum Ender {
     Runtime,
 }
 
-/// Relays until one side has ended. `stall_max`: how long the client may read nothing.
+/// Relays until one side has ended. `stall_max`: how long the client may go without reading.
 pub async fn relay(client: OnUpgrade, runtime: Upgraded, stall_max: Duration, path: &str) {
     if let Ok(client) = client.await {
         relay_streams(TokioIo::new(client), TokioIo::new(runtime), stall_max, path).await;

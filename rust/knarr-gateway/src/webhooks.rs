@@ -37,7 +37,8 @@ struct Destination {
 
 struct Connection {
     target: Arc<Target>,
-    /// The endpoint of a Service. Each call chooses one first, so that reused connections do not pin all calls to one.
+    /// The Service endpoint that this connection leads to. Each call picks an endpoint before it looks for an idle
+    /// connection, so that reuse does not pin all calls to one endpoint.
     address: Address,
     sender: Sender,
     idle_since: Instant,

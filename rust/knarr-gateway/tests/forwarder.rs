@@ -1,6 +1,6 @@
-//! Goal: the forwarder connects a client to a ready master, closes the connection when that master must be left, and
-//! connects the client to another one next. Method: the masters are TLS servers on loopback that answer /readyz as told
-//! and return their name. The timeouts are short, but long enough for a busy machine.
+//! Goal: the forwarder connects a client to a ready master, closes the connection when it must switch masters, and
+//! then connects the client to another master. Method: the masters are TLS servers on loopback that answer /readyz as
+//! told and return their name. The timeouts are short, but long enough for a busy machine.
 
 #![allow(clippy::expect_used, clippy::unwrap_used)]
 
@@ -41,7 +41,7 @@ fn master(pki: &Pki) -> Master {
     master_of(pki, None)
 }
 
-/// group: the header that names it.
+/// Starts a master. `group` is the value of the header that names the master's group.
 fn master_of(pki: &Pki, group: Option<&'static str>) -> Master {
     let listener = listen::bind("127.0.0.1:0".parse().unwrap()).expect("a port");
     let address = listener.local_addr().expect("bound");
@@ -109,7 +109,7 @@ async fn until(what: &str, check: impl Fn() -> bool) {
     panic!("not within 120 s: {what}");
 }
 
-/// Waits until a master is chosen that is none of these.
+/// Waits until the forwarder chooses a master that is not in `left`.
 async fn chosen_but(forwarder: &Forwarder, left: &[SocketAddr]) -> SocketAddr {
     let found = std::sync::OnceLock::new();
     let look = || forwarder.chosen().is_some_and(|now| !left.contains(&now) && found.set(now).is_ok());
@@ -236,7 +236,7 @@ async fn a_node_returns_to_its_master_once_the_cluster_lists_it_again() {
     until("all are at the second", || at(1) == nodes.len()).await;
     masters[0].code.store(200, Ordering::Relaxed);
     nodes.iter().for_each(|node| node.set_serving(addresses.to_vec()));
-    // All 24 rank the same master first once in eight million runs.
+    // This fails by chance once in eight million runs, when all 24 nodes rank the same master first.
     until("both have nodes", || at(0) > 0 && at(1) > 0).await;
 }
 
@@ -260,7 +260,8 @@ async fn a_host_moves_on_to_a_later_group_and_never_back() {
     assert_eq!((forwarder.chosen(), forwarder.group()), (None, Some(later)));
 }
 
-/// A client's connection, on which this member responds; with None, nobody does. Returns the count of its probes.
+/// Gives the forwarder a fake shared connection, on which `member` responds, or nobody if it is None. Returns the
+/// counter of the probes on that connection.
 fn share_connection(forwarder: &Forwarder, member: Arc<parking_lot::Mutex<Option<u64>>>) -> Arc<AtomicU32> {
     share_connection_with_factor(forwarder, member, 1)
 }

@@ -1,5 +1,5 @@
-//! Goal: a client beyond one of its limits gets a 429 that names it, and others are served. Method: a gateway with small
-//! limits, and users who may use ConfigMaps.
+//! Goal: a client beyond one of its limits gets a 429 that names the limit, and other clients are served. Method: a
+//! gateway with small limits, and users who may use ConfigMaps.
 
 #![allow(clippy::expect_used, clippy::unwrap_used)]
 

@@ -17,7 +17,7 @@ const CONFIGMAPS: &str = "/api/v1/namespaces/default/configmaps";
 const LEADERSHIP: &str = "/knarr/v1/leadership";
 const JSON: (&str, &str) = ("content-type", "application/json");
 
-/// The leader; a follower, which learns of the leader's writes only when it asks; and the follower's member.
+/// Returns a leader, a follower, and the store of each. The follower learns of the leader's writes only when it asks.
 fn two() -> (World, World, Arc<MemoryStore>, Arc<MemoryMember>) {
     let group = MemoryStore::new();
     let member = MemoryMember::join(&group);
@@ -96,7 +96,7 @@ async fn who_runs_beside_a_server_hears_whether_it_leads() {
     let told = next_piece(&mut watch).await;
     assert!(told.contains("BOOKMARK") && told.contains(r#""resourceVersion":"2""#), "{told}");
 
-    // What it writes contains the term, and has no effect once another member leads.
+    // A controller's writes carry the term, and have no effect once another member leads.
     let term = [JSON, ("knarr-term", "1")];
     assert_eq!(admin.ask("POST", CONFIGMAPS, &term, &configmap("two")).await.0, 201);
     assert_eq!(group.next_term(), Term(2));

@@ -323,7 +323,7 @@ async fn a_port_forward_is_a_tunnel() {
     assert_eq!(back, frame);
 }
 
-/// The ports 80 and 81 of a pod: the first echoes until it reads `end`, at the second nobody listens.
+/// Simulates the ports 80 and 81 of a pod. Port 80 echoes until it reads `end`, and nobody listens on port 81.
 async fn cri_forward(listener: TcpListener) {
     let (mut tcp, head) = accept_upgrade(&listener).await;
     assert!(head.starts_with("POST /portForward/default/p HTTP/1.1"), "{head}");

@@ -49,7 +49,7 @@ async fn strangers_get_health_and_nothing_else() {
         assert_eq!(code, 401, "{path}");
         assert!(body.contains(r#""message":"Unauthorized","reason":"Unauthorized""#), "{body}");
     }
-    // A bad credential is refused everywhere, also where strangers may go.
+    // A bad credential is refused everywhere, even on paths that allow anonymous users.
     let expired = world.client(Some(&world.pki.expired("kubernetes-admin")));
     assert_eq!(expired.ask("GET", "/api/v1/pods", &[], "").await.0, 401);
     assert_eq!(expired.ask("GET", "/livez", &[], "").await.0, 401);
@@ -87,7 +87,7 @@ async fn objects_are_written_read_and_watched() {
     );
     assert_eq!(text(head).await, "");
 
-    // Two watches on one HTTP/2 connection, one on HTTP/1.1; each gets what happens after it.
+    // Two watches on one HTTP/2 connection, one on HTTP/1.1; each gets the changes after its start.
     let mut h2 = admin.h2().await;
     let url = format!("{path}?watch=1&resourceVersion=0");
     let mut first = h2.send_request(admin.request("GET", &url, &[], "")).await.expect("a watch");
@@ -172,7 +172,7 @@ async fn roles_open_doors_and_their_removal_closes_them() {
     assert_eq!(code, 201, "{body}");
     let (code, body) = admin.ask("POST", &format!("{rbac}/rolebindings"), &[JSON], binding).await;
     assert_eq!(code, 201, "{body}");
-    // The write was acknowledged: it holds for the next request already.
+    // The write was acknowledged, so the binding already applies to the next request.
     assert_eq!(bob.ask("GET", list, &[], "").await.0, 200);
     assert_eq!(bob.ask("GET", "/api/v1/namespaces/other/configmaps", &[], "").await.0, 403);
     let acting = [("impersonate-user", "eve"), ("impersonate-group", "dev")];
@@ -263,7 +263,7 @@ async fn documents_and_cold_routes_stand_beside_objects() {
     assert_eq!(text(response).await, r#"kubernetes-admin [("ns", "a"), ("name", "b")] [("x", "y")] 2"#);
     assert_eq!(admin.ask("POST", path, &[JSON], "fail").await.0, 500);
     assert_eq!(admin.ask("GET", path, &[], "").await.0, 405);
-    // What the handler failed at cost that request only.
+    // The handler's failure affected only that one request.
     assert_eq!(admin.ask("POST", path, &[JSON], "{}").await.0, 202);
 }
 
@@ -327,8 +327,8 @@ async fn stopping_ends_connections_and_the_port() {
     assert!(tokio::net::TcpStream::connect(world.address).await.is_err(), "the port is free again");
 }
 
-/// A client opens streams for large lists and lets none of them flow. What they hold is bounded, and let go after the time that a
-/// request has; then others are served again.
+/// A client requests large lists and reads none of them. Their memory is bounded, and is released after the request
+/// timeout. Then other clients are served again.
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_that_nobody_reads_are_let_go() {
     let flow = FlowLimits { unread_bytes: 2 << 20, wait: Duration::from_millis(20), ..FlowLimits::default() };

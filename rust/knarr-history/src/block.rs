@@ -32,7 +32,7 @@ pub(crate) struct Batch {
     /// The last change; None while the batch is empty.
     pub last: Option<Point>,
     pub has_lasting: bool,
-    /// The raw bytes of lasting changes, by namespace.
+    /// The uncompressed size of the lasting changes, by namespace.
     pub lasting_bytes: BTreeMap<String, usize>,
 }
 

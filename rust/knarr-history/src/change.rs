@@ -21,10 +21,10 @@ const VALUES_LOST: u8 = 16;
 
 const EVENTS: &str = "core/events/";
 const NAMESPACES: &str = "core/namespaces/";
-/// Controllers replace these objects all day, and can make them again from their owner.
+/// Key prefixes of objects that controllers replace constantly, and can recreate from their owners.
 const REPLACEABLE: [&str; 4] =
     ["core/pods/", "apps/replicasets/", "apps/controllerrevisions/", "discovery.k8s.io/endpointslices/"];
-/// A Job is replaceable only if a CronJob owns it. An operator would run a finished Job again.
+/// A Job is replaceable only if a CronJob owns it. An operator that recreated a finished Job would run it again.
 const JOBS: &str = "batch/jobs/";
 const CRON_JOB_OWNER: &[u8] = br#""kind":"CronJob""#;
 
@@ -112,7 +112,7 @@ pub struct RecordedChange {
     pub before: Option<Version>,
     pub after: Option<Version>,
     pub is_edit: bool,
-    /// Whether the change is kept when the details of its time are dropped.
+    /// Whether the change is kept long-term. The other changes, called details, are dropped sooner.
     pub is_lasting: bool,
     /// Whether this is a Secret whose values are missing.
     pub values_lost: bool,
@@ -130,7 +130,8 @@ impl RecordedChange {
         let known = Author::decode(&author).unwrap_or(Author { time: now, ..Author::default() });
         let time = known.time;
         let is_edit = known.class == Class::Edit;
-        // The steps of a deletion show the object as it was before its finalizers ran, and who has removed them.
+        // Writes to a terminating object count as part of its deletion. They show the object as it was before its
+        // finalizers ran, and who removed each finalizer.
         let is_deletion = after.as_ref().is_none_or(|after| known.class != Class::Status && after.is_terminating());
         let is_lasting = is_edit || (is_deletion && is_deletion_worth_keeping(&key, before.as_ref()));
         Self { revision, time, key, author, before, after, is_edit, is_lasting, values_lost: false }

@@ -17,7 +17,7 @@ use crate::index::Term;
 use crate::log::Log;
 use crate::segment::Segment;
 
-/// The object's key follows. The value is the author of the request.
+/// The key prefix of erasure requests, which is followed by the object's key. The value is the request's author.
 pub(crate) const ERASED: &[u8] = b"knarr/history/erased/";
 const ERASED_END: &[u8] = b"knarr/history/erased0";
 
@@ -46,7 +46,7 @@ impl Erasures {
                 }
                 Ok(false)
             });
-            // An unreadable segment is repaired first, and checked again afterwards.
+            // Count an unreadable segment as a match, so that it is repaired and then checked again.
             found.unwrap_or(true)
         };
         log.all_segments().into_iter().find(has_erased_change)

@@ -61,7 +61,7 @@ impl History {
         }
     }
 
-    /// Records what is queued, and does one piece of maintenance. Returns how long nothing else is due.
+    /// Records what is queued, and does one piece of maintenance. Returns the time until more work is due.
     pub fn step(&self) -> Duration {
         let mut guard = self.record_queued();
         let Ok(recorder) = &mut *guard else { return IDLE_PAUSE };
@@ -153,7 +153,7 @@ impl History {
         if !recorder.has_room() {
             return Err(Error::NoRoom);
         }
-        // The piece may end the log, and the active segment must stay the last one.
+        // Finish the active segment, because the piece may go after it, and only the last segment can be active.
         recorder.log.finish_active();
         piece.copy(&mut recorder.log, (start, end), &view.erasures)?;
         recorder.check_keys_from = Some(Revision(0));

@@ -1,4 +1,4 @@
-//! What the history needs from its surroundings.
+//! What the history needs from its server: a directory, and access to the encryption of Secrets.
 
 use std::sync::Arc;
 

@@ -9,8 +9,8 @@
 //!    '--- current objects --> past <-------'--> search, export
 //! ```
 //!
-//! Each change has its object before and after. So the past is the store's current state with the later changes taken
-//! back, and no copy of the whole cluster is ever written. Each segment names the revisions that it covers, and a gap
+//! Each change has its object before and after. So a past state is the store's current state with the later changes
+//! undone, and no copy of the whole cluster is ever written. Each segment names the revisions that it covers, and a gap
 //! is whatever no segment covers.
 
 mod block;

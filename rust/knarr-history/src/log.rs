@@ -13,7 +13,7 @@ use crate::point::Point;
 use crate::segment::{Head, SUFFIX, Segment, SegmentFile};
 use crate::writer::{Rewriter, SegmentWriter};
 
-/// The index of the segment that is being written is in memory: 8 bytes for each entry.
+/// Limits the index of the active segment, which is kept in memory and takes 8 bytes for each entry.
 const INDEX_ENTRIES_MAX: usize = 1 << 17;
 
 pub(crate) struct Log {
@@ -86,7 +86,7 @@ impl Log {
 
     /// Adds a change to the batch.
     pub fn push(&mut self, change: &RecordedChange) {
-        // A master that joins replays writes that are older than its own start.
+        // Move an empty log's start time back if needed: a joining master replays writes from before its own start.
         if self.batch.last.is_none() && self.active.is_none() && self.segments.is_empty() {
             self.flushed.time = self.flushed.time.min(WallTime(change.time.0 - 1));
         }
@@ -184,7 +184,7 @@ impl Log {
                         let mut changes = blocks.get(position)?.changes;
                         changes.retain_mut(|change| (change.is_lasting || !is_thinned) && keep(change));
                         let pushed = changes.iter().try_for_each(|change| rewriter.push(change));
-                        // A failed write must not count as damage of the source.
+                        // Wrap the error in `Ok`, because a failed write must not mark the source segment as damaged.
                         if let Err(error) = pushed {
                             return Ok(Err(error));
                         }

@@ -1,5 +1,5 @@
-//! The objects at an earlier revision: for each key, the version that its first later change replaced, and the current
-//! one if it has not changed since.
+//! Reconstructs the objects at an earlier revision. If an object has changed since then, the first of those changes
+//! holds the wanted version. Otherwise the current version is used.
 
 use std::collections::BTreeMap;
 
@@ -35,8 +35,8 @@ impl View {
             }
             true
         })?;
-        // Without the details, the revision may be later than the time, so it may include objects that controllers made
-        // later.
+        // Where only lasting changes remain, `revision` may be later than `time`. So filter out the objects that
+        // controllers created after `time`.
         let created_by = (revision < self.details_begin().revision).then(|| time.rfc3339());
         let mut objects = Vec::with_capacity(versions.len());
         for (key, mut version) in versions {
@@ -51,7 +51,7 @@ impl View {
         Ok(objects)
     }
 
-    /// The objects that existed at `revision` and have changed since, as their first change found them.
+    /// The objects that existed at `revision` and have changed since, each as it was before the first of those changes.
     fn replaced_versions(
         &self,
         (from, to): (&[u8], &[u8]),
@@ -96,7 +96,7 @@ fn selection(wanted: &ObjectKey<'_>) -> (Vec<u8>, Vec<u8>, Vec<Term>) {
     (prefix.into_bytes(), end, terms)
 }
 
-/// Times in RFC 3339 compare like their texts.
+/// Whether the object's creationTimestamp is after `time`. RFC 3339 times can be compared as strings.
 fn was_created_after(object: &[u8], time: &str) -> bool {
     const FIELD: &[u8] = b"\"creationTimestamp\":\"";
     let created = memmem::find(object, FIELD).and_then(|at| object.get(at + FIELD.len()..)?.get(..time.len()));

@@ -4,7 +4,7 @@ use knarr_base::{Revision, WallTime};
 use knarr_store::Malformed;
 use knarr_store::wire::{Reader, put_varint};
 
-/// A revision, and a time at which no later revision mattered to the history.
+/// A revision and a time. At that time, no later revision had made a change that the history records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Point {
     pub revision: Revision,

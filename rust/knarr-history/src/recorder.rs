@@ -1,5 +1,5 @@
-//! Turns the store's changes into the log: after a start or an overload from the store's own history, and otherwise from
-//! the queue.
+//! Writes the store's changes to the log. They normally come from the queue. After a start or an overload, they are
+//! read from the store's own history.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,9 +20,11 @@ use crate::retention::{self, ExpiryClock, Settings};
 use crate::secrets::{self, KEYRING, SECRETS};
 
 const SPACE: KeySpace = KeySpace::Cluster;
-/// How long details wait for a fuller block. After a crash, the store's own history still has them.
+/// How long changes that are not lasting may wait for their block to fill. After a crash, the store's own history still
+/// has them.
 const FLUSH_DELAY: Duration = Duration::from_secs(10);
-/// The delay on etcd. Such a master starts without the store's history, so what waits here would be lost.
+/// The flush delay if the store is an etcd. Such a master starts without the store's history, so a crash would lose the
+/// unflushed changes.
 const ETCD_FLUSH_DELAY: Duration = Duration::from_secs(1);
 /// How long a block waits for its sync. The store keeps its own history for five minutes.
 const SYNC_DELAY: Duration = Duration::from_secs(30);
@@ -58,8 +60,8 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    /// `start` is the store's state when this process began to follow it. `is_complete` says that the store then had all
-    /// committed writes, which a member of a group may still lack.
+    /// `start` is the store's state when this process began to follow it. `is_complete` says that the store had all
+    /// committed writes at that point. A member of a group may still lack some.
     pub fn open(parts: Dependencies, start: Point, is_complete: bool) -> Result<Self, Error> {
         let mut log = Log::open(parts.host.open_disk()?, start, parts.settings.segment_bytes())?;
         if is_complete && log.end().revision > start.revision {
@@ -121,7 +123,7 @@ impl Recorder {
         Ok(())
     }
 
-    /// Checks whether the revisions that the store has forgotten had anything but heartbeats. If so, returns their end.
+    /// Checks whether the compacted revisions contained anything but heartbeats. If so, returns the end of the gap.
     fn find_gap(&self, after: Revision, compacted: Revision) -> Result<Option<Point>, Error> {
         let store = &self.parts.store;
         let (authors, _) = store.range(SPACE, AUTHORS, AUTHORS_END, Some(compacted), 0)?;
@@ -130,12 +132,12 @@ impl Recorder {
             let time = Author::decode(&newest.value).map_or(self.parts.clock.wall(), |author| author.time);
             return Ok(Some(Point { revision: compacted, time }));
         }
-        // A store that was restored with a jump of its revision lacks the author of the last recorded change.
+        // If the store lacks the author of the last recorded change, it was restored with a jump in its revision.
         let newest_revision = newest.map_or(Revision(0), |newest| newest.mod_revision);
         if self.log.last_written().is_some_and(|last| !last.author.is_empty() && last.revision > newest_revision) {
             return Ok(Some(Point { revision: compacted, time: self.parts.clock.wall() }));
         }
-        // An earlier release writes no authors, but leaves its revisions on the objects.
+        // An earlier release writes no authors, so detect its writes by the objects' revisions.
         let mut has_missed = false;
         store.visit(SPACE, b"", b"", Some(compacted), &mut |key, record| {
             has_missed = record.mod_revision > after
@@ -217,7 +219,7 @@ impl Recorder {
         self.sync_at.get_or_insert(self.parts.clock.now() + SYNC_DELAY);
     }
 
-    /// Clears a lack of room once the disk has some again. A quiet cluster may have no write to find that out.
+    /// Clears a disk-full error once the disk has room again. A quiet cluster may have no write that would clear it.
     pub fn forget_solved_problem(&mut self) {
         let was_full = |error: &Error| match error {
             Error::Disk(error) => error.kind == DiskErrorKind::Full,
@@ -282,7 +284,7 @@ impl Recorder {
         if let Some(from) = self.check_keys_from {
             self.flush();
             let next = self.log.all_segments().into_iter().find(|segment| segment.end.revision > from);
-            // A member that lags behind its own history does not know the current key for those revisions.
+            // Stop at `followed`: if the store lags behind the history, it does not know the key of later revisions.
             let (host, followed) = (Arc::clone(&self.parts.host), self.followed);
             if let Some(segment) =
                 next.as_ref().filter(|segment| secrets::has_retired_values(segment, &*host, followed))

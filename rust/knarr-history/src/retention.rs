@@ -1,4 +1,4 @@
-//! Keeps the log within its ages and its cap, one segment at a time.
+//! Keeps the log within its age limits and its size cap, one segment at a time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use crate::error::Error;
 use crate::log::Log;
 use crate::segment::{Head, Segment};
 
-/// A segment is finished after this time, so that its details expire at most that late.
+/// A segment is finished after this time, so that its details expire at most this much too late.
 const ACTIVE_AGE_MAX: Duration = Duration::from_secs(6 * 3600);
 /// Thinned segments are merged while the result is small and covers at most a day.
 const MERGED_BYTES_MAX: u64 = 512 << 10;
 const MERGED_SPAN_MAX: Duration = Duration::from_secs(24 * 3600);
-/// A clock that is set far ahead by mistake must not expire everything at once. Expiry catches up with it at most this
-/// many times faster than real time.
+/// A clock that is set far ahead by mistake must not expire everything at once. So the expiry time advances at most
+/// this many times faster than real time.
 const EXPIRY_SPEED_MAX: u32 = 24;
 
 /// How much a master keeps.
@@ -102,7 +102,7 @@ pub(crate) fn next_step(log: &Log, settings: &Settings, now: WallTime) -> Option
     if segments.is_empty() || log.disk_bytes() + 2 * settings.segment_bytes() <= settings.bytes_max {
         return None;
     }
-    // A flood of edits must not push out the details of other namespaces either.
+    // Trim an oversized namespace first, so that its flood of edits does not push out other namespaces' details.
     if let Some(step) = largest_namespace_step(segments, settings.bytes_max / 2) {
         return Some(step);
     }
@@ -117,7 +117,7 @@ pub(crate) fn next_step(log: &Log, settings: &Settings, now: WallTime) -> Option
 }
 
 fn can_merge(first: &Segment, second: &Segment, settings: &Settings) -> bool {
-    // Dropping a namespace can leave many tiny segments that still have their details.
+    // Also merge segments that are not thinned, because dropping a namespace can leave many tiny ones.
     let is_reduced = |segment: &Segment| segment.head.is_thinned || !segment.head.dropped.is_empty();
     first.head.is_thinned == second.head.is_thinned
         && is_reduced(first)

@@ -1,4 +1,4 @@
-//! Finds changes, newest first. The index names the blocks to read, so the cost follows the size of the answer.
+//! Finds changes, newest first. The index names the blocks to read, so the cost grows with the size of the result.
 
 use knarr_base::{Revision, WallTime};
 use knarr_value::{LabelSelector, stored};

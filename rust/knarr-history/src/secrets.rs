@@ -29,7 +29,7 @@ pub(crate) fn remove_plain_values(change: &mut RecordedChange) {
 
 fn without_values(secret: &stored::StoredRef<'_>) -> Option<Bytes> {
     let mut object = secret.to_value("").ok()?;
-    // Tools keep a copy of the whole manifest in an annotation.
+    // Include the annotations, because tools keep a copy of the whole manifest in one.
     for path in [&["data"][..], &["stringData"], &["metadata", "annotations"]] {
         let values = object.path_mut(path).and_then(Value::as_map_mut).into_iter().flat_map(|map| map.values_mut());
         values.for_each(|value| *value = Value::from(""));
@@ -67,7 +67,7 @@ pub(crate) fn has_retired_values(segment: &Segment, host: &dyn Host, upto: Revis
         }
         Ok(false)
     });
-    // An unreadable segment is repaired first, and checked again afterwards.
+    // Count an unreadable segment as a match, so that it is repaired and then checked again.
     found.unwrap_or(true)
 }
 

@@ -24,7 +24,7 @@ use crate::point::Point;
 
 const MAGIC: &[u8; 8] = b"KNHIST01";
 pub(crate) const SUFFIX: &str = ".history";
-/// A file takes whole blocks of the file system.
+/// A file's size is rounded up to a multiple of this, because a file takes whole blocks of the file system.
 const FILE_OVERHEAD_BYTES: u64 = 4096;
 
 /// What is known about a segment before its first block.

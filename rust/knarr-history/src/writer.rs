@@ -123,7 +123,7 @@ impl SegmentWriter {
         let mut segment = Segment { index: Index::File { offset, entries: self.index.len() }, ..self.segment() };
         let pages = encode_pages(&self.index);
         self.content.write_at(offset, &pages)?;
-        // The summary must not survive a power loss without the blocks and the index.
+        // Sync first, so that a power loss cannot leave a summary without its blocks and index.
         self.sync()?;
         let summary = segment.encode_summary();
         let summary_offset = offset + pages.len() as u64;

@@ -1,4 +1,4 @@
-//! A store in memory, and a history on a simulated disk whose steps the test takes itself.
+//! A store in memory, and a history on a simulated disk. The test calls the history's `step` itself.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU64, Ordering};
@@ -17,7 +17,7 @@ pub const DAY: Duration = Duration::from_secs(86_400);
 pub const SETTINGS: Settings =
     Settings { bytes_max: 64 << 20, keep: Duration::from_secs(90 * 86_400), recent: Duration::from_secs(2 * 86_400) };
 
-/// Microseconds that have passed, and by how many the wall clock is wrong.
+/// A fake clock: the time that has passed, and the wall clock's error, both in microseconds.
 #[derive(Default)]
 pub struct TestClock {
     pub passed: AtomicU64,
@@ -110,7 +110,8 @@ impl Master {
         assert!((0..10_000).any(|_| !self.history.step().is_zero()), "the maintenance does not end");
     }
 
-    /// Writes as the machinery does, one second after the last write. The user `controller` makes no edits.
+    /// Writes as the machinery does, one second after the last write. Writes by the user `controller` do not
+    /// count as edits.
     pub fn write(&self, user: &str, key: &str, value: Option<Bytes>) -> Revision {
         self.pass(Duration::from_secs(1));
         let class = if user == "controller" { Class::Controller } else { Class::Edit };
@@ -162,7 +163,7 @@ impl Master {
         self.history.view().gaps().iter().map(|gap| (gap.start.revision, gap.end.revision)).collect()
     }
 
-    /// The names and values of the past's ConfigMaps.
+    /// The names and values of the ConfigMaps at `revision`.
     pub fn config_maps_at(&self, revision: Revision) -> Vec<(Bytes, Bytes)> {
         let wanted = ObjectKey { plural: "configmaps", ..ObjectKey::default() };
         let objects = self.history.view().objects_at(&wanted, revision, self.clock.wall()).expect("the past");

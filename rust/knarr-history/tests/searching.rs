@@ -1,5 +1,5 @@
-//! Goal: a search finds exactly what it asks for, at a cost that follows its answer, and never a Secret's plain value on
-//! the disk or an erased change.
+//! Goal: a search finds exactly what it asks for, and its cost grows with the size of its result. It never finds an
+//! erased change, and no Secret's plain value is on the disk.
 
 use std::sync::atomic::Ordering;
 

@@ -1,6 +1,8 @@
-//! Goal: whatever fails, the history has each change with its user or shows a gap there, and the past after the last gap
-//! equals a list that was taken then. Method: seeded runs with power losses at any disk operation, full disks, flipped
-//! bits, compactions of the store, and days that pass. A second master without faults must then fill every gap.
+//! Goal: whatever fails, the history has each change with its user, or shows a gap in its place. Each past state after
+//! the last gap equals the list that was taken at its revision.
+//!
+//! Method: seeded runs with power losses at any disk operation, full disks, flipped bits, compactions of the store, and
+//! days that pass. A second master without faults must then fill every gap.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -85,7 +87,7 @@ impl Run {
         }
     }
 
-    /// The store keeps its history for minutes, and the blocks are synced long before that.
+    /// Lets the history sync its blocks, and then compacts the store. A real store also compacts only minutes later.
     fn compact_after_the_sync(&mut self) {
         for _ in 0..3 {
             self.master.history.step();

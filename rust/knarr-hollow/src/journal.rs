@@ -29,7 +29,7 @@ pub struct Version {
 #[derive(Default)]
 struct History {
     positions: VecDeque<u64>,
-    /// The number of the last list that contained this object or preceded its event; None if it was deleted.
+    /// The list-and-watch round in which this object was last seen; None if the object was deleted.
     round: Option<u32>,
 }
 

@@ -1,5 +1,5 @@
 //! Sends requests from one template at a given rate, even if the server has not answered earlier ones, up to a maximum
-//! number in progress. A request's latency counts from the moment it is due, so that holding it back hides nothing.
+//! number in progress. A request's latency counts from the moment it is due, so that a late start counts as latency.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -97,7 +97,7 @@ pub enum StartOutcome {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodStartup {
     pub key: String,
-    /// When the pod was first seen. If the watch was broken then, when it broke.
+    /// When the pod was first seen. If the pod appeared while the watch was broken, this is when the watch broke.
     pub shown: Instant,
     pub ended: Instant,
     pub outcome: StartOutcome,
@@ -107,7 +107,7 @@ pub struct PodStartup {
 #[derive(Default)]
 pub struct PodScope {
     pub namespaces: Vec<String>,
-    /// The beginning of the names of their nodes.
+    /// The name prefix of the nodes on which these pods belong.
     pub node_prefix: String,
 }
 

@@ -30,14 +30,16 @@ const LIFETIME_MIN: Duration = Duration::from_secs(1);
 const AGENT_PAUSE_FIRST: Duration = Duration::from_millis(200);
 /// The longest back-off of an agent's pod watch while no server is available.
 const AGENT_PODS_PAUSE_MAX: Duration = Duration::from_secs(2);
-/// How long an agent's other watches wait for their turn, as in knarr.agent.connections.
+/// An agent opens its pod watch first, and its other watches after a pause. They wait at most this long, as in
+/// knarr.agent.connections.
 const AGENT_TURN_WAIT_MAX: Duration = Duration::from_secs(30);
-/// Their turn comes after up to this many times as long as the pod watch took to open.
+/// The pause before an agent's other watches is at most this factor times the time that its pod watch took to open.
 const AGENT_TURN_FACTOR: u32 = 20;
-/// The pause is at most a second for this many nodes.
+/// The pause before an agent's other watches is at most one second per this many nodes in the cluster.
 const AGENT_NODES_PER_SECOND: f64 = 300.0;
 
-/// Whose watch is simulated. The channel has the turn of the agent's other watches; None while its pod watch is closed.
+/// Whose watch is simulated. The channel holds the time at which the agent's other watches may open, or None while its
+/// pod watch is closed.
 pub enum Role {
     /// A reflector of client-go.
     Reflector,
@@ -54,7 +56,8 @@ pub struct WatchStats {
     pub last_error: LastError,
     pub(crate) clock: Clock,
     opening: Semaphore,
-    /// The same for agents' pod watches. One node's never waits for the other watches of another.
+    /// Like `opening`, for agents' pod watches. It is separate, so that a pod watch never waits behind another node's
+    /// other watches.
     opening_pods: Semaphore,
 }
 
@@ -121,7 +124,7 @@ pub trait Listener: Send {
     /// Called when a watch opens, so that an incomplete event of the previous one can be dropped.
     fn on_open(&mut self) {}
     fn on_chunk(&mut self, _chunk: &[u8]) {}
-    /// The number of nodes in the cluster, if it knows.
+    /// The number of nodes in the cluster, or 0 if the listener does not know it.
     fn count_nodes(&self) -> usize {
         0
     }
@@ -256,7 +259,7 @@ impl Watch {
     }
 }
 
-/// How long an agent leaves a master alone that has taken this long to open its pod watch.
+/// The random pause before an agent opens its other watches. `took` is how long its pod watch took to open.
 fn pause_after(took: Duration, nodes: usize) -> Duration {
     let by_size = Duration::from_secs_f64(nodes as f64 / AGENT_NODES_PER_SECOND);
     (took * AGENT_TURN_FACTOR).min(by_size).min(AGENT_TURN_WAIT_MAX).mul_f64(random_below(1000) as f64 / 1000.0)

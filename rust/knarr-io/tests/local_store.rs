@@ -1,5 +1,5 @@
-//! Goal: the real store keeps acknowledged writes when it is closed, killed or restored from a snapshot; it refuses
-//! damaged files by name, and a second process. Method: a real directory.
+//! Goal: the real store keeps acknowledged writes when it is closed, killed or restored from a snapshot. It refuses
+//! a damaged file and names it, and it locks out a second process. Method: a real directory.
 
 #![allow(clippy::unwrap_used)]
 
@@ -48,14 +48,14 @@ fn dump(store: &LocalStore) -> Vec<(Bytes, Bytes, u64)> {
     page.records.into_iter().map(|(key, record)| (key, record.value.clone(), record.mod_revision.0)).collect()
 }
 
-/// A single member works only when somebody writes, and must raise its feature level then.
+/// A single member's Raft thread sleeps until somebody writes, so the first write must raise the feature level.
 #[test]
 fn a_single_member_uses_all_features_from_its_first_write_on() {
     let dir = Dir::new("level");
     let store = LocalStore::open(&dir.0, small()).unwrap();
     runtime().block_on(store.txn(put(KeySpace::Cluster, "a", "1"))).unwrap();
     while store.level() < knarr_io::Options::default().level {
-        std::thread::sleep(Duration::from_millis(1)); // it happens after the response
+        std::thread::sleep(Duration::from_millis(1)); // the level rises after the response
     }
 }
 
@@ -197,7 +197,7 @@ fn sinks_see_every_revision_in_order_before_the_writer_is_answered_and_leases_en
 
 #[test]
 fn a_purge_leaves_no_compacted_value_in_any_file() {
-    // Too short and varied for zstd to encode, so that it shows in a snapshot too.
+    // This value is too short and varied for zstd to compress, so it appears verbatim in a snapshot too.
     const OLD: &[u8] = b"\x01\xfe7Qz\x93k\xd2";
     let dir = Dir::new("purge");
     let holders = || {

@@ -135,7 +135,7 @@ async fn every_member_writes_and_reads_what_any_other_wrote() {
     group.equal().await;
     let standing = group.up()[0].standing();
     assert!(!standing.alone && standing.serves);
-    // Every member refuses what an earlier leader decided.
+    // Every member refuses a write that carries an earlier leader's term.
     let mut late = put(SPACE, "a", "late");
     late.compare.push(Compare::Term { term: knarr_base::Term(standing.term.0 - 1) });
     assert_eq!(group.up()[1].txn(late).await, Err(StoreError::Superseded { term: standing.term }));
@@ -176,7 +176,7 @@ async fn who_was_away_for_long_and_who_is_new_gets_a_snapshot() {
     let away = (leader + 1) % 3;
     group.stores[away].take().unwrap().close();
     let writer = group.stores[leader].as_ref().unwrap().clone();
-    // More than the log keeps in memory.
+    // Write more than the log keeps in memory.
     for round in 0..40u32 {
         let writes = (0..16u32).map(|key| writer.txn(put(SPACE, format!("k{key}"), vec![round as u8; 40_000])));
         for write in writes.collect::<Vec<_>>() {
@@ -221,7 +221,7 @@ async fn a_member_of_a_large_store_returns_without_a_snapshot_and_serves_once_it
         back.standing_after(Standing { serves: false, ..back.standing() }).await;
     }
     assert_eq!(back.revision(SPACE), last);
-    // Another member's snapshot would have left the log empty.
+    // Check that it caught up from log entries. A snapshot from another member would have left its log empty.
     until("the entries are in its log", || back.stats().log_bytes > 16 << 20 || back.stats().snapshots > 0).await;
 }
 
@@ -301,7 +301,8 @@ async fn members_are_upgraded_one_by_one_and_go_back_until_the_upgrade_is_finish
     group.any().unwrap().txn(put(SPACE, "a", "1")).await.unwrap();
     open(&mut group, 1, level).unwrap();
     group.settled().await;
-    // All members are newer, and can still go back. A member that is down may be doing so.
+    // All members are newer, but can still be downgraded. A member that is down may be in the middle of a downgrade, so
+    // the upgrade must not finish.
     open(&mut group, 1, level + 1).unwrap();
     open(&mut group, 2, level + 1).unwrap();
     let supported = |store: &LocalStore| knarr_replica::supported_level(&store.members().1);

@@ -155,7 +155,7 @@ async fn a_pod_ends_for_one_of_higher_priority() {
     master.begin().await;
     for (name, priority) in [("low", 1), ("high", 2)] {
         let container = r#"{"name":"c","image":"i","resources":{"requests":{"cpu":"3"}}}"#;
-        // with some grace, so that it still counts while it ends
+        // Set a grace period, so that a terminating pod still holds its resources.
         let spec = format!(
             r#""schedulerName":"default-scheduler","terminationGracePeriodSeconds":30,"priority":{priority},"containers":[{container}]"#
         );

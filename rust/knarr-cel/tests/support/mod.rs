@@ -51,7 +51,7 @@ pub fn show(value: &Val<'_>) -> String {
     }
 }
 
-/// Compares each recorded answer with ours to the same expression, and prints all differences.
+/// Compares Kubernetes' recorded answer for each expression with knarr's answer, and prints all differences.
 pub fn compare(recorded: &[Value], ours: impl Fn(&str) -> Value) {
     let mut differences = Vec::new();
     for theirs in recorded {

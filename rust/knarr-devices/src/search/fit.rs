@@ -71,7 +71,8 @@ impl<'a> Search<'a> {
     fn check_free(&self, request: &Request, candidate: Candidate<'a>, usage: Option<&Usage>) -> Result<(), Misfit<'a>> {
         let is_admin = request.spec.has_admin_access;
         let is_exclusive = !candidate.device.is_shareable;
-        // A driver may change whether a device is shareable while it is in use.
+        // Check both the allocations and the device, because a driver may change whether a device is shareable while
+        // it is in use.
         if !is_admin && usage.is_some_and(|usage| usage.exclusive_count > 0 || is_exclusive) {
             return Err(Misfit::InUse);
         }
@@ -79,7 +80,8 @@ impl<'a> Search<'a> {
         if is_exclusive && self.picks_of(candidate).any(conflicts) { Err(Misfit::Picked) } else { Ok(()) }
     }
 
-    /// Checks whether the request asks for such a device. Returns the capacity that a share of it consumes.
+    /// Checks whether the device matches the request, even if it is in use. Returns the capacity that a share of the
+    /// device consumes.
     pub(super) fn check_suitable(
         &mut self,
         request: &'a Request,
@@ -183,7 +185,7 @@ fn consumption<'a>(request: &'a Request, candidate: Candidate<'a>) -> Result<Amo
         match capacity.consumption(request.spec.capacity.get(&capacity.name)) {
             Ok(Some(amount)) if device.is_shareable => consumed.add(&capacity.name, amount),
             Ok(Some(_)) => {}
-            // An error in a later capacity takes precedence.
+            // Do not return yet, because an error in a later capacity takes precedence.
             Ok(None) => misfit = misfit.or(Some(Misfit::Capacity(&capacity.name))),
             Err(why) => {
                 let id = if request.spec.count.is_some() { candidate.id() } else { device.name.to_string() };

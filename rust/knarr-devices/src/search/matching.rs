@@ -10,7 +10,7 @@ use super::Search;
 use crate::demand::Request;
 use crate::{Budget, Failure, HashMap, HashSet};
 
-/// The least that a request needs for itself alone: `count` of the devices at these positions.
+/// The minimum that a request needs for its exclusive use: `count` of the devices at the positions in `devices`.
 struct Need {
     count: usize,
     devices: BTreeSet<usize>,

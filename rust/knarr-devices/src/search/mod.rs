@@ -20,7 +20,7 @@ use crate::{Budget, Cause, Demand, Failure, Inventory, Node, Shortage, Solution}
 use fit::Misfit;
 use shortage::DeadEnds;
 
-/// Most searches end before they have failed this often, and need no matching.
+/// The number of failures after which a search runs the check in `matching`. Most searches end sooner.
 const FAILURES_BEFORE_MATCHING: usize = 4;
 
 impl Inventory {
@@ -119,7 +119,8 @@ struct Search<'a> {
     budget: Budget,
     picks: Vec<Pick<'a>>,
     failure_count: usize,
-    /// The index of the last request that the search has reached, and of a request that it can never satisfy.
+    /// The index of the furthest request that the search has reached. The next field is the index of a request that
+    /// can never be satisfied.
     furthest_request: usize,
     impossible_request: Option<usize>,
     /// Only recorded for an explanation.
@@ -177,7 +178,7 @@ impl<'a> Search<'a> {
         request.spec.count.map_or_else(|| Ok(self.all_devices(request)?.len()), Ok)
     }
 
-    /// The devices that a request for all devices needs, whether or not they are free.
+    /// The devices that a request with the allocation mode `All` needs, whether or not they are free.
     fn all_devices(&mut self, request: &'a Request) -> Result<Vec<Candidate<'a>>, Failure> {
         if let Some((pool, cause)) = self.supply.unusable_pools.first() {
             let state = if *cause == Cause::IncompletePool { "being updated" } else { "invalid" };
@@ -230,7 +231,7 @@ impl<'a> Search<'a> {
             self.impossible_request = self.find_impossible_request()?;
         }
         Ok(match self.impossible_request {
-            // An explanation has to reach that request to describe it.
+            // A search for an explanation continues until it reaches the impossible request, in order to describe it.
             Some(impossible) if self.dead_ends.is_none() || impossible == self.furthest_request => Outcome::Hopeless,
             _ if is_claim_full => Outcome::ClaimFull,
             _ => Outcome::Stuck,

@@ -9,7 +9,7 @@ use super::{Pick, Search};
 use crate::demand::Request;
 use crate::{Cause, Failure, Shortage};
 
-/// The characters of a selector that a message shows.
+/// A message shows at most this many characters of a selector.
 const SELECTOR_CHARS_MAX: usize = 120;
 
 /// The best attempt at each alternative of the furthest request, by rank.

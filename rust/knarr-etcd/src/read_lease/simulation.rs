@@ -17,7 +17,7 @@ const RENEW_MS: u64 = 750;
 enum Change {
     Write,
     Registered(usize),
-    /// The keys of this master's lease are deleted; whether `sole` was one of them.
+    /// A master's lease has ended, which deletes its keys. The flag says whether `sole` was one of them.
     Ended(usize, bool),
     Created(i64),
     Deleted,
@@ -222,7 +222,7 @@ impl World {
         }
     }
 
-    /// Whether everything that was seen is in the memory of a master that reads from it.
+    /// Whether each master that reads from memory has applied the newest revision that anybody has seen.
     fn reads_are_current(&mut self) -> bool {
         let now = Instant(self.now * 1_000_000);
         for (me, master) in self.masters.iter().enumerate() {

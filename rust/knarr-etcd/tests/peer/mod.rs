@@ -41,7 +41,8 @@ pub struct Etcd {
     running: Mutex<Vec<Option<Child>>>,
 }
 
-/// A port below the range of outgoing connections, which could take it before etcd starts or while it is down.
+/// A free port below the ephemeral range. An outgoing connection could take an ephemeral port while etcd is down or
+/// not yet started.
 pub fn free_port() -> u16 {
     static COUNT: AtomicUsize = AtomicUsize::new(0);
     let first = std::process::id() as usize * 100;

@@ -29,7 +29,7 @@ const POOLED_MAX: usize = 16;
 
 struct Connection {
     address: Address,
-    /// Ready again once the last response has been read.
+    /// Accepts another request once the previous response has been read.
     sender: SendRequest<outbound::OutgoingBody>,
     last_used: Instant,
 }

@@ -5,8 +5,10 @@
 //!                                          |                   |                                    |
 //!                                          '---- one JSON line each, into the Queue of every backend '
 //! ```
-//! A request never waits for a backend: the owner of the server empties the queues, and a full queue counts what it
-//! loses. A request's [`Trail`] is found through its task, so code that records details needs no parameter for it.
+//! A request never waits for a backend: the owner of the server empties the queues, and a full queue drops events and
+//! counts them.
+//!
+//! A request's [`Trail`] is found through its task, so code that records details needs no parameter for it.
 //!
 //! Source: apiserver `pkg/audit`, `pkg/endpoints/filters/{audit,authn_audit,authorization}.go`.
 
@@ -91,8 +93,8 @@ pub struct Auditor {
 }
 
 impl Auditor {
-    /// Returns the tenant that an event is charged to. For components and nodes that is the target's namespace.
-    /// Otherwise it is the user, who could name any namespace in a forbidden request.
+    /// Returns the tenant that an event is charged to. Requests of components and nodes are charged to the target's
+    /// namespace. Other requests are charged to the user, because a forbidden request can name any namespace.
     fn tenant_of(&self, user: Option<&User>, target: &Target<'_>) -> TenantId {
         let is_system = |user: &User| is_control_plane(user) || user.name.starts_with("system:node:");
         self.hasher.hash_one(match *target {

@@ -116,8 +116,8 @@ impl Policy {
         self.matching_rule(user, request)?.settings
     }
 
-    /// Like `settings_for`, for a path that is an alias of a resource. Rules for the path apply only if no rule records
-    /// the resource or excludes it by name or namespace.
+    /// Like `settings_for`, for a path that is an alias of a resource. The first rule that matches the resource
+    /// decides if it records the request, or if it lists resources or namespaces. Otherwise the path's rules apply.
     pub(crate) fn settings_for_alias(
         &self,
         user: Option<&User>,

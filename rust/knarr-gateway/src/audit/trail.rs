@@ -20,7 +20,7 @@ use super::{Auditor, bodies};
 
 const DECISION: &str = "authorization.k8s.io/decision";
 const REASON: &str = "authorization.k8s.io/reason";
-/// These annotations contain a part of the object, so they need the level Request.
+/// Annotations with this prefix contain a part of the object, so they are recorded only from the level Request on.
 const PATCH_PREFIX: &str = "patch.webhook.admission.k8s.io/";
 /// Deprecated resources of the core group. Other kinds declare their own deprecation.
 const DEPRECATED: [&str; 2] = ["componentstatuses", "endpoints"];
@@ -122,7 +122,7 @@ impl Trail {
         trail
     }
 
-    /// `constraint` is the verb that has permitted a constrained impersonation.
+    /// Records the impersonated user. `constraint` is the verb that has permitted a constrained impersonation.
     pub(crate) fn record_impersonation(&self, user: &User, constraint: Option<&str>) {
         let text = &mut self.details.lock().impersonated;
         text.clear();

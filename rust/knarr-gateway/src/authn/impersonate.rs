@@ -21,7 +21,8 @@ const AUTHENTICATED: &str = "system:authenticated";
 const UNAUTHENTICATED: &str = "system:unauthenticated";
 const GROUP: &str = "authentication.k8s.io";
 const EXTRA: &str = "impersonate-extra-";
-/// From this number of groups or extra values on, a constrained permission for the name `*` covers all of them.
+/// If a constrained impersonation has at least this many groups or extra values, one permission for the name `*` covers
+/// them all.
 const WILDCARD_COUNT_MIN: usize = 4;
 
 /// The ways in which RBAC can permit an impersonation. All but the last are constrained.
@@ -144,7 +145,7 @@ impl<'a> Attempt<'a> {
         pairs.try_for_each(|(key, value)| self.require(self.identity("userextras", key, "", value)))
     }
 
-    /// The permission to take on one part of an identity.
+    /// The attributes to authorize for impersonating one part of an identity, such as a group.
     fn identity<'s>(
         &'s self,
         resource: &'s str,
@@ -180,7 +181,7 @@ fn extra_problem(key: &str, values: &[String]) -> Option<String> {
 }
 
 /// The user in the impersonation headers, if there are any. Errors: 400 for headers without a user name, or with a
-/// value that is not UTF-8. Skipping them would keep the sender's permissions.
+/// value that is not UTF-8. Ignoring invalid headers would run the request with the sender's own permissions.
 pub fn requested_user(headers: &HeaderMap) -> Result<Option<User>, Status> {
     if !headers.keys().any(|name| name.as_str().starts_with("impersonate-")) {
         return Ok(None);
@@ -208,7 +209,7 @@ pub fn requested_user(headers: &HeaderMap) -> Result<Option<User>, Status> {
     }
 }
 
-/// Kubernetes' message shows the user in Go's syntax.
+/// The error for impersonation headers without a user name. As in Kubernetes, it shows the user in Go's syntax.
 fn missing_name_error(user: &User) -> Status {
     let literal =
         |items: Vec<String>| if items.is_empty() { "(nil)".to_owned() } else { format!("{{{}}}", items.join(", ")) };

@@ -24,8 +24,8 @@ use crate::request_info::RequestInfo;
 use crate::wire::upgrade;
 use token::{DELETION_LEEWAY_SECONDS, Objects, TokenVerifier};
 
-/// The user in the server's client certificate for nodes. The API always rejects it, because a node chooses its own
-/// address and could point the server's proxy at an API server.
+/// The user in the client certificate that this server presents to nodes. The API always rejects this user, because a
+/// node chooses its own address and could point the server's proxy at an API server.
 const KUBELET_CLIENT: &str = "kube-apiserver-kubelet-client";
 
 /// The result of authentication.

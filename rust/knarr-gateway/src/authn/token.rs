@@ -314,7 +314,7 @@ impl TokenVerifier {
         };
         let pod = claims.pod.as_ref().is_none_or(|pod| exists("pods", &claims.namespace, pod));
         // Check that the Node exists only if the token has no pod, or was issued to a host that has since been removed.
-        // The pod check is not enough then, because pods outlive their Node for a while.
+        // For a removed host the pod check is not enough, because pods outlive their Node for a while.
         let is_informative = claims.pod.is_some() && !credential.is_host_revoked();
         let node = is_informative || claims.node.as_ref().is_none_or(|node| exists("nodes", "", node));
         let secret = claims.secret.as_ref().is_none_or(|secret| exists("secrets", &claims.namespace, secret));

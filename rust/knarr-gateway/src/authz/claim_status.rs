@@ -37,7 +37,7 @@ pub fn check_update(authorizer: &Authorizer, request: &Request, new: &Value, old
         let detail = format!("changing status.allocation or status.reservedFor requires {needed} permission: {why}");
         errors.push(FieldError::forbidden("status.allocation", detail));
     }
-    // Whoever removes the allocation also removes the devices of all drivers.
+    // Removing the allocation also removes the devices of all drivers, and needs no permission for each driver.
     let Some(allocation) = new.path(&["status", "allocation"]) else { return errors };
     let mut verbs = vec![format!("arbitrary-node:{verb}")];
     if allocated_node(allocation).is_some_and(|node| runs_on_node(&request.user, node)) {

@@ -63,7 +63,7 @@ impl Guard for EscalationGuard {
         };
         checked.map_err(|error| match error {
             EscalationError::Forbidden(why) => forbidden(request, new, why),
-            // Kubernetes names the binding's resource here, with the role's name.
+            // As in Kubernetes, the 404 combines the binding's resource type with the role's name.
             EscalationError::RoleNotFound(role) => Status::not_found(request.kind.name(), &role),
         })
     }
@@ -135,7 +135,7 @@ impl EscalationGuard {
         check(&Rule::list_from_role(new))?;
         let aggregates =
             |role: &Value| role.path(&["aggregationRule", "clusterRoleSelectors"]).is_some_and(|all| !all.is_empty());
-        // An aggregated role may include any current or future rule.
+        // An aggregated role may include any current or future rule, so writing it requires all permissions.
         if (aggregates(new) || old.is_some_and(aggregates)) && check(&wildcard_rules()).is_err() {
             return Err(EscalationError::Forbidden(
                 "must have cluster-admin privileges to use the aggregationRule".to_owned(),

@@ -32,7 +32,7 @@ fn node_of(record: Option<&Arc<Record>>) -> Option<String> {
 
 /// Whether the pod has ephemeral containers or claim statuses, which can add references after it is bound.
 fn may_gain_references(pod: &Record) -> bool {
-    // The second text finds both `resourceClaimStatuses` and `extendedResourceClaimStatus`.
+    // The second pattern matches both `resourceClaimStatuses` and `extendedResourceClaimStatus`.
     static FIELDS: LazyLock<[Finder<'static>; 2]> =
         LazyLock::new(|| [Finder::new("\"ephemeralContainers\""), Finder::new("sourceClaimStatus")]);
     FIELDS.iter().any(|field| field.find(&pod.value).is_some())

@@ -1,4 +1,4 @@
-//! Connects the authorizer to requests and to the store, and checks the rules that need it.
+//! Connects the authorizer to requests and to the store, and checks the rules that depend on the authorizer.
 
 pub mod access;
 pub mod claim_status;

@@ -59,7 +59,7 @@ pub fn check_signer(
     if sources.any(|source| source.str_at(&["podCertificate", "signerName"]) == signer) {
         return Ok(());
     }
-    // A slash would mean a subresource in a role.
+    // Replace the slash in the signer's name, because in a role it would separate a subresource.
     let (group, resource) = (&request.kind.compiled.group, &signer.replace('/', ":"));
     let target = Target::Resource { group, resource, subresource: "", namespace, name: account, node_name: None };
     let verb = "request-serviceaccounts-podcertificate-signer";

@@ -77,7 +77,7 @@ pub fn check_pod_signer(authorizer: &Authorizer, user: &User, new: &Value, old: 
 }
 
 fn may_use_signer(authorizer: &Authorizer, user: &User, verb: &str, signer: &str) -> bool {
-    // A role names one signer, or all of a domain: `example.com/*`.
+    // A role names one signer, or all signers of a domain: `example.com/*`.
     let domain = format!("{}/*", signer.split('/').next().unwrap_or(""));
     [signer, &domain].into_iter().any(|name| {
         let (group, resource) = (GROUP, "signers");

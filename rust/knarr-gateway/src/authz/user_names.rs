@@ -1,4 +1,4 @@
-//! What the names of users and groups say about them.
+//! Recognizes ServiceAccounts, nodes and privileged groups by their names.
 
 use knarr_authz::MASTERS;
 use knarr_base::User;
@@ -6,7 +6,7 @@ use knarr_value::formats::{validate_dns1123_label, validate_dns1123_subdomain};
 
 /// The prefix of the groups that identify masters outside the API.
 const RESERVED_GROUPS: &str = "knarr:";
-/// The group of a token for masters. Whoever joins with it gets the CA's key.
+/// The group of a bootstrap token for new masters. A host that joins with this token gets the CA's key.
 const JOINING_MASTERS: &str = "system:bootstrappers:knarr:masters";
 
 /// Whether the members of a group control the whole cluster, whatever RBAC says.

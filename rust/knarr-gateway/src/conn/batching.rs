@@ -24,7 +24,7 @@ const RECORD_BYTES: usize = 16 << 10;
 const BUSY_PERIOD: Duration = Duration::from_millis(10);
 
 /// The most that is copied in one call. Above some 2 KiB, glibc's `memcpy` uses `rep movsb`. On AMD's Zen 3 that is many
-/// times slower unless both sides are aligned alike, which the headers of frames and records prevent.
+/// times slower if source and destination differ in alignment, as they do here because of frame and record headers.
 const COPY_BYTES_MAX: usize = 2 << 10;
 /// Enough pieces for a full batch and a frame's header.
 const PIECES_MAX: usize = BATCH_BYTES_MAX / COPY_BYTES_MAX + 2;
@@ -72,7 +72,7 @@ impl<S: AsyncWrite + Unpin> Buffered<S> {
     }
 }
 
-/// A stream that only its [`Flusher`] and a shutdown flush.
+/// A buffered stream that ignores flushes. It is flushed only by its [`Flusher`], or on shutdown.
 pub struct BatchingStream<S>(Arc<Mutex<Buffered<S>>>);
 
 pub fn batch_writes<S>(stream: S) -> (BatchingStream<S>, Flusher<S>) {
@@ -132,8 +132,8 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for BatchingStream<S> {
     }
 }
 
-/// Lasts until the runtime has run other ready tasks. A plain `yield_now` would end when the first of them wakes the
-/// connection.
+/// A pause that lasts until the runtime has run the other ready tasks. A plain `yield_now` would end as soon as one of
+/// those tasks wakes the connection.
 struct Pause {
     is_over: AtomicBool,
     task: Waker,

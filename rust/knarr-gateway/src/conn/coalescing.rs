@@ -1,8 +1,8 @@
-//! A connection that sends bookmarks together.
+//! Coalesces the watch bookmarks of a connection into one write.
 //!
 //! The watches of a node get their bookmarks in the same second. Each is a stream of its own, so the connection would
 //! write up to 18 times: a TLS record, a system call and a packet each. Nobody waits for a bookmark, so the first one
-//! waits a moment for the others. Everything else is written immediately, with the bookmarks that are there.
+//! waits a moment for the others. Everything else is written immediately, together with any waiting bookmarks.
 
 use std::io::{IoSlice, Result};
 use std::pin::Pin;

@@ -1,8 +1,8 @@
 //! The open connections of a listener, and which one is closed when there are too many.
 //!
-//! A connection is anonymous until a request on it is authenticated. Anybody can open such connections, so a new one
-//! replaces the oldest, and none of them keeps a user out. Idle connections of users are closed only when no anonymous
-//! one is left.
+//! A connection is anonymous until a request on it is authenticated. Anybody can open anonymous connections, so they
+//! must not lock users out: on a full server, a new connection replaces the oldest anonymous one. Idle connections of
+//! users are closed only when no anonymous one is left.
 
 use std::collections::{BTreeMap, HashMap};
 use std::net::IpAddr;
@@ -23,14 +23,15 @@ const SURPLUS_MAX: usize = 4_096;
 /// Surplus connections younger than this are not evicted for exceeding [`SURPLUS_MAX`]. Otherwise nodes that connect at
 /// the same time would abort each other's handshakes.
 const SURPLUS_GRACE: Duration = Duration::from_secs(10);
-/// When the server is full, a connection gets this much time per unit of capacity to authenticate, up to [`GRACE_MAX`].
-/// New connections wait in the kernel meanwhile.
+/// On a full server, a connection gets a grace period to authenticate: this duration times the server's connection
+/// capacity, up to [`GRACE_MAX`]. New connections wait in the kernel meanwhile.
 const GRACE_PER_CONNECTION: Duration = Duration::from_micros(250);
 const GRACE_MAX: Duration = Duration::from_secs(2);
 /// Maximum number of authenticated connections to scan for an idle one when a new connection arrives.
 const IDLE_SEARCH_MAX: usize = 256;
 
-/// Keeps a stream's usage counted, its connection busy and its audit trail open until it ends.
+/// Held until a stream ends. Meanwhile the stream counts against its client's limits, its connection counts as busy,
+/// and its audit trail stays open.
 #[derive(Default)]
 pub struct StreamGuard {
     pub usage: Option<UsageGuard>,
@@ -209,7 +210,8 @@ impl Connection {
     }
 }
 
-/// Keeps a connection counted until dropped. The socket owns the guard, since it outlives its task after an upgrade.
+/// Keeps a connection counted until dropped. The socket owns the guard, because after an upgrade the socket outlives
+/// the connection's task.
 pub struct ConnectionGuard(pub Arc<Connection>);
 
 impl Drop for ConnectionGuard {

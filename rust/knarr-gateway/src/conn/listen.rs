@@ -99,7 +99,7 @@ pub struct Peer {
     pub turn: u32,
     pub pending_writes: PendingWrites,
     pub(crate) connection: Arc<Connection>,
-    /// Set once a node has renewed its Lease on this connection.
+    /// Set once a node has renewed its Lease or polled /readyz on this connection.
     pub(crate) counted_as_node: OnceLock<Arc<()>>,
 }
 

@@ -1,7 +1,8 @@
 //! Ends the connections on which a revoked credential was used.
 //!
-//! New requests with it get 401 at once. The connection is first asked to end, so that responses on their way arrive.
-//! Then its socket fails, which also ends watches, and streams that outlive the connection's task after an upgrade.
+//! New requests with the credential get 401 at once. The connection is first shut down gracefully, so that responses in
+//! flight still arrive. Then its socket is made to fail. That also ends watches, and upgraded streams, which outlive
+//! the connection's task.
 
 use std::io::{ErrorKind, IoSlice, Result};
 use std::pin::Pin;
@@ -41,7 +42,7 @@ impl ConnectionCredentials {
         }
     }
 
-    /// Returns when the connection should end.
+    /// Waits until the connection should end.
     pub async fn wait_for_revocation(&self) {
         self.ending.notified().await;
     }

@@ -81,7 +81,7 @@ struct ClientTrust {
 }
 
 impl ClientTrust {
-    /// `known` are the previous CAs. Certificates that they verified stay valid if the CA is still in `client_ca`.
+    /// `known` are the previous CAs. If one of them is still in `client_ca`, the certificates it verified stay valid.
     fn new(
         client_ca: &[u8],
         known: &[Authority],

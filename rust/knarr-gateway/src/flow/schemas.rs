@@ -1,7 +1,7 @@
 //! Finds the FlowSchema of a request. The schemas are read from the store whenever they change.
 //!
-//! Two of them always exist, whatever is in the store: administrators never wait, and requests without any other schema
-//! belong to the last one.
+//! Two schemas always exist, whatever is in the store. `exempt` ensures that administrators never wait, and `catch-all`
+//! takes the requests that match no other schema.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! The seats of each priority level, and the requests that wait for one.
 //!
-//! A level always gets its own seats. It can also use free seats of other levels, as far as they lend and it may
-//! borrow. When a seat is released, the next flow of the level gets it, in turn, so that one busy client does not block
-//! the others.
+//! A level always gets its own seats. It can also borrow free seats of other levels, within their lending limits and
+//! its own borrowing limit. A level hands released seats to its flows in round-robin order, so that one busy client
+//! does not block the others.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;

@@ -14,7 +14,7 @@ use crate::limits::shares::{Pool, PoolPermit};
 
 /// Maximum number of queued requests per user.
 const QUEUED_MAX: usize = 2_000;
-/// Maximum bytes that one user writes at once. The store writes in order, so they delay other users' writes.
+/// Maximum bytes that one user writes at once. The store writes in order, so large writes delay other users.
 const WRITE_BYTES_MAX: u32 = 2 << 20;
 /// Writes up to this size, such as Lease updates, bypass [`WRITE_BYTES_MAX`]. The request limit bounds them.
 const SMALL_WRITE_BYTES: usize = 4 << 10;

@@ -1,9 +1,9 @@
 //! What one client may use: connections, watches and other streams, and requests per second.
 //!
 //! A client is a user on one host or, with a pod's token, in one pod. So the pods of a DaemonSet each have their own
-//! limits, although they are one user. What they can take from other users is limited per user ([`UserLimiter`]).
-//! Whoever creates pods or ServiceAccounts can have any number of clients, so their sum has a limit, too. It grows with
-//! the number of Nodes, which no tenant decides.
+//! limits, although they are one user. Resources that users compete for are limited per user ([`UserLimiter`]).
+//! Anyone who can create pods or ServiceAccounts can have any number of clients, so the total over a user's clients is
+//! limited too. That limit grows with the number of Nodes, which no tenant controls.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -25,7 +25,7 @@ use crate::limits::shares::{prune_if_full, tenant_key};
 use crate::query::Query;
 
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
-/// A watch counts once more for every this many bytes of selectors, because they stay in memory.
+/// Selectors stay in memory, so this many bytes of them count as one additional watch.
 const SELECTOR_BYTES_PER_WATCH: usize = 256;
 /// A user gets the limits of this many clients, plus an allowance for each Node.
 const CLIENTS_PER_USER: usize = 2;
@@ -170,7 +170,7 @@ impl ClientLimiter {
         connections: u32,
         streams: u32,
     ) -> Result<UsageGuard, Status> {
-        // Returns the new count, or zero if nothing is added, so that this limit is not checked.
+        // Returns the new count. If nothing is added, it returns zero, which skips the check of that counter's limit.
         let add = |(count, more): (&AtomicUsize, usize)| {
             if more > 0 { count.fetch_add(more, Ordering::Relaxed) + more } else { 0 }
         };

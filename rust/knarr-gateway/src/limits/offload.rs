@@ -118,14 +118,15 @@ pub fn object_bytes(machinery: &Machinery, request: &Request) -> usize {
     stored.map_or(0, |record| record.value.len()).max(request.body.len())
 }
 
-/// Whether a request may compute for long. The frequent requests of nodes and controllers do not.
+/// Whether a request may need much CPU time. The frequent requests of nodes and controllers do not.
 pub fn is_expensive(machinery: &Machinery, info: &RequestInfo<'_>, request: &Request, object_bytes: usize) -> bool {
     let kind = &request.kind.compiled;
     match request.verb {
         Verb::Get => object_bytes > INLINE_BYTES_MAX,
         Verb::List | Verb::Watch => {
             let narrow = info.selected_name().is_some() || info.selected_node().is_some();
-            // Only nodes and administrators are trusted: a tenant can make even one node's objects many and large.
+            // A narrow list counts as cheap only for nodes and administrators, because a tenant can create many large
+            // objects even for a single node.
             let is_system = |group: &String| group == "system:nodes" || group == knarr_authz::MASTERS;
             !(narrow && request.user.groups.iter().any(is_system))
         }
@@ -133,7 +134,7 @@ pub fn is_expensive(machinery: &Machinery, info: &RequestInfo<'_>, request: &Req
         Verb::Create | Verb::Update | Verb::Patch | Verb::Delete => {
             object_bytes > INLINE_BYTES_MAX
                 || is_expensive_body(&request.content_type, &request.body)
-                // Roles are expanded into single permissions, and schemas and policies are compiled.
+                // These writes expand roles into single permissions, or compile schemas and policies.
                 || matches!(
                     kind.group.as_str(),
                     "rbac.authorization.k8s.io" | "apiextensions.k8s.io" | "admissionregistration.k8s.io"
@@ -169,7 +170,7 @@ mod tests {
         assert_eq!(offload.run("other", waiting).await, "served");
     }
 
-    /// The only thread is free again only if the endless work has stopped.
+    /// The pool has one thread, so the second request can run only if the endless work has stopped.
     #[tokio::test]
     async fn expressions_stop_when_their_request_is_dropped() {
         let offload = OffloadPool(FairSharePool::new(1, 1));

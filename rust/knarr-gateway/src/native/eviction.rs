@@ -52,7 +52,7 @@ impl ColdHandler for Evictions {
     }
 }
 
-/// Makes the history name the evicting user, although the server deletes the pod.
+/// Builds a `Caller` that attributes the writes to the evicting user in the history, although the server makes them.
 fn caller_of(request: &ColdRequest) -> Caller {
     let header = |wanted: &str| request.headers.iter().find(|(name, _)| name == wanted).map_or("", |(_, value)| value);
     let on_behalf_of = Some(Arc::new((Arc::clone(&request.user), header("user-agent").into())));

@@ -116,7 +116,7 @@ fn check_name(wanted: &Value, name: &str) -> Result<(), Status> {
     Ok(())
 }
 
-/// Only tokens for admission webhooks have attestations, and their feature gate is off.
+/// Rejects `spec.attestations`. Only tokens for admission webhooks may have them, and that feature gate is off.
 fn reject_attestations(wanted: &Value) -> Result<(), Status> {
     let Some(given) = wanted.path(&["spec", "attestations"]).filter(|given| !given.is_empty()) else { return Ok(()) };
     if wanted.str_at(&["spec", "boundObjectRef", "kind"]).ends_with("WebhookConfiguration") {

@@ -22,7 +22,8 @@ use crate::wire::upgrade::{self, Socket};
 /// client-go gives up when it has read no pong for a minute, and the responses to its pings queue behind megabytes of
 /// output. So it gets a pong after this much output.
 const PONG_INTERVAL_BYTES: usize = 64 << 10;
-/// Maximum number of events that are kept until all streams have a reply. Output may come earlier for some ports.
+/// Maximum number of events that are buffered until the kubelet has replied to all streams. Some ports may send output
+/// before then.
 const EARLY_EVENTS_MAX: usize = 256;
 /// Maximum output that is discarded while the kubelet passes on the last input of a client that has left.
 const DISCARDED_BYTES_MAX: usize = 1 << 20;
@@ -37,8 +38,8 @@ pub trait Channels {
     fn last(&self) -> Option<ServerChannelMessage> {
         None
     }
-    /// Whether the streams are finished, and their end is awaited, when the client has closed. A runtime that sees the
-    /// end of the connection first drops the input that it has queued.
+    /// Whether to close the streams and wait for their end after the client has closed. Otherwise the runtime may see
+    /// the connection end first, and drop its queued input.
     fn finishes_input(&self) -> bool {
         false
     }
@@ -114,8 +115,8 @@ pub async fn relay(
     tokio::join!(end_backend, upgrade::flush_and_close(client.sink, from_client));
 }
 
-/// Sends the openings of the session's streams, and returns the events up to the last reply. None if the kubelet has
-/// disconnected. This does not stop for a client that leaves, because a runtime blocks for ever on a reply that it
+/// Opens the session's streams, and returns the events up to the kubelet's last reply. None if the kubelet has
+/// disconnected. This continues even if the client leaves, because a runtime blocks for ever on a reply that it
 /// cannot send.
 async fn open_streams(backend: &mut TokioIo<Upgraded>, session: &mut Session) -> Option<Vec<Event>> {
     let stream_count = session.open_stream_count();

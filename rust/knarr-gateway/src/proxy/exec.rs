@@ -147,7 +147,7 @@ impl Channels for ExecStreams {
     }
 
     fn last(&self) -> Option<ServerChannelMessage> {
-        // Without a Status, clients would report success.
+        // If the kubelet sent no Status, send a failure, or else the client would report success.
         if !self.has_status.load(Ordering::Relaxed) {
             return Some(encode_failure(self.protocol, CUT_MESSAGE));
         }

@@ -17,9 +17,10 @@ use tokio_rustls::TlsConnector;
 use super::locate::Address;
 use crate::conn::outbound::{self, OutgoingBody, start_http1};
 
-/// The timeout for a connection. The kernel accepts it, however busy the host is.
+/// The TCP connect timeout. It can be short, because the kernel accepts connections however busy the host is.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout for the TLS handshake, and for the response to an upgrade. These need a busy host's processes to run.
+/// The timeout for the TLS handshake, and for the response to an upgrade. It is long, because both need a process to
+/// run on a host that may be busy.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 /// Maximum number of bytes that are read of an error message.
 const ERROR_BYTES_MAX: usize = 50_000;

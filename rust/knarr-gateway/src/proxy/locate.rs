@@ -45,8 +45,9 @@ pub fn service_endpoint(machinery: &Machinery, namespace: &str, name: &str, port
     pick_endpoint(machinery, namespace, name, &port.to_string(), |_| true).map_err(|status| status.message)
 }
 
-/// Picks an allowed endpoint of a Service at random. `port` is a name or a number. The Endpoints object comes first,
-/// because finding the EndpointSlices means reading all slices of the namespace. Errors: 503 if neither has one.
+/// Picks an allowed endpoint of a Service at random. `port` is a name or a number. The Endpoints object is tried
+/// first, because finding the EndpointSlices means reading all slices of the namespace. Errors: 503 if neither has an
+/// allowed endpoint.
 pub fn pick_endpoint(
     machinery: &Machinery,
     namespace: &str,
@@ -148,7 +149,7 @@ pub fn pod_kubelet_address(machinery: &Machinery, pod: &Value) -> Result<Option<
 /// The address of a node's kubelet.
 pub fn kubelet_address(machinery: &Machinery, name: &str) -> Result<Address, Status> {
     let node = read_core_object(machinery, "nodes", "", name)?;
-    // An agent with the hollow runtime has a server, and states its port.
+    // Reject only hollow nodes that state no port. A real agent with the hollow runtime has a server and a port.
     let is_hollow = node.str_at(&["status", "nodeInfo", "containerRuntimeVersion"]).starts_with("hollow:");
     if is_hollow && stated_port(&node).is_none() {
         let lacks = "it runs no containers, so it has no logs, exec, attach, port-forward or proxy";

@@ -16,7 +16,8 @@ use crate::query::Query;
 
 /// The pause after a watch has sent all its events. A new leader's controllers start at most this much later.
 const WATCH_PAUSE: Duration = Duration::from_millis(250);
-/// The pause before a further page, for each requested object. Server and client need about half of it for a pod.
+/// The pause before each further page of a list, per requested object. Server and client need about half this time to
+/// process one pod.
 const OBJECT_PAUSE: Duration = Duration::from_micros(40);
 const PAGE_PAUSE_MAX: Duration = Duration::from_millis(100);
 

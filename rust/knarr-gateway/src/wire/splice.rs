@@ -15,7 +15,8 @@ use tokio::time::{sleep, timeout};
 pub const READ_BYTES: usize = 64 << 10;
 /// How long a client may be silent while it reads the last output. A client that pings may take any time.
 pub const CLIENT_SILENCE_MAX: Duration = Duration::from_secs(300);
-/// How long a backend may be silent after its client has finished. A silent command would keep the session for ever.
+/// How long a backend may be silent after its client has finished. Without this limit, a silent command would keep the
+/// session open for ever.
 const BACKEND_SILENCE_MAX: Duration = Duration::from_secs(5);
 const DISCARD_BYTES: usize = 4 << 10;
 
@@ -77,7 +78,7 @@ async fn copy_both_ways(
     }
 }
 
-/// Copies one direction, and passes its end on. Once the other direction has ended, silence counts as the end too.
+/// Copies one direction, and forwards its EOF. Once the other direction has ended, silence counts as EOF too.
 /// Only write errors are returned.
 async fn copy(
     from: &mut (impl AsyncRead + Unpin),

@@ -131,8 +131,8 @@ pub fn failure_message(reason: &'static str) -> Message {
     Message::Close(Some(CloseFrame { code: CloseCode::Error, reason: reason.into() }))
 }
 
-/// Sends what is still buffered, and ends the connection. If the client has sent a Close frame, that includes the
-/// response to it (RFC 6455, 5.5.1). Otherwise this waits for the client's Close frame; `splice.rs` explains why.
+/// Flushes the buffer, and ends the connection. If the client has sent a Close frame, the flush sends the response to
+/// it (RFC 6455, 5.5.1). Otherwise this waits for the client's Close frame; `splice.rs` explains why.
 pub async fn flush_and_close(to_client: SplitSink<Socket, Message>, from_client: SplitStream<Socket>) {
     let Ok(mut socket) = to_client.reunite(from_client) else { return };
     // Ignore errors: the client may have disconnected.

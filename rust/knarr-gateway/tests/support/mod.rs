@@ -290,7 +290,7 @@ impl Client {
         self.h2_taking(1 << 20).await
     }
 
-    /// HTTP/2 whose streams take `window` bytes before somebody reads them.
+    /// Opens an HTTP/2 connection whose streams have a flow control window of `window` bytes.
     pub async fn h2_taking(&self, window: u32) -> hyper::client::conn::http2::SendRequest<Body> {
         let io = TokioIo::new(self.tls(b"h2").await);
         let mut builder = hyper::client::conn::http2::Builder::new(TokioExecutor::new());

@@ -13,7 +13,7 @@ use crate::watch::random_below;
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Renewals replace at most this many probes in a row, as in an agent's forwarder.
 const REPLACED_PROBES_MAX: u32 = 5;
-/// A rare probe is this late, so that a renewal with the same interval comes first.
+/// If probes are rare, each is delayed by this much, so that a renewal with the same interval comes first.
 const PROBE_DELAY: Duration = Duration::from_secs(1);
 
 /// Runs until it is aborted. It pauses while the node has failed.
@@ -33,7 +33,7 @@ async fn keep_probing(fleet: &Fleet, node: &Node, renewed: &Notify) {
     }
 }
 
-/// If probes are rare, each renewal starts the wait again.
+/// Waits until the next probe is due. If probes are rare, each Lease renewal restarts the wait.
 async fn wait_for_next_probe(interval: Duration, renewed: &Notify) {
     if interval <= USUAL_RENEWAL {
         return sleep(interval).await;

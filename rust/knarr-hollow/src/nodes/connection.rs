@@ -27,9 +27,9 @@ const PROBE_SECONDS_MIN: u64 = 10;
 #[derive(Clone)]
 pub struct Connection {
     pub client: Client,
-    /// The connection for all but the Lease and the probes. A kubelet has none.
+    /// An agent's second connection, for all requests except Lease renewals and probes. A kubelet has none.
     sibling: Option<Client>,
-    /// The interval that the master has last announced; 0 for none.
+    /// The Lease interval that the master has last announced; 0 for none.
     announced_seconds: Arc<AtomicU64>,
     /// The announced interval of the probes; 0 for none.
     probe_seconds: Arc<AtomicU64>,

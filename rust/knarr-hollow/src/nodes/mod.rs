@@ -1,8 +1,9 @@
 //! Tens of thousands of hollow nodes.
 //!
 //! A node needs a few hundred bytes, plus its watches. One task renews the Leases of all kubelets. It visits every
-//! node once per interval, so that the renewals are spread evenly whatever the number of nodes. An agent has a task of
-//! its own for that. Each node has its own connections as long as there are enough; further nodes share them.
+//! node once per interval, so that the renewals are spread evenly whatever the number of nodes. A node that imitates
+//! knarr's agent renews its Lease in a task of its own. Each node has its own connections as long as there are enough;
+//! further nodes share them.
 
 mod agent;
 mod connection;
@@ -60,8 +61,8 @@ pub struct NodeOptions {
     pub connections: usize,
     /// Whether the nodes connect and resume their watches like knarr's agent, instead of a kubelet.
     pub agent: bool,
-    /// Whether the other watches skip the existing objects, as if the node had listed them long ago. They are then
-    /// opened once all nodes of an `add` are registered.
+    /// Whether the `watches` skip the existing objects, as if the node had listed them long ago. If so, the watches are
+    /// opened only once all nodes of an `add` call are registered.
     pub listed: bool,
     /// The minimum and maximum delay in seconds before a node tries its first master again after a failover.
     pub return_seconds: (u64, u64),
@@ -203,7 +204,8 @@ impl Nodes {
         }
     }
 
-    /// Renews every Lease now, and one node's status, because the scheduler checks the time when a node changes.
+    /// Renews every Lease now. Also reports one node's status, because a Node change makes the scheduler check the
+    /// time.
     pub fn renew_all_leases(&self) -> impl Future<Output = ()> + use<> {
         let fleet = self.fleet.clone();
         async move {
@@ -362,8 +364,8 @@ impl Fleet {
         }
     }
 
-    /// Advances the cursor by a fraction of a round. Returns the nodes that it passed, each at most once and with the
-    /// fraction after which it was reached.
+    /// Advances the cursor by a fraction of a round. Returns the nodes that the cursor passed, each at most once, with
+    /// the fraction of the round at which the cursor reached it.
     fn advance_cursor(&self, cursor: &mut f64, part: f64) -> Vec<(Arc<Node>, f64)> {
         let nodes = self.nodes.read();
         let to = *cursor + part.min(1.0) * nodes.len() as f64;

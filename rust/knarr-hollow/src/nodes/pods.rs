@@ -145,7 +145,8 @@ impl Pod<'_> {
     }
 }
 
-/// The finalizer of a Job's pods. Only these report a final phase when deleted, because the Job may wait for it.
+/// The finalizer of a Job's pods. Only these pods report a final phase when deleted, because the Job may wait for that
+/// phase.
 const JOB_TRACKING: &str = "batch.kubernetes.io/job-tracking";
 /// The exit code after SIGKILL.
 const SIGKILL_EXIT_CODE: i32 = 137;
@@ -164,7 +165,7 @@ enum PodStage {
 pub struct HollowKubelet {
     fleet: Arc<Fleet>,
     node: Arc<Node>,
-    /// The turn of an agent's other watches.
+    /// The time at which an agent's other watches may open.
     turn: Option<watch::Sender<Option<Instant>>>,
     stages: Vec<(u64, PodStage)>,
     /// An incomplete line.

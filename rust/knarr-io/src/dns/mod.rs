@@ -258,7 +258,8 @@ async fn query_server(upstream: SocketAddr, query: &[u8], transport: Transport) 
     let socket = UdpSocket::bind(any).await?; // use a new port for each query, so that responses are hard to forge
     socket.connect(upstream).await?;
     socket.send(query).await?;
-    socket.ready(Interest::READABLE | Interest::ERROR).await?; // a query that only waits needs no buffer
+    // Wait before allocating, so that a query that is still waiting holds no buffer.
+    socket.ready(Interest::READABLE | Interest::ERROR).await?;
     let mut buffer = Vec::with_capacity(MESSAGE_BYTES_MAX);
     loop {
         buffer.clear();

@@ -1,7 +1,7 @@
 //! The current addresses of members that have moved.
 //!
 //! A new address has to be committed like any change, but for that the members must first reach each other. So a
-//! member is called back at the address from which it called, and the owner can name addresses at the start.
+//! member is called back at the address from which it called, and the store's owner can pass addresses at startup.
 
 use std::collections::BTreeMap;
 

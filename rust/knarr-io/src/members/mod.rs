@@ -117,7 +117,7 @@ struct Route {
     snapshot_failed: Arc<AtomicBool>,
 }
 
-/// The connections to all other members. They are closed when it and its event loop are dropped.
+/// The connections to all other members. They are closed when this value and its event loop are dropped.
 pub(crate) struct Transport {
     context: Arc<TransportContext>,
     routes: BTreeMap<MemberId, Route>,

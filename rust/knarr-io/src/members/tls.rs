@@ -1,9 +1,9 @@
 //! Mutual TLS between members. The certificate files are read for each connection, so renewed certificates apply at
 //! once; connections are rare. A connection ends when a CA that was trusted at its start is taken out of the file.
 //!
-//! A member may have a second, legacy certificate from another CA, for peers that have no current one yet. It and its
-//! CA count only while its file exists: deleting the file also closes the connections that were made with it
-//! (docs/maintainers/decisions/0023-raft-ca.md).
+//! A member may have a second, legacy certificate from another CA, for peers that have no current one yet. The legacy
+//! certificate and its CA are used only while the certificate's file exists. Deleting the file also closes the
+//! connections that were made with that certificate (docs/maintainers/decisions/0023-raft-ca.md).
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsConnector};
 
 use super::frame::Stream;
 
-/// The organization in a member's certificate; nodes and users never get one with it.
+/// The organization in a member's certificate; certificates of nodes and users never have it.
 const MEMBER_ORGANIZATION: &str = "knarr:masters";
 /// A caller offers this protocol (ALPN) to ask for the current certificate. Members of feature level 4 offer none.
 const CURRENT_PROTOCOL: &[u8] = b"knarr-raft";
@@ -98,7 +98,7 @@ impl TlsFiles {
     }
 }
 
-/// Refuses certificates of the cluster that do not belong to a member, but to a node or user.
+/// Accepts only a member's certificate, and rejects the cluster's certificates for nodes and users.
 fn require_member_certificate(chain: Option<&[CertificateDer<'_>]>) -> Result<(), TlsError> {
     let refused = || TlsError("the certificate does not belong to a member".to_owned());
     let leaf = chain.and_then(<[_]>::first).ok_or_else(refused)?;

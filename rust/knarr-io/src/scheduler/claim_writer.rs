@@ -24,7 +24,7 @@ pub(super) struct ClaimWriter {
 }
 
 impl ClaimWriter {
-    /// None if there is nothing to wait for.
+    /// How soon to collect the results of writes; None if there is nothing to wait for.
     pub fn poll_interval(&self, scheduler: &Scheduler) -> Option<Duration> {
         (!self.tasks.is_empty() || scheduler.unfinished_claim_write_count() > 0).then_some(POLL_INTERVAL)
     }

@@ -5,8 +5,8 @@
 //!   store --sink--> pending (newest change per object) --take--> SchedulerDriver --bind, write--> machinery --> store
 //! ```
 //!
-//! Every master has a scheduler, but only the leader's places pods. Every write contains the term in which it was
-//! decided.
+//! Every master has a scheduler, but only the leader's scheduler places pods. Every write contains the term in which it
+//! was decided.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -168,7 +168,8 @@ impl ChangeFeed {
     }
 
     fn wake(&self) {
-        let _pending = self.pending.lock(); // a thread that is about to wait sees the flag, or is waiting already
+        // Hold the lock to avoid a lost wake-up: the other thread either sees the flag, or is already waiting.
+        let _pending = self.pending.lock();
         self.woken.store(true, Ordering::Release);
         self.changed.notify();
     }
@@ -280,7 +281,7 @@ impl LocalCluster {
                 page.push((key.clone(), held.clone()));
                 page.len() < LOAD_PAGE_OBJECTS
             });
-            // A read fails only if a compaction overtakes it. Giving up would leave the remaining objects out.
+            // Retry, because a read fails only if a compaction overtakes it. Giving up would lose the other objects.
             if read.is_err() {
                 continue;
             }

@@ -196,7 +196,8 @@ impl SchedulerDriver {
             cluster.take(limit, &mut |watched, namespace, name, object| {
                 self.apply_change(watched, namespace, name, object);
             });
-            // If the term began after the changes were taken, the last bindings of the former leader may be missing.
+            // Schedule only if the term began before `take`. Otherwise the former leader's last bindings may be missing
+            // from the changes.
             let Some(term) = term.filter(|term| cluster.term() == Some(*term)) else { continue };
             let mut began = self.clock.now();
             if last_term.replace(term) != Some(term) {
@@ -216,7 +217,7 @@ impl SchedulerDriver {
         }
     }
 
-    /// A pod counts as active while its claim is being written.
+    /// Updates the metric of pending pods. A pod counts as active while its claim is being written.
     fn record_pending(&mut self) {
         let [active, backing_off, parked] = self.scheduler.queue_lengths();
         let writing = self.cluster.term().map_or(0, |_| self.scheduler.unfinished_claim_write_count());
@@ -471,7 +472,8 @@ mod tests {
     use super::*;
     use crate::system::{clock::SystemClock, rng::SystemRng};
 
-    /// A cluster with room for one pod. It leads after the first `take`, and only the second one shows the node full.
+    /// A cluster with room for one pod. The scheduler leads after the first `take`, but learns only from the second
+    /// `take` that the node is full.
     #[derive(Default)]
     struct Takeover {
         takes: AtomicUsize,

@@ -20,7 +20,8 @@ use parking_lot::RwLock;
 
 /// The cache is emptied when its texts reach this size, which is some 40,000 small templates.
 const CACHED_BYTES_MAX: usize = 64 << 20;
-/// What follows the revision if the spec was never changed. The status of other pods may hold resized resources.
+/// The JSON that follows the revision in a pod whose spec was never changed. Only such pods use a template, because the
+/// status of any other pod may hold resized resources.
 const FIRST_GENERATION: &[u8] = br#"","generation":1,"creationTimestamp":""#;
 
 static MANAGED_FIELDS: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(r#","managedFields":["#));
@@ -72,11 +73,11 @@ impl PodTemplates {
             return Some(Pod::clone(known));
         }
         let object = json::from_slice(text).ok()?;
-        // The claim of an ephemeral volume is named after its pod.
+        // A pod with an ephemeral volume cannot use a template, because the volume's claim is named after the pod.
         if object.list_at(&["spec", "volumes"]).iter().any(|volume| volume.get("ephemeral").is_some()) {
             return None;
         }
-        // The status names the claims that were made from templates.
+        // A pod with resource claims is parsed in full, because its status names the claims that were generated for it.
         if !object.list_at(&["spec", "resourceClaims"]).is_empty() {
             return None;
         }
@@ -115,7 +116,7 @@ fn template_text(namespace: &str, metadata: &[u8], spec: &[u8], is_bound: bool, 
     let spec_at = text.len();
     text.extend_from_slice(spec);
     mask_token_volumes(&mut text[spec_at..]);
-    // A second match is the key of a label in a selector.
+    // Remove `nodeName` only if it occurs once. With two matches, one of them is a label key in a selector.
     let mut matches = NODE_NAME.find_iter(spec);
     if let (true, Some(found), None) = (is_bound, matches.next(), matches.next()) {
         let (_, rest) = split_string(&spec[found + NODE_NAME.needle().len()..])?;

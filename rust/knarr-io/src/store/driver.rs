@@ -272,7 +272,8 @@ impl RaftDriver {
         let due = if alone { self.drained_at + Duration::from_millis(DEFERRED_SYNC_MS) } else { self.ticked_at + tick };
         let mut queue = self.shared.queue.lock();
         queue.is_replicated = !alone;
-        pin!(self.shared.wake.notified()).enable(); // discards a notification of work that is in the queue by now
+        // Discard any pending notification, because its work is already in the queue.
+        pin!(self.shared.wake.notified()).enable();
         let mut has_slept = false;
         while queue.has_only_deferrable_work() {
             let until = next_tick.into_iter().chain((!queue.proposals.is_empty()).then_some(due)).min();

@@ -15,18 +15,18 @@ use crate::store::driver::{MaintenanceTask, Proposal, Shared, log_and_abort};
 
 /// The pause after a snapshot that failed because the disk was full.
 const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
-/// The pause between two early compactions, in which the log applies the first one.
+/// The pause between two early compactions, so that the first one can be applied.
 const COMPACTION_PAUSE: Duration = Duration::from_millis(20);
 /// A compaction is a write to the log. A compaction that would remove fewer revisions than this waits for more.
 const COMPACTION_REVISIONS_MIN: u64 = 1_000;
-/// A compaction waits at most for the length of the history divided by this: one minute by default.
+/// A small compaction is postponed by at most the history's duration divided by this: one minute by default.
 const COMPACTIONS_PER_HISTORY: u32 = 5;
 
 /// When each revision of a key space was current, oldest first.
 #[derive(Default)]
 struct RevisionSamples {
     samples: VecDeque<(Instant, Revision)>,
-    /// The newest revision that is older than the history, and since when a compaction has been due.
+    /// The time since which a compaction has been due, and the newest revision that is old enough to be compacted.
     due: Option<(Instant, Revision)>,
 }
 
@@ -200,7 +200,7 @@ mod tests {
 
     const HISTORY: Duration = Duration::from_secs(300);
 
-    /// The seconds at which a store is compacted that gets `writes` every ten seconds for ten minutes.
+    /// Simulates ten minutes with `writes` writes every ten seconds. Returns the times of the compactions, in seconds.
     fn compaction_times(writes: u64) -> Vec<u64> {
         let mut samples = RevisionSamples::default();
         let mut compacted = Revision(0);

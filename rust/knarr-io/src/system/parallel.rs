@@ -1,9 +1,9 @@
-//! Uses all processors for the work of a start, during which a server is of no use.
+//! Runs startup work on all processors, because a server cannot serve until that work is done.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Calls `work` with each number below `count`. Several threads also share the page faults of new memory, which take
-/// more than half of the time in which a store is restored.
+/// Calls `work` with each number below `count`. The threads also handle the page faults of new memory in parallel.
+/// Page faults take more than half of the time needed to restore a store.
 pub(crate) fn run_in_parallel(count: usize, work: &(dyn Fn(usize) + Sync)) {
     let next = AtomicUsize::new(0);
     let run = || {

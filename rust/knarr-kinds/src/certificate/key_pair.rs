@@ -11,7 +11,7 @@ use x509_parser::oid_registry::{OID_KEY_TYPE_EC_PUBLIC_KEY, OID_PKCS1_RSAENCRYPT
 use super::pem::{self, Block, CERTIFICATE};
 
 const PRIVATE_KEY: &str = "PRIVATE KEY";
-/// An RSA key has the most fields.
+/// The maximum number of fields to read from a DER sequence. It is enough for an RSA key, which has the most.
 const FIELDS_MAX: usize = 10;
 const LABELS_SHOWN_MAX: usize = 16;
 

@@ -190,7 +190,8 @@ pub fn validate_status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     errors.push(invalid_without_value("status", detail));
 }
 
-/// Validates the certificate chain and the times. Returns an error that ends the checks, and adds others to `errors`.
+/// Validates the certificate chain and the times. An error that ends the checks is returned. Other errors are added to
+/// `errors`.
 fn check_issued(spec: &Value, status: &Value, errors: &mut Vec<FieldError>) -> Result<(), FieldError> {
     let chain = text(status, "certificateChain");
     if chain.len() > CHAIN_BYTES_MAX {

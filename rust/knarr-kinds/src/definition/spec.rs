@@ -52,7 +52,8 @@ fn validate_versions(spec: &Value, old_versions: &[Value], path: &Path<'_>, erro
             .map(|field| is_same_in_all_versions(all, field));
     let with_status =
         |version: &Value| version.path(&["subresources", "status"]).is_some_and(|status| !status.is_null());
-    // A stored schema stays valid under stricter rules or higher costs. Otherwise its CRD could not even be deleted.
+    // Do not revalidate an unchanged schema. Stricter rules or higher costs could reject it, and then its CRD could not
+    // even be deleted.
     let stored: BTreeMap<&str, &Value> = old_versions.iter().map(|old| (text(old, "name"), old)).collect();
     let is_stored = |version: &Value| {
         let old = stored.get(text(version, "name"));

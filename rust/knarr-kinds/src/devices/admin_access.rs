@@ -1,4 +1,4 @@
-//! The plugin DeviceAdminAccess: only a namespace with a label may ask for access to devices that others use. In
+//! The plugin DeviceAdminAccess: only namespaces with the admin-access label may request devices that others use. In
 //! Kubernetes this is a part of validation, so the refusal is a 422.
 
 use knarr_schema::FieldError;
@@ -17,8 +17,9 @@ fn first_with_flag(items: &[Value], path: &[&str]) -> Option<usize> {
     items.iter().position(|item| item.path(path).and_then(Value::as_bool) == Some(true))
 }
 
-/// The field that asks for admin access, if the write creates, allocates or reserves such a claim. The label may have
-/// been removed since the claim was stored, and earlier releases did not check it. Releasing a claim needs no label.
+/// The field that asks for admin access, if the write creates, allocates or reserves such a claim. Updates are checked
+/// too, because the namespace's label may have been removed since the claim was stored, and earlier releases did not
+/// check the label. Releasing a claim needs no label.
 fn requesting_field(request: &AdmissionRequest<'_>, object: &Value) -> Option<String> {
     let grants = |old| request.operation == Operation::Update && grants_access(object, old);
     if !request.creates_object() && !request.old.is_some_and(grants) {

@@ -9,9 +9,10 @@ use knarr_value::{Value, json};
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 /// How far the provider's clock may be ahead, as in Kubernetes.
 const NOT_BEFORE_LEEWAY_SECONDS: i64 = 60;
-/// The largest accepted timestamp. Slightly larger ones overflow in Go and count as past.
+/// The largest accepted timestamp. Slightly larger ones overflow in Go, which then treats them as past times.
 const SECONDS_MAX: f64 = 9e18;
-/// Claims that must not recur in another letter case with a different value. Kubernetes ignores their case.
+/// Kubernetes ignores the case of these claims' names. So a token is rejected if it has, say, an `ISS` that differs
+/// from its `iss`.
 const CHECKED_CLAIMS: [&str; 6] = ["iss", "sub", "aud", "exp", "iat", "nbf"];
 
 /// A parsed token that has not been verified.

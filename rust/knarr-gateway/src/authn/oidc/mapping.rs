@@ -167,7 +167,7 @@ impl AttributeSource {
                         claim_strings(claim).ok_or_else(|| format!("claim {name:?} is not a list of strings"))?;
                     Ok(found.iter().map(|one| format!("{prefix}{one}")).collect())
                 }
-                // Reject distributed claims: without its groups, a user might pass a rule that denies a group.
+                // Reject distributed claims. Ignoring them would drop groups, and bypass a rule that denies a group.
                 None if claims.path(&["_claim_names", name]).is_some() => {
                     Err(format!("claim {name:?} is distributed, which is not supported"))
                 }
