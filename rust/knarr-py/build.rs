@@ -22,7 +22,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo::rerun-if-changed=build.rs");
     let program = Path::new(&std::env::var("OUT_DIR")?).join("pause");
     if std::env::var("CARGO_CFG_TARGET_OS")? != "linux" {
-        return Ok(std::fs::write(program, [])?); // Only the agent reads it, and that needs Linux.
+        return Ok(std::fs::write(program, [])?); // Only the agent uses the program, and only on Linux.
     }
     let mut rustc = Command::new(std::env::var("RUSTC")?);
     rustc.args(FLAGS).arg("--target").arg(std::env::var("TARGET")?);

@@ -1,5 +1,5 @@
-//! The fields and values that masters of an earlier release drop, reject or do not know. They are held back until the
-//! upgrade is finished. What a user wrote is rejected; what a component reports, or a default sets, is dropped.
+//! The fields and values that masters of an earlier release drop, reject or do not know. These fields are gated until
+//! the upgrade is finished: they are rejected if a user wrote them, and dropped if a component or a default set them.
 
 use knarr_schema::Natives;
 use knarr_schema::gates::Action::{self, Drop, Reject, RejectValue};
@@ -22,7 +22,8 @@ const CRD_CONDITION: &str =
 const LEADING_DIGIT: Action = RejectValue("a name that begins with a digit");
 
 const FIELDS: &[GatedField] = &[
-    // Pod Security allows such a pod more, and release 0.2 would run it without a user namespace.
+    // Pod Security relaxes its checks for a pod with `hostUsers: false`, but release 0.2 would run that pod without a
+    // user namespace.
     GatedField::below_level(5, "io.k8s.api.core.v1.Pod", "spec", RejectValue("hostUsers: false"))
         .when(|spec| spec.get("hostUsers").and_then(Value::as_bool) == Some(false)),
     // Pods and nodes

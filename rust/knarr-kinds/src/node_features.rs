@@ -1,7 +1,8 @@
 //! NodeDeclaredFeatureValidator: a pod may not use a feature that its node lacks.
 //!
-//! Kubernetes checks only resizes, because a kubelet rejects other such pods itself. An old agent of knarr would start
-//! them wrongly, so for its node, new pods and ephemeral containers are checked too. The pod's behavior checks Bindings.
+//! Kubernetes checks only resizes, because a kubelet itself rejects a pod that needs a missing feature. An old knarr
+//! agent would instead run such a pod incorrectly. So on its node, new pods and ephemeral containers are checked too.
+//! Bindings are checked by the Pod kind's `Behavior`.
 
 use knarr_pod::{NodeFeatures, has_old_agent};
 use knarr_schema::Natives;
@@ -40,7 +41,7 @@ fn describe_missing(subject: &str, required: NodeFeatures, node: &Value) -> Opti
         .then(|| format!("{subject} requires features {missing} which are not available on node {name}{hint}"))
 }
 
-/// Why a pod with these requirements must not be put on the node, if an old agent runs that.
+/// Returns why a pod with these requirements must not be put on the node. None unless the node runs an old agent.
 pub fn old_agent_objection(required: NodeFeatures, node: &Value) -> Option<String> {
     describe_missing("pod", required, node).filter(|_| has_old_agent(node))
 }

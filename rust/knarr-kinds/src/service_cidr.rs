@@ -68,7 +68,8 @@ impl Behavior for ServiceCidrBehavior {
     }
 
     fn release(&self, cluster: &dyn Cluster, object: &Value) -> AllocationChanges {
-        // A copy of the cluster has no keys yet. It asks this to learn which ones to create.
+        // Include the wanted keys, because a copy of the cluster has no keys yet and calls `release` to learn which
+        // keys to create.
         let release = &reserved_range_keys(cluster, metadata::name(object)) | &wanted_range_keys(object);
         AllocationChanges { release, ..AllocationChanges::default() }
     }
@@ -90,8 +91,8 @@ fn reserved_range_keys(cluster: &dyn Cluster, name: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// An IPAddress reserves its address, unless its parent is a Service, which holds the reservation itself. A controller
-/// may write a Service's IPAddress after the Service has released the address.
+/// An IPAddress reserves its address, unless its parent is a Service, which holds the reservation itself. The exception
+/// is needed because a controller may write a Service's IPAddress after the Service has released the address.
 struct IpAddressBehavior;
 
 impl Behavior for IpAddressBehavior {

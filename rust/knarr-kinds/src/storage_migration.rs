@@ -30,7 +30,7 @@ fn true_condition_types(status: &Value) -> impl DoubleEndedIterator<Item = &str>
     list(status, "conditions").iter().filter(|each| text(each, "status") == "True").map(|each| text(each, "type"))
 }
 
-/// Checks that a status has at most one outcome, and keeps the one that it had.
+/// Checks that a status is not both Succeeded and Failed, and that neither condition is withdrawn once it is true.
 fn validate_outcome(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let has = |status: &Value, outcome: &str| true_condition_types(status).any(|each| each == outcome);
     let mut reject = |detail: String| {

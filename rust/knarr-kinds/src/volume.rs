@@ -69,7 +69,7 @@ fn set_pending(volume: &mut Value, _old: Option<&Value>) {
 struct VolumeBehavior;
 
 impl Behavior for VolumeBehavior {
-    /// Keeps the time of the last change of phase, unless the client has set another.
+    /// Maintains the time of the last phase change on a status update, unless the client has set a different time.
     fn mutate(&self, _: &dyn Cluster, new: &mut Value, old: Option<&Value>, subresource: &str, now: WallTime) {
         let Some(old) = old.filter(|_| subresource == "status") else { return };
         if !["", old.str_at(&PHASE_TIME)].contains(&new.str_at(&PHASE_TIME)) {
@@ -323,7 +323,8 @@ fn class_name_cell(row: &Row<'_>) -> Value {
     if is_default(row.object) { format!("{name} (default)").into() } else { name.into() }
 }
 
-/// Of several default classes, the greatest by this key applies: the newest, and then the first by name.
+/// The sort key that chooses among several default classes. The greatest key wins: the newest class, and on a tie the
+/// first by name.
 fn precedence(class: &Value) -> (String, Reverse<String>) {
     let field = |name: &str| class.str_at(&["metadata", name]).to_owned();
     (field("creationTimestamp"), Reverse(field("name")))

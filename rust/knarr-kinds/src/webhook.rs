@@ -43,7 +43,7 @@ fn string_list<'v>(value: &'v Value, field: &str) -> Vec<&'v str> {
     list(value, field).iter().map(|one| one.as_str().unwrap_or("")).collect()
 }
 
-/// Warns about a rule that names token or access reviews, which no webhook gets.
+/// Warns about a rule that names token or access reviews, because reviews are never sent to webhooks.
 fn warn_about_reviews(scope: &Scope<'_>, warnings: &mut Vec<FieldError>) {
     let (groups, mut seen) = (string_list(scope.value, "apiGroups"), BTreeSet::new());
     for resource in string_list(scope.value, "resources") {
@@ -154,7 +154,7 @@ fn validate_review_versions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     check_review_versions(scope.value, path, true, errors);
 }
 
-/// Validates review versions. With `known`, this server must support one of them.
+/// Validates review versions. If `known` is set, this server must support at least one of them.
 pub(crate) fn check_review_versions(versions: &Value, path: &Path<'_>, known: bool, errors: &mut Vec<FieldError>) {
     let mut seen = BTreeSet::new();
     for (index, version) in versions.items().iter().enumerate() {

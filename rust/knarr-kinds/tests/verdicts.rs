@@ -42,7 +42,7 @@ fn user() -> User {
     User { name: "admin".into(), uid: String::new(), groups: vec!["system:masters".into()], extra: Vec::new() }
 }
 
-/// What the server does before it stores a new object; Err: the message or the causes.
+/// Runs the server's steps before it stores a new object. An error holds the message or the causes.
 fn create(kind: &CompiledKind, given: &serde_json::Value) -> Result<Value, Verdict> {
     let mut given = value(given);
     for field in ["apiVersion", "kind"] {
@@ -98,7 +98,7 @@ enum Verdict {
     Causes(Vec<FieldError>),
 }
 
-/// The random name of the token volume is the only thing that may differ.
+/// Masks the random name of the token volume, which is the only thing that may differ.
 fn steady(text: String) -> String {
     let mut out = String::new();
     let mut rest = text.as_str();
@@ -181,8 +181,8 @@ fn check(case: &serde_json::Value, kind: &CompiledKind, got: Result<Value, Verdi
     }
 }
 
-/// What machinery allocates after these steps is not theirs to make; TaintNodesByCondition, which taints every new node until its
-/// controller finds it ready, is no plugin here.
+/// Adjusts `expected` for what the tested steps do not set: the name and addresses that the machinery allocates later,
+/// and the taint that TaintNodesByCondition puts on every new node until it is ready. That plugin does not run here.
 fn allocated(expected: &mut Value, got: &Value) {
     if !expected.str_at(&["metadata", "generateName"]).is_empty() {
         expected.set_path(&["metadata", "name"], got.str_at(&["metadata", "name"]).to_string());
@@ -216,7 +216,7 @@ fn new_objects_are_judged_as_by_kubernetes() {
     assert!(wrong.is_empty(), "{} of {} differ:\n{}", wrong.len(), cases.len(), wrong.join("\n"));
 }
 
-/// The stored object, but for what the recorder leaves out.
+/// Whether `new` equals the recorded object, ignoring the fields that the recorder leaves out.
 fn same_object(new: &Value, case: &serde_json::Value) -> bool {
     let plain = |mut object: Value| {
         for field in ["apiVersion", "kind"] {
@@ -280,8 +280,9 @@ fn judge_updates(which: &str, subresource: &Subresource) {
                 }
                 errors.is_empty() && same_object(&new, case)
             }
-            // What Kubernetes says of a pod's spec ends in a dump of Go structs, and it shows an object as its internal
-            // struct, whose fields have other names.
+            // Compare only the first line of each message, without the object. Kubernetes ends its error about a pod's
+            // spec with a dump of Go structs, and prints an object as its internal struct, whose fields have other
+            // names.
             Some(_) => {
                 let cut = |all: Vec<(String, String, String)>| -> Vec<_> {
                     all.into_iter()

@@ -20,7 +20,7 @@ use crate::segment::{LoadResult, Preamble, Segment, SegmentId};
 use crate::tail::{ContainerPhase, LogTailer, ReadMode};
 use crate::writer::SegmentWriter;
 
-/// A segment's size limit is the store's divided by this, so that retention removes little at a time.
+/// The store's size limit is divided by this to get a segment's size limit, so that retention removes little at a time.
 const SEGMENTS_PER_STORE: u64 = 128;
 const SEGMENT_BYTES_MIN: u64 = 16 << 10;
 const SEGMENT_BYTES_MAX: u64 = 4 << 20;
@@ -130,7 +130,7 @@ impl Collector {
         Ok(())
     }
 
-    /// Starts following a log. After an error it is still followed, but would not be found again after a crash.
+    /// Starts following a log. If this fails, the log is still followed, but it would not be found again after a crash.
     pub fn track(&mut self, path: &Path, format: Format, source: Source, phase: ContainerPhase) -> io::Result<()> {
         let source = Arc::new(Source { node: self.output.node.clone(), ..source.truncated() });
         let followed = self.followed.entry(path.to_owned()).or_insert_with(|| {

@@ -26,7 +26,7 @@ pub(crate) struct LogFile {
     pub id: u32,
     pub len: u64,
     pub modified: i64,
-    /// The agent has renamed the file, so the runtime may still write its last records to it.
+    /// Whether the agent has renamed the file. If so, the runtime may still write its last records to it.
     pub renamed_while_open: bool,
     inode: u64,
 }

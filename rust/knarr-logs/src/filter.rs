@@ -69,7 +69,8 @@ pub(crate) struct Scan {
     line: MatchProgress,
     /// The next line without its color codes, while it is being matched.
     plain_line: Option<Vec<u8>>,
-    /// The offset of the next escape character, or the end of the block. It is out of date unless beyond `start`.
+    /// The offset of the next escape character, or the end of the block. It is valid only if it is greater than
+    /// `start`.
     escape: usize,
     /// Set after a match across lines. The scan then goes line by line, to avoid rereading the same text.
     has_crossed_lines: bool,
@@ -88,8 +89,8 @@ impl Filter {
         Ok(Filter { grep, conditions, since: query.since, until: query.until, sources: Some((query, selector)) })
     }
 
-    /// Whether the source matches. A summary without details matches if the full source could. A large selector makes
-    /// this slow, so do not hold a lock.
+    /// Whether the source matches. A summary without details matches if the full source could. Do not hold a lock while
+    /// calling this, because a large selector makes it slow.
     pub(crate) fn selects(&self, source: &Source) -> bool {
         let has_details = |(query, selector): &(Query, LabelSelector)| {
             (query.workload.is_empty() || source.owners.contains(&query.workload)) && selector.matches(&source.labels)
@@ -112,8 +113,8 @@ impl Filter {
         self.since.is_none_or(|since| span.max >= since) && self.until.is_none_or(|until| span.min < until)
     }
 
-    /// Finds the lines whose text is selected. Each line of `texts` ends with a newline. Returns whether it is done;
-    /// it stops after the first step that ends beyond the deadline.
+    /// Finds the lines whose text is selected. Each line of `texts` ends with a newline. Returns whether the scan is
+    /// complete. It pauses after the first step that ends past the deadline.
     pub(crate) fn scan(&self, texts: &[u8], scan: &mut Scan, deadline: Instant) -> bool {
         let step_bytes = self.grep.as_ref().map_or(usize::MAX, |grep| grep.step_bytes).min(STEP_BYTES_MAX);
         let mut bytes = 0;
@@ -168,7 +169,7 @@ impl Filter {
         bytes + text.len() + 1
     }
 
-    /// Texts that every selected line contains, unless it has a backslash.
+    /// Substrings that every selected line contains, unless the line has a backslash.
     pub(crate) fn required_substrings(&self) -> impl Iterator<Item = &str> {
         self.conditions.iter().filter(|each| each.needle.is_some()).map(|each| each.value.as_str())
     }

@@ -19,7 +19,7 @@ const REGEX_BYTES_MAX: usize = 2 << 20;
 /// The budget of one step, in bytes times NFA states: about 30 ms at worst, and usually far below 1 ms.
 const STEP_COST: usize = 4 << 20;
 pub(crate) const ESCAPE: u8 = 0x1b;
-/// The ways to write that character in a pattern.
+/// The ways to write the escape character in a pattern.
 const ESCAPE_SPELLINGS: [&str; 4] = ["\x1b", r"\x1b", r"\x1B", r"\033"];
 const NEVER_FAILS: &str = "the DFA has no bytes to quit at, and no limit for clearing its cache";
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// The size limit of a line's labels, as JSON. Labels with later keys are left out.
+/// The size limit of a line's labels, as JSON. Beyond it, the labels whose keys sort last are left out.
 const LABELS_BYTES_MAX: usize = 64 << 10;
 /// The JSON overhead of a label: four quotes, a colon and a comma.
 const JSON_BYTES_PER_LABEL: usize = 6;

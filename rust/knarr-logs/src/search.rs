@@ -39,7 +39,7 @@ pub struct Search {
 
 enum SearchStage {
     New,
-    /// Collecting the latest lines of these logs. `turns` counts the turns of the last log.
+    /// Collecting the latest lines of these logs. `turns` counts the collector turns spent on the last log in the list.
     CatchUp {
         logs: Vec<(PathBuf, Arc<Source>)>,
         turns: usize,

@@ -1,4 +1,5 @@
-//! Buffers an unfinished line. Long lines are spilled to a file, because each container can have two of them.
+//! Buffers an unfinished line. Long lines are spilled to a file, because each container can have two unfinished lines,
+//! one per stream.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;

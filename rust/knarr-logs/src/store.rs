@@ -99,7 +99,7 @@ impl Store {
         self.collector.lock().take().map_or(Ok(()), |(mut collector, _lock)| collector.save_losses())
     }
 
-    /// Follows the file at `path`, which need not exist yet. Called again, it changes the source of later lines.
+    /// Follows the file at `path`, which need not exist yet. A repeated call changes the source of later lines.
     pub fn track(&self, path: &Path, format: Format, source: Source, running: bool) -> io::Result<()> {
         let phase = if running { ContainerPhase::Running } else { ContainerPhase::Exited };
         self.with_collector(|collector| collector.track(path, format, source, phase))?

@@ -241,8 +241,8 @@ impl LogTailer {
             self.consume_long_record(file, file.len, buffer, batch, outcome)?;
         }
         if let Some(next) = next {
-            // A line may continue in the next file. End lines that began in the previous file, which is about to be
-            // removed.
+            // A line may span two files but not three. So flush the lines that began in the previous file, which is
+            // about to be removed.
             self.flush_partial_lines(batch, |partial| partial.start.file != file.id);
             for state in &mut self.streams {
                 state.stored_to.take_if(|position| position.file == file.id);

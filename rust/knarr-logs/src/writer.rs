@@ -60,7 +60,7 @@ impl SegmentWriter {
         Ok(())
     }
 
-    /// Compacts the segment and makes it durable. Until then, the runtime's file has the lines too.
+    /// Compacts the segment and makes it durable. Until a segment is sealed, the runtime's file still holds its lines.
     pub fn seal(&mut self, directory: &Path, encoder: &mut Encoder) -> io::Result<()> {
         if self.small_blocks > 1 {
             self.compact(directory, encoder);

@@ -13,8 +13,8 @@ use knarr_base::WallTime;
 use knarr_base::rng::mix;
 use memchr::memmem;
 
-/// The prefix of the keys. Writes take turns among several keys, because the store handles all versions of one key under
-/// one lock.
+/// The prefix of the author keys. Writes rotate among several keys, because the store handles all versions of one key
+/// under one lock.
 pub const AUTHORS: &[u8] = b"knarr/history/authors/";
 pub const AUTHORS_END: &[u8] = b"knarr/history/authors0";
 pub const LEASES: &[u8] = b"coordination.k8s.io/leases/";
@@ -22,7 +22,7 @@ pub const NODES: &[u8] = b"core/nodes/";
 const FORMAT: u8 = 1;
 const TEXT_BYTES_MAX: usize = 255;
 
-/// What kind of change a write is. The history hides all but edits unless it is asked for them.
+/// The kind of change that a write makes. By default the history shows only edits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Class {
     /// Somebody has asked for this change.
@@ -98,9 +98,8 @@ impl<'a> Author<'a> {
     }
 }
 
-/// Whether a write only says that something is alive: any write of a Lease, or an update of a Node that changes only
-/// heartbeat times. Such writes have no author, and the history skips them, so an idle cluster writes no more than
-/// without it.
+/// Whether a write is only a heartbeat: any write of a Lease, or an update of a Node that changes only heartbeat times.
+/// Such writes have no author and the history skips them, so the history adds no writes to an idle cluster.
 pub fn is_heartbeat(key: &[u8], old: Option<&[u8]>, new: Option<&[u8]>) -> bool {
     match (old, new) {
         (Some(old), Some(new)) if key.starts_with(NODES) => differ_only_in_heartbeat_times(old, new),
@@ -114,7 +113,7 @@ fn differ_only_in_heartbeat_times(old: &[u8], new: &[u8]) -> bool {
         return false;
     }
     let mut with_old_times = new.to_vec();
-    // The second field is the time of an entry of managedFields.
+    // `time` is the timestamp of a managedFields entry.
     for field in [&b"\"lastHeartbeatTime\":\""[..], b"\"time\":\""] {
         for start in memmem::find_iter(new, field).map(|at| at + field.len()) {
             if new.get(start + TIME_BYTES - 1..=start + TIME_BYTES) == Some(b"Z\"") {

@@ -14,7 +14,7 @@ use crate::author::{AUTHORS, Author, stable_hash};
 /// Without a session header, the writes of one user and program form one entry until they pause this long.
 const BURST_PAUSE: Duration = Duration::from_secs(3);
 const BURST_DURATION_MAX: Duration = Duration::from_secs(60);
-/// Bursts that are remembered. A client can invent any number of program names.
+/// The maximum number of remembered bursts. A limit is needed because a client can invent any number of program names.
 const BURSTS_MAX: usize = 10_000;
 
 /// Writes of one user and program that follow each other closely.
@@ -76,7 +76,8 @@ impl Authors {
     }
 }
 
-/// A client chooses its session, and must not be able to choose one that gives another user's entry.
+/// Hashes a user and a session with SHA-256. The client chooses its session, so it must not be able to find one that
+/// collides with another user's entry.
 fn session_hash(user: &str, session: &str) -> u64 {
     let mut context = digest::Context::new(&digest::SHA256);
     for part in [&(user.len() as u64).to_le_bytes()[..], user.as_bytes(), session.as_bytes()] {

@@ -79,7 +79,7 @@ pub struct Machinery {
 pub(crate) struct RecountProgress {
     /// The key of the last object that this round has visited.
     pub visited: Bytes,
-    /// The objects that have been counted ahead of the rate.
+    /// The number of objects that were counted in excess of the rate limit.
     pub debt: usize,
 }
 
@@ -236,8 +236,8 @@ impl Machinery {
         self.configurations.get(|known| known.rebuild(all))
     }
 
-    /// Whether a write to this resource may compile or evaluate the expressions of policies and webhooks. The
-    /// subresource None stands for all.
+    /// Whether a write to this resource may compile or evaluate the expressions of policies and webhooks. A
+    /// `subresource` of None means any subresource.
     pub fn may_evaluate_expressions(&self, group: &str, plural: &str, subresource: Option<&str>) -> bool {
         self.configurations.peek(|configured| configured.may_evaluate_cel(group, plural, subresource)).unwrap_or(true)
     }

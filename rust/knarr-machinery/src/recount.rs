@@ -1,5 +1,5 @@
-//! Corrects counters that can go stale: an object's share of them depends on other objects, which may change later. The
-//! leader visits the objects that report such counters in turn.
+//! Corrects counters that can go stale, because an object's contribution to them depends on other objects that may
+//! change later. The leader visits the objects that report such counters, one after another.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -50,8 +50,8 @@ async fn continue_round(machinery: &Machinery, progress: &mut RecountProgress) {
     progress.visited.clear();
 }
 
-/// Compares the counters with their objects at one revision, and adds the differences. So it does not conflict with
-/// writers. Returns the number of counted objects.
+/// Recounts the objects at one revision, and adds the difference to each counter. Adding, rather than setting, avoids
+/// conflicts with writers. Returns the number of counted objects.
 async fn correct_counters(
     machinery: &Machinery,
     reporter: &KindEntry,

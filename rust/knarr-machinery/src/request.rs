@@ -107,8 +107,8 @@ pub struct Options {
     pub changed_fields: Str,
     /// An extension of knarr for lists and watches. See [`knarr_watch::NamespaceSet`].
     pub namespaces: Str,
-    /// An extension of knarr for creates: the uid of the deleted object that comes back. The history records it, and the
-    /// object keeps the managedFields of the body.
+    /// An extension of knarr for creates: the uid of the deleted object that this create restores. The history records
+    /// the uid, and the object keeps the managedFields of the body.
     pub recreates: Str,
     /// An extension of knarr for creates: a custom object keeps the status and the generation of the body.
     pub keep_status: bool,

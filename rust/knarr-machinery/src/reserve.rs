@@ -225,8 +225,8 @@ impl Machinery {
         self.quota.overdrafts.lock().clear();
     }
 
-    /// Charges the put to its namespace's overdraft, and returns whether it fits. The overdraft lets other namespaces
-    /// write when one has overfilled the history with deletions, which are never refused.
+    /// Charges the put to its namespace's overdraft, and returns whether it fits. Deletions are never refused, so one
+    /// namespace can overfill the history with them. The overdraft lets the other namespaces keep writing.
     fn charge_overdraft(&self, put: &Put<'_>) -> bool {
         let mut overdrafts = self.quota.overdrafts.lock();
         let bytes = overdrafts.entry(namespace_of(put.key).to_vec()).or_default();
@@ -320,8 +320,8 @@ impl Machinery {
         )))
     }
 
-    /// When Events near their limit, returns for each namespace the revision up to which to delete them. That trims the
-    /// largest namespaces to equal size, and the total to three quarters of the limit.
+    /// When Events near their limit, returns for each namespace the revision up to which to delete its Events. The
+    /// cutoffs trim the largest namespaces to equal size, and the total to three quarters of the limit.
     pub(crate) fn event_eviction_cutoffs(&self) -> BTreeMap<Bytes, Revision> {
         let (usage, mut surplus, mut events) = (self.quota_usage(), BTreeMap::new(), Vec::new());
         let mut note = |key: &Bytes, record: &Arc<Record>| {

@@ -1,5 +1,6 @@
-//! Goal: a webhook makes the versions of a custom kind, is asked no more than necessary, and holds up only those who need
-//! its answer. Method: a boat whose v1 has an address and whose v2 has a host and a port, and a webhook in this process.
+//! Goal: a webhook converts between the versions of a custom kind, is called no more than necessary, and delays only
+//! the requests that need its response. Method: a kind Boat with an address in v1 and a host and port in v2, and a
+//! webhook in this process.
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,9 +19,9 @@ use crate::common::{World, brief, frames};
 
 #[derive(Default)]
 struct Webhook {
-    /// The names of the objects in each question.
+    /// The names of the objects in each call of the webhook.
     asked: Mutex<Vec<String>>,
-    /// No answer comes until this is false.
+    /// While this is true, the webhook does not respond.
     held: Arc<AtomicBool>,
     broken: AtomicBool,
 }

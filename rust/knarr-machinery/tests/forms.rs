@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Waker};
 
 use crate::common::{World, frames};
 
-/// Without what differs from run to run.
+/// The object as text, without the metadata that differs from run to run.
 fn plain(mut value: Value) -> String {
     for field in ["uid", "resourceVersion", "creationTimestamp", "managedFields"] {
         value.remove_path(&["metadata", field]);
@@ -253,7 +253,7 @@ fn what_remains_of_a_list_is_told_on_every_page() {
     loop {
         let page = world.ok(&line, "");
         told.push(page.path(&["metadata", "remainingItemCount"]).and_then(Value::as_i64));
-        // A list is of one revision: what comes meanwhile is not in it.
+        // All pages are read at one revision, so an object created between two pages is not listed.
         world.ok("POST configmaps", &format!(r#"{{"metadata":{{"name":"z{}"}}}}"#, told.len()));
         match page.str_at(&["metadata", "continue"]) {
             "" => break,
@@ -269,7 +269,8 @@ fn what_remains_of_a_list_is_told_on_every_page() {
     assert_eq!(world.ok("GET configmaps", "").get("items").and_then(Value::as_list).map(<[Value]>::len), Some(10));
 }
 
-/// What a write answers in protobuf is encoded from the object at hand, not from what is stored: it must be the same.
+/// A write's protobuf response is encoded from the value in memory, not from the stored bytes. It must still equal the
+/// response to a get.
 #[test]
 fn a_write_in_protobuf_answers_what_a_get_does() {
     let world = World::new();
@@ -297,6 +298,6 @@ fn a_write_in_protobuf_answers_what_a_get_does() {
     changed.set_path(&["metadata", "annotations"], Value::default());
     changed.set_path(&["metadata", "annotations", "k"], "v");
     assert_eq!(written("PUT", "", &changed.to_string()), stored());
-    // What changes nothing is answered from what is stored.
+    // The response to a no-op write is encoded from the stored bytes.
     assert_eq!(written("PATCH", "", r#"{"metadata":{"labels":{"b":"3"}}}"#), stored());
 }

@@ -37,8 +37,8 @@ fn pods_go_gracefully_when_they_run_and_at_once_when_not() {
     world.fails("GET pods/running", "");
 }
 
-/// This number of seconds goes beyond the end of the calendar. Such a pod is deleted at the calendar's end, or earlier
-/// if requested.
+/// These grace periods end after the year 9999. The deletionTimestamp is capped at the end of that year, and a later
+/// request can still shorten the period.
 #[test]
 fn a_grace_period_without_end_is_granted() {
     let world = World::new();

@@ -11,8 +11,8 @@ use knarr_value::Value;
 use crate::common;
 use crate::common::World;
 
-/// The list, and whether it was assembled from cached pieces. In that case, its end is a separate piece. For an empty
-/// list, this is unknown.
+/// Returns the list, and whether it was assembled from cached pieces. A cached list is recognized by its closing
+/// brackets, which are a separate chunk. That does not work for an empty list.
 fn list(world: &World, line: &str) -> (Value, bool) {
     match world.send(world.request(line, "", "")) {
         Response::Whole { code: 200, chunks, .. } => {

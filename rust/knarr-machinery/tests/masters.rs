@@ -72,7 +72,7 @@ fn reads_are_current_unless_older_state_will_do() {
     let page = first.ok("GET configmaps?limit=1", "");
     let rest = format!("GET configmaps?limit=1&continue={}", page.str_at(&["metadata", "continue"]));
     assert_eq!(names(&rest), 1);
-    // Nobody leads. Objects that exist here can be read; that an object is missing cannot be confirmed.
+    // Without a leader, the follower can serve objects that it has, but cannot confirm that an object is missing.
     member.fail_next_request(StoreError::NoLeader);
     assert_eq!(second.fails("GET configmaps/one", ""), "503 ServiceUnavailable: etcdserver: no leader");
     assert_eq!(names("GET configmaps?resourceVersion=0"), 2);
@@ -93,7 +93,7 @@ fn a_write_without_a_known_end_has_not_failed() {
     assert_eq!(second.fails("POST configmaps", ONE), "503 ServiceUnavailable: etcdserver: no leader");
     member.fail_next_request(StoreError::External { message: "etcdserver: corrupt cluster".into() });
     assert_eq!(second.fails("POST configmaps", ONE), "503 ServiceUnavailable: etcdserver: corrupt cluster");
-    // A refusal that nobody can confirm does not count.
+    // Without a leader, the follower cannot confirm its 404, so it responds with 503.
     member.fail_next_request(StoreError::NoLeader);
     assert_eq!(second.fails("DELETE configmaps/none", ""), "503 ServiceUnavailable: etcdserver: no leader");
 }

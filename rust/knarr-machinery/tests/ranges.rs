@@ -5,7 +5,7 @@ use knarr_value::{Value, json, value};
 
 use crate::common::World;
 
-/// A cluster of `prefix`, each node a /24.
+/// A cluster whose pod network has the prefix length `prefix`. Each node gets a /24.
 fn world(prefix: u8) -> World {
     let world = World::new();
     let kinds = json::from_slice(include_bytes!("../testdata/kinds.json")).expect("kinds");
@@ -68,7 +68,7 @@ fn a_node_without_a_pod_network_takes_none() {
     let world = world(24);
     let hollow = r#","status":{"nodeInfo":{"containerRuntimeVersion":"hollow://1"}}"#;
     assert_eq!(range(&world.ok("POST nodes", &node("hollow", hollow))), "");
-    // Neither does a Node that a user created and that no host has reported on.
+    // A Node that a user created also gets no range until a host reports its status.
     assert_eq!(range(&world.ok("POST nodes", r#"{"metadata":{"name":"unknown"}}"#)), "");
     assert_eq!(range(&world.ok("POST nodes", &node("a", ""))), "10.244.0.0/24");
 }

@@ -1,5 +1,6 @@
-//! Goal: kinds come, change and go while the server serves: who watches one that goes is told by the end of the stream, who watches
-//! another notices nothing, and what is stored is found by fields that were declared later. Method: requests over a store in memory.
+//! Goal: kinds can be added, changed and removed while the server runs. Watches of a removed kind end, other watches
+//! are unaffected, and stored objects can be selected by fields that were declared later. Method: requests to an
+//! in-memory store.
 
 use std::task::{Context, Poll, Waker};
 
@@ -36,7 +37,7 @@ fn a_kind_goes_and_comes_back() {
     assert!(!world.machinery.remove_kind("example.com", "v1", "notes"), "it is gone already");
     assert!(world.machinery.registry().find("example.com", "v1", "notes").is_none());
     assert!(over(&mut notes));
-    // A request that had found the kind before it went.
+    // This request looked up the kind before it was removed, so its watch ends at once.
     let knarr_machinery::Response::Watch { mut watcher, .. } = world.send(late) else { panic!("a watch") };
     assert!(over(&mut watcher));
     world.ok("POST configmaps", r#"{"metadata":{"name":"b"}}"#);

@@ -1,5 +1,5 @@
-//! Renewals of Leases. Goal: an update that changes the time only is written without the long way, and nobody can tell. Method: a dry
-//! run goes the long way, so it says what each update must come to.
+//! Renewals of Leases. Goal: an update that changes only the time takes the fast path, with the same result as on the
+//! normal path. Method: a dry run takes the normal path, so it gives the expected result of each update.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,7 +19,7 @@ fn world() -> World {
     world
 }
 
-/// A Lease as a node sends it: `extra` is more of its metadata.
+/// A Lease as a node sends it. `extra` holds additional metadata fields.
 fn lease(name: &str, revision: &str, renewed: &str, extra: &str) -> String {
     format!(
         r#"{{"kind":"Lease","apiVersion":"coordination.k8s.io/v1","metadata":{{"name":"{name}","resourceVersion":"{revision}"{extra}}},"spec":{{"holderIdentity":"h","leaseDurationSeconds":40,"renewTime":"{renewed}"}}}}"#
@@ -32,7 +32,7 @@ fn revision(object: &Value) -> String {
     object.str_at(&["metadata", "resourceVersion"]).to_owned()
 }
 
-/// The object without what every write changes.
+/// The object without its resourceVersion, which every write changes.
 fn rest(mut object: Value) -> Value {
     object.remove_path(&["metadata", "resourceVersion"]);
     object
@@ -82,7 +82,8 @@ fn what_differs_in_anything_else_goes_the_long_way() {
     assert_eq!(ok(put(&third, 2, "")), third, "the same again writes nothing");
     assert_eq!(world.machinery.fast_renewal_count(), 1);
 
-    // Another writer: its label is lost with an update that has none, as with any update, and it owns nothing any more.
+    // Another writer adds a label. As with any update, a renewal without the label removes it, and that writer then
+    // owns no fields.
     let labelled =
         revision(&world.ok(&format!("PATCH {path}?fieldManager=other"), r#"{"metadata":{"labels":{"l":"v"}}}"#));
     let done = world.ok(&format!("PUT {path}"), &lease("a", &labelled, &time(4), ""));

@@ -1,5 +1,5 @@
-//! Goal: a kind may have several served versions, and store its objects in one after the other; owners of fields are told by the version
-//! they spoke of. Method: a note whose v1 is one text and whose v2 has two parts, over a store in memory.
+//! Goal: a kind may have several served versions, and its storage version may change. Field ownership is tracked in the
+//! version that each manager used. Method: a note with one text in v1 and two parts in v2, over an in-memory store.
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ fn declared(version: &str, stored: &str) -> Value {
     document
 }
 
-/// A request for a version of the note: code and answer.
+/// Sends a request for one version of the note, and returns the response's code and body.
 fn ask(world: &World, version: &str, line: &str, body: &Value) -> (u16, Value) {
     let content_type = if line.starts_with("PATCH") { "application/apply-patch+yaml" } else { "application/json" };
     let mut request = world.request(line, &body.to_string(), content_type);
@@ -92,7 +92,8 @@ fn another_version_becomes_the_stored_one() {
     let (_, list) = ask(&world, "v2", "GET notes.example.com", &Value::Null);
     assert_eq!(list.get("items").and_then(Value::as_list).expect("items")[0].str_at(&["data", "greeting"]), "hello");
 
-    // The next write stores it in the new version, also one that changes nothing: so all objects can be brought there.
+    // The next write stores the object in the new version, even if it changes nothing. So no-op writes can migrate all
+    // objects.
     assert_eq!(written_in(&world), "v1");
     assert_eq!(ask(&world, "v2", "PUT notes.example.com/a", &new).0, 200);
     assert_eq!(written_in(&world), "v2");

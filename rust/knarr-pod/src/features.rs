@@ -1,7 +1,8 @@
 //! The features that a pod needs from its node, and those that a node lacks.
 //!
-//! Nodes list a few features in `status.declaredFeatures`. Kubernetes assumes that every node has the others. knarr's
-//! agents up to release 0.3 have none of either kind. Source: k8s.io/component-helpers/nodedeclaredfeatures.
+//! Nodes list a few features in `status.declaredFeatures`. Kubernetes assumes that every node has all other features.
+//! knarr's agents up to release 0.3 lack both the declared and the assumed features. Source:
+//! k8s.io/component-helpers/nodedeclaredfeatures.
 
 use std::fmt;
 
@@ -125,8 +126,9 @@ impl fmt::Display for NodeFeatures {
     }
 }
 
-/// Whether a Node is run by an agent of release 0.3 or earlier. A kubelet of the same version may have the features
-/// switched on. Unlike those agents, it lists the handlers of its runtime, unless that is old too.
+/// Whether a Node is run by an agent of release 0.3 or earlier. The version alone does not tell, because a kubelet of
+/// the same version may have the features enabled. Unlike the old agents, a kubelet lists `runtimeHandlers`, unless its
+/// runtime is old too.
 pub fn has_old_agent(node: &Value) -> bool {
     node.str_at(&["status", "nodeInfo", "kubeletVersion"]) == OLD_AGENT_VERSION
         && node.list_at(&["status", "runtimeHandlers"]).is_empty()

@@ -213,8 +213,9 @@ pub fn pod_requests(spec: &Value, defaults: (i64, i64)) -> Resources {
     pod_total(spec, "requests", |container| with_defaults(container.path(REQUESTS), defaults))
 }
 
-/// Like [`pod_requests`], but for a Pod that may be in a resize. It occupies the largest of what it requests, what its
-/// node has allocated, and what is in effect. The requests of an infeasible resize do not count.
+/// Like [`pod_requests`], but for a Pod that may be in a resize. The Pod occupies the largest of three amounts: its
+/// requests, the node's allocation for it, and the requests in effect. The requests of an infeasible resize do not
+/// count.
 pub fn occupied_resources(pod: &Value, defaults: (i64, i64)) -> Resources {
     let Some(spec) = pod.get("spec") else { return Resources::default() };
     let requested = pod_requests(spec, defaults);

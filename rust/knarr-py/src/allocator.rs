@@ -1,7 +1,8 @@
-//! The global allocator: mimalloc, called without an alignment where every block has enough.
+//! The global allocator: mimalloc, using its unaligned functions whenever their default alignment is enough.
 //!
-//! [`MiMalloc`] always uses the aligned functions. Whenever a size class has no free block, those allocate from a larger
-//! class instead of refilling it. That slow path took a fifth of the allocations of a pod's create.
+//! [`MiMalloc`] always uses the aligned functions. When a size class has no free block, these functions allocate from a
+//! larger class instead of refilling the empty one. With them, a fifth of the allocations for creating a pod take that
+//! slow path.
 
 use std::alloc::{GlobalAlloc, Layout};
 
@@ -18,7 +19,7 @@ unsafe extern "C" {
     safe fn mi_collect(force: bool);
 }
 
-/// Returns the core's free memory to the system. mimalloc does that only during later allocations.
+/// Returns the core's free memory to the system. On its own, mimalloc would do so only during later allocations.
 #[pyfunction]
 pub(crate) fn release_memory(py: Python<'_>) {
     py.detach(|| mi_collect(true));

@@ -395,15 +395,15 @@ impl Group {
         let queued = self.node.raft.msgs.len();
         // A message that Raft refuses is outdated or from an unknown sender, so ignore it.
         let _ = self.node.step(message);
-        // A notice of a commit needs no response. A leader that does lack one asks again, with the same commit index.
+        // Do not answer a mere commit notice. A leader that needs an answer resends the same commit index and gets one.
         if is_empty_append && self.node.raft.raft_log.committed > committed {
             self.node.raft.msgs.truncate(queued);
         }
     }
 
-    /// Returns an entry that this member has lost, if the message proves a loss. A leader's heartbeat commits only
-    /// entries that this member has confirmed. A sole voter commits every change itself, so nobody else can lead its
-    /// group.
+    /// Returns an entry that this member has lost, if the message proves a loss. One proof is a heartbeat that commits
+    /// past the log's end, because heartbeats commit only entries that this member has confirmed. The other is a leader
+    /// that contacts a sole voter: that voter commits every change itself, so it must have lost the one adding a voter.
     fn detect_lost_entry(&self, message: &Message) -> Option<LogIndex> {
         let is_heartbeat = message.msg_type == MessageType::MsgHeartbeat;
         if is_heartbeat && message.commit > self.last_index().0 {
@@ -495,8 +495,8 @@ impl Group {
         Ok(done)
     }
 
-    /// Persists the commit index of a membership change before other members learn of it. A removed member stops as
-    /// soon as it knows, so a member that restarted without this record would wait forever for its vote.
+    /// Persists the commit index of a membership change before others learn of it. A removed member stops at once, so
+    /// if this member restarted without that index, it would wait forever for the removed member's vote.
     fn persist_membership_commit(&mut self, committed: &[RaftEntry]) -> Result<(), LogError> {
         let change = committed.iter().rfind(|entry| entry.entry_type != EntryType::EntryNormal);
         match change.filter(|change| change.index > self.log.hard.commit) {

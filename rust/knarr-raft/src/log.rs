@@ -1,8 +1,8 @@
 //! The log on disk: numbered segments that contain batches. Each batch is appended with one write and one sync.
 //!
 //! Files: `log-<number>.seg`, preallocated and filled with zeros; `spare.seg`, the next segment, prepared in advance;
-//! `new.tmp` and `spare.tmp`, which are still being written. A segment begins with its length, the member's start
-//! number and the hard state, so earlier segments are not needed for them.
+//! `new.tmp` and `spare.tmp`, which are still being written. A segment begins with its length, the member's incarnation
+//! number and the hard state, so these can be read without the earlier segments.
 //!
 //! Opening the log reads one batch after the other, until the next expected batch is incomplete. Then there are two
 //! cases. Either it is the last batch and was torn: some of its sectors are zero, none is damaged, and nothing follows.
@@ -162,8 +162,8 @@ impl Log {
             read_into(&*file, &mut bytes)?;
             let end = recovery.read_segment(&name, *number, &bytes)?;
             if let Some(torn) = end.torn {
-                // Clear the sectors of a torn batch. They carry the number that the next batch will have, and if that
-                // one is torn too, the two could be mixed up.
+                // Clear the sectors of a torn batch. The next batch will have the same number, so if it is torn too,
+                // the sectors of the two could be mixed up.
                 marks::hit("raft.log.torn");
                 let zero = vec![0; torn.len()];
                 file.write_at(torn.start as u64, &zero)?;
@@ -174,8 +174,8 @@ impl Log {
         }
         let (file, offset, size) = match open {
             Some((mut file, offset, size)) => {
-                // A killed process may have written the last batch without syncing it. Sync it, because other members
-                // will be told that it is here.
+                // A killed process may have written the last batch without syncing it. Sync it now, because this member
+                // will tell the others that it has those entries.
                 if options.fsync {
                     file.sync_data()?;
                 }

@@ -129,7 +129,7 @@ struct TemporaryFile {
 impl Drop for TemporaryFile {
     fn drop(&mut self) {
         if let Some(name) = &self.name {
-            let _ = self.disk.remove(name); // or at the next start
+            let _ = self.disk.remove(name); // If this fails, the next start removes the file.
         }
     }
 }
@@ -163,7 +163,8 @@ impl SnapshotReceiver {
     /// Errors: the disk failed, or the file is damaged.
     pub fn finish(mut self) -> Result<ReceivedSnapshot, OpenError> {
         self.file.sync_data()?;
-        // Sync the name too, because it may have belonged to another file whose removal a power loss could still undo.
+        // Sync the directory too. An earlier file may have had this name, and a power loss could still undo its
+        // removal.
         self.name.disk.sync_dir()?;
         let loaded = read_and_verify_snapshot(&*self.name.disk, self.name.name.as_deref().unwrap_or_default())?;
         Ok(ReceivedSnapshot { loaded, name: self.name })

@@ -71,7 +71,8 @@ impl RemoteCluster {
         }
     }
 
-    /// Places pods for this long from now on. So a process that was suspended stops before it learns that it lost its Lease.
+    /// Allows placing pods for `time` from now. With this deadline, a process that was suspended stops placing pods
+    /// even before it learns that it lost its Lease.
     pub fn lead_for(&self, time: Duration) {
         *self.leads_until.lock() = Instant::now().checked_add(time);
         self.inbox.wake();
@@ -103,7 +104,8 @@ impl RemoteCluster {
         self.inbox.await_lists(count);
     }
 
-    /// Lists and watches either the kinds for devices or all others, as far as the server has them.
+    /// Lists and watches the device kinds if `for_devices` is set, and otherwise all other kinds. Skips kinds that the
+    /// server does not serve.
     fn follow_kinds(&self, for_devices: bool) {
         let mut served = Vec::new();
         for (kind, (_, group, plural, _)) in WATCHED_KINDS.iter().enumerate() {
@@ -128,8 +130,8 @@ impl RemoteCluster {
         self.await_lists();
     }
 
-    /// The watches may lag behind the former leader. Its allocations must be known, and so must its bindings, because
-    /// the claims of an unbound pod may be deallocated.
+    /// Lists the claims again, because the watches may not have seen all allocations of the former leader. If there are
+    /// claims, lists the pods again too: a pod that only seems unbound could have its claims deallocated.
     fn refresh_claims(&self) {
         if self.list_again(WatchedKind::DeviceClaim).is_some_and(|claims| !claims.is_empty()) {
             self.list_again(WatchedKind::Pod);
@@ -204,7 +206,7 @@ impl Cluster for RemoteCluster {
         self.end_watches();
         self.inbox.clear();
         self.follow_kinds(false);
-        // The scheduler's role is in effect by now, so a refusal is final.
+        // Follow the device kinds last: the scheduler's RBAC role is in effect by now, so a 403 for them is final.
         self.follow_kinds(true);
         self.take(Duration::ZERO, each);
     }

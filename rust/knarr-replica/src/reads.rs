@@ -7,7 +7,7 @@ use knarr_base::limits::REQUEST_TIMEOUT_TICKS;
 use knarr_raft::Group;
 use knarr_store::StoreError;
 
-/// Ticks after which an unanswered request is repeated, because a new leader does not respond yet.
+/// Ticks after which an unanswered request is repeated. A newly elected leader does not answer such requests at first.
 const RESEND_TICKS: u64 = 2;
 
 struct PendingRead<R> {

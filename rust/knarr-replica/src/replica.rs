@@ -27,7 +27,8 @@ use crate::LEVEL;
 use crate::proposals::ProposalTracker;
 use crate::reads::ReadIndexQueue;
 
-/// How much earlier each member writes its snapshots. The remaining shares have no common divisor, so they rarely meet.
+/// How much earlier each member writes its snapshots, in percent of the log size at which one is due. The resulting
+/// intervals (100, 89, 79, ...) have no common divisor, so the members' snapshots rarely coincide.
 const SNAPSHOT_EARLY_PERCENTS: [u64; 5] = [0, 11, 21, 27, 33];
 
 /// The options for opening a member.
@@ -504,8 +505,9 @@ impl<R> Replica<R> {
         self.group.roll_log().map_err(FatalError::Disk)
     }
 
-    /// Whether the log is large enough for a snapshot that is due at `bytes`. All logs grow alike, so each member takes
-    /// a different share of that size. Otherwise all would write their snapshots at the same moment.
+    /// Whether the log is large enough for a snapshot that is due at `bytes`. Each member uses a different fraction of
+    /// `bytes` as its threshold. All logs grow at the same rate, so the members would otherwise write their snapshots
+    /// at the same moment.
     #[must_use]
     pub fn has_log_reached(&self, bytes: u64) -> bool {
         let me = self.group.identity().id;

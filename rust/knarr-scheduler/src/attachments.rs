@@ -1,6 +1,7 @@
 //! Tracks the claims in use and the attached volumes of each node, and the node's attach limits.
 //!
-//! An attached volume that no pod uses counts once when a pod wants it. kube-scheduler counts it twice.
+//! If a pod needs a volume that is already attached but unused, the volume counts once against the limit.
+//! kube-scheduler counts it twice.
 
 use knarr_value::{Str, Value};
 

@@ -41,7 +41,7 @@ pub struct Devices {
     specs: Interner<Vec<u8>>,
     /// The claims for extended resources, by namespace and pod.
     generated: BTreeMap<(Str, Consumer), BTreeSet<Str>>,
-    /// The names of the unbound pods that refer to each claim, which need not exist.
+    /// The names of the unbound pods that refer to each claim. The claim need not exist.
     users: HashMap<ClaimName, BTreeSet<Str>>,
     verdicts: VerdictCache,
     writes: WriteQueue,
@@ -95,7 +95,7 @@ impl Devices {
             let intent = previous.map(|previous| remaining_intent(*previous, &stored)).unwrap_or_default();
             let claim = ClaimState { stored, intent };
             if claim.intent.releases || claim.unreserved().next().is_some() {
-                self.writes.due.push_front(key.clone()); // before claims that have not begun
+                self.writes.due.push_front(key.clone()); // ahead of claims whose writes have not begun
             }
             self.claims.insert(key.clone(), Box::new(claim));
         }
@@ -156,7 +156,8 @@ impl Devices {
         names.into_iter().flatten().map(|name| (pod.namespace.clone(), name.clone())).collect()
     }
 
-    /// The pod's claims that are being deleted. The pod's reservation would keep them and their devices for ever.
+    /// The pod's claims that are being deleted. Unless they are released, the pod's reservation would keep these claims
+    /// and their devices forever.
     pub(crate) fn deleted_claims(&self, pod: &Pod) -> Vec<ClaimName> {
         named_claims(pod).filter(|key| self.claims.get(key).is_some_and(|claim| claim.stored.is_deleting)).collect()
     }

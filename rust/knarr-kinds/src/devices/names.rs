@@ -68,7 +68,7 @@ fn check_part(label: &str, part: &str, scope: &Scope<'_>, errors: &mut Vec<Field
     errors.extend(messages.map(|message| FieldError::invalid(scope.path.text(), part, format!("{label}: {message}"))));
 }
 
-/// Checks the length of a pool's name, and returns its parts. A name that is too long is returned only in part.
+/// Checks the length of a pool's name, and returns its slash-separated segments, at most `POOL_MAX` of them.
 fn pool_segments<'v>(scope: &Scope<'v>, errors: &mut Vec<FieldError>) -> Vec<&'v str> {
     let name = scope.value.as_str().unwrap_or("");
     if name.is_empty() {

@@ -10,11 +10,12 @@ use knarr_value::Value;
 
 use crate::list;
 
-/// The work of compiling all new selectors of an object. The scheduler must be able to repeat it within one attempt.
+/// The work limit for compiling all new selectors of an object. The scheduler must be able to compile them again within
+/// one scheduling attempt.
 const COMPILE_WORK_MAX: u64 = DEVICE_SEARCH_STEPS_MAX / 2;
 
-/// Compiles the selectors in the spec of a class or the `devices` of a claim. Selectors that the old object has already
-/// stay valid.
+/// Compiles the selectors in the spec of a class or the `devices` of a claim. Selectors that are already in the old
+/// object are accepted without a check.
 pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let stored = scope.old.into_iter().flat_map(|old| expressions(old, ""));
     let mut valid: BTreeSet<&str> = stored.map(|(_, source)| source).collect();

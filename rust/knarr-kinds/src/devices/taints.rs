@@ -10,7 +10,8 @@ use crate::{list_at_mut, text};
 pub struct TaintTimes;
 
 impl Behavior for TaintTimes {
-    /// A taint without a time gets the current one. So does a rule whose effect changes while its time does not.
+    /// Sets a missing `timeAdded` to the current time. Also resets it if an update changes a rule's effect but not its
+    /// time.
     fn mutate(&self, _: &dyn Cluster, new: &mut Value, old: Option<&Value>, _: &str, now: WallTime) {
         let stamp = |taint: &mut Value, old: Option<&Value>| {
             let is_outdated = old.is_some_and(|old| {

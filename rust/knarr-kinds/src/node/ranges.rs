@@ -10,9 +10,9 @@
 //! a range, and the next write to it tries again. Hollow nodes get no range, and neither does a Node whose host has not
 //! reported its status yet.
 //!
-//! Ranges come from the configured pod network, and then from those that were added to the running cluster. These are
-//! in an annotation of the namespace kube-system, where the agents read them too. The IPv6 networks have their own
-//! annotation, because release 0.4 drops all but IPv4 when it rewrites the first.
+//! Ranges come from the configured pod network, and then from networks that were added to the running cluster. The
+//! added networks are in an annotation of the namespace kube-system, where the agents read them too. IPv6 networks have
+//! their own annotation, because release 0.4 would drop them when it rewrites the IPv4 annotation.
 //!
 //! A Node that has its IPv4 range gets an IPv6 range after it, once its agent reports that it can use one. That is the
 //! only change of assigned ranges, and no client may make it.
@@ -149,8 +149,8 @@ pub fn sync_pod_cidrs(node: &mut Value, old: Option<&Value>) {
     }
 }
 
-/// Checks that new or changed `podCIDRs` have one range per IP family, so that no node can reserve all ranges, and that
-/// assigned ranges stay.
+/// Checks new or changed `podCIDRs`. A Node may have only one range per IP family, so that it cannot reserve all
+/// ranges. Assigned ranges must not change.
 pub fn validate_pod_cidrs(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if scope.old == Some(scope.value) {
         return;
@@ -227,8 +227,8 @@ fn lacks_range(node: &Value, ranges: &[String], family: Family) -> bool {
 }
 
 impl Behavior for PodCidrAllocator {
-    /// Reserves the ranges that a Node without any requests, and assigns those that it lacks. If none is free, the next
-    /// write to the Node tries again.
+    /// Reserves the ranges that a Node requests, if it holds none yet. Then assigns a range for each IP family that the
+    /// Node lacks. If no range is free, the next write to the Node tries again.
     fn allocate(
         &self,
         cluster: &dyn Cluster,
@@ -308,7 +308,7 @@ mod tests {
 
     use super::*;
 
-    /// `reads` counts the keys that were looked at.
+    /// A fake cluster in which `keys` are reserved. `reads` counts the keys that were looked at.
     #[derive(Default)]
     struct Held {
         keys: BTreeSet<String>,

@@ -64,7 +64,8 @@ pub fn validate_host_network_ports(scope: &Scope<'_>, errors: &mut Vec<FieldErro
     }
 }
 
-/// Checks that each `envFrom` has exactly one valid source. Kubernetes reports a wrong count on the list.
+/// Checks that each `envFrom` has exactly one valid source. As in Kubernetes, a wrong number of sources is reported on
+/// the list, not on the item.
 pub fn validate_env_from(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let list = scope.path.field("envFrom");
     for (index, source) in scope.get("envFrom").items().iter().enumerate() {

@@ -88,8 +88,8 @@ fn requests_from_limits(resources: &mut Value) {
     }
 }
 
-/// Defaults `optional` in each `fileKeyRef` of a PodSpec. Earlier releases stored references without it, and such a
-/// spec must not change.
+/// Defaults `optional` in each `fileKeyRef` of a PodSpec. Does nothing if the stored spec has a reference without
+/// `optional`: an earlier release stored that spec, and it must not change.
 pub fn default_env_file_refs(spec: &mut Value, old: Option<&Value>) {
     const OPTIONAL: [&str; 3] = ["valueFrom", "fileKeyRef", "optional"];
     let is_missing = |variable: &Value| variable.path(&OPTIONAL[..2]).is_some() && variable.path(&OPTIONAL).is_none();
@@ -113,8 +113,8 @@ fn is_pod_level_resource(name: &str) -> bool {
     matches!(name, "cpu" | "memory") || name.starts_with("hugepages-")
 }
 
-/// Fills in the pod-level requests and limits of a new or resized pod that has some. This runs after admission, which
-/// may add containers.
+/// Completes the pod-level requests and limits of a new or resized pod, if it sets any. This runs after admission,
+/// which may add containers.
 pub fn complete_pod_level_resources(pod: &mut Value) {
     let Some(resources) = pod.path(&["spec", "resources"]) else { return };
     if ["requests", "limits"].iter().any(|which| resources.get(which).is_some_and(|amounts| !amounts.is_empty())) {
@@ -124,7 +124,8 @@ pub fn complete_pod_level_resources(pod: &mut Value) {
     }
 }
 
-/// Limits each resource that the pod requests and all containers limit: to their sum, but at least to the request.
+/// Adds a missing pod-level limit for each resource that has a pod-level request and a limit in every container. The
+/// new limit is the sum of the containers' limits, or the request if that is larger.
 fn add_pod_level_limits(pod: &mut Value) {
     let spec = pod.get("spec").unwrap_or(&NULL);
     let mut limits = spec.path(&["resources", "limits"]).and_then(Value::as_map).cloned().unwrap_or_default();

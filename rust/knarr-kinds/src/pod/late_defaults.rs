@@ -1,4 +1,5 @@
-//! The defaults of a PodSpec that earlier releases did not set. They need the stored object, which must not change.
+//! The defaults of a PodSpec that earlier releases did not set. They look at the stored object, so that they do not
+//! change a spec that was stored without them.
 
 use knarr_value::Value;
 

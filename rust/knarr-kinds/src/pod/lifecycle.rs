@@ -114,7 +114,7 @@ fn metadata_field<'v>(object: &'v Value, field: &str) -> &'v Value {
     object.path(&["metadata", field]).unwrap_or(&NULL)
 }
 
-/// Validates a Binding's target, annotations and labels. Kubernetes reports their errors as an internal one.
+/// Validates a Binding's target, annotations and labels. As in Kubernetes, failures are reported as an internal error.
 fn validate_binding(binding: &Value) -> Result<(), Refusal> {
     let mut errors = Vec::new();
     let kind = binding.str_at(&["target", "kind"]);

@@ -1,5 +1,5 @@
-//! Rules that templates stored by earlier releases may break. They do not apply to the objects that a workload creates
-//! from its template, because the workload could then no longer replace its pods.
+//! Rules that a template stored by an earlier release may violate. Objects that a workload creates from its template
+//! are exempt, or else the workload could not replace its pods.
 
 use knarr_schema::rules::Scope;
 use knarr_schema::{FieldError, check_format, formats};
@@ -17,7 +17,8 @@ const WORKLOADS: [(&str, &str); 7] = [
     ("v1", "ReplicationController"),
 ];
 
-/// Whether the object under validation has a built-in workload as its first owner, as those from a template have.
+/// Whether the first owner of the object under validation is a built-in workload. That is true of objects created from
+/// a template.
 fn is_created_by_workload(scope: &Scope<'_>) -> bool {
     let mut root = scope.frame;
     while let Some(parent) = root.parent {

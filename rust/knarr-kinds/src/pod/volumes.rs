@@ -11,7 +11,8 @@ use knarr_value::Value;
 use super::references::{ReferenceOptions, validate_field_ref, validate_resource_field_ref};
 use crate::{index_by_field, list, text};
 
-/// The number of errors that are searched for invalid volumes, which are validated first. Each container searches.
+/// How many earlier errors are searched to find the invalid volumes, which are validated before the containers. The
+/// search is bounded because it is repeated for each container.
 const ERRORS_SEARCHED_MAX: usize = 32;
 /// Longer error paths, which hold huge map keys, are not searched.
 const PATH_SEARCHED_BYTES_MAX: usize = 256;

@@ -91,7 +91,7 @@ impl<'v> PodUnderCheck<'v> {
         self.containers().filter(|container| condition(container)).map(|container| text(container, "name")).collect()
     }
 
-    /// Whether the pod has a user namespace, and this version of the standards allows more for such pods.
+    /// Whether the pod has a user namespace, and this version of the standards relaxes its checks for such pods.
     fn has_own_users(self, version: u32) -> bool {
         version >= 35 && self.spec.get("hostUsers").and_then(Value::as_bool) == Some(false)
     }

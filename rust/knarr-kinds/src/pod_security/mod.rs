@@ -123,7 +123,8 @@ fn needs_check(request: &AdmissionRequest<'_>, object: &Value) -> bool {
     }
 }
 
-/// Whether the policy of a namespace became stricter.
+/// Whether the policy of a namespace may have become stricter. Any change of version counts, unless the new level is
+/// privileged.
 fn is_stricter(new: LevelVersion, old: LevelVersion) -> bool {
     new != old && new.level != Level::Privileged && (new.version != old.version || new.level > old.level)
 }

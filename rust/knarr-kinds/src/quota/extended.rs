@@ -37,7 +37,7 @@ pub fn reads(request: &AdmissionRequest<'_>, claim: &Value, reads: &mut Vec<Obje
     reads.extend(devices_by_class(claim).keys().map(|class| ObjectQuery::new(GROUP, CLASSES, "", class).unguarded()));
     let Some(owner) = owner(claim) else { return };
     reads.push(ObjectQuery::new("", "pods", request.namespace, text(owner, "name")).unguarded());
-    // The scheduler creates thousands of claims, but only one for each pod.
+    // Skip listing all claims for the scheduler: it creates thousands of claims, but never two for one pod.
     if is_new(request) && request.user.name != "system:kube-scheduler" {
         reads.push(ObjectQuery::new(GROUP, CLAIMS, request.namespace, ""));
     }
@@ -69,7 +69,7 @@ fn is_new(request: &AdmissionRequest<'_>) -> bool {
     request.creates_object() && !request.user.name.is_empty()
 }
 
-/// The claim's pod, if its status names the claim, or if this is the first claim for it.
+/// Returns the pod that owns the claim, if the pod's status names the claim or this is the pod's first claim.
 fn verified_pod<'r>(request: &AdmissionRequest<'_>, claim: &Value, reads: Reads<'r>) -> Option<&'r Value> {
     let reference = owner(claim)?;
     let uid = text(reference, "uid");

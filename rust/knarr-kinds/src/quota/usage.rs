@@ -81,8 +81,8 @@ pub fn pod_usage(pod: &Value) -> Usage {
     usage
 }
 
-/// Returns the usage to discount for a pod that is stuck terminating, for example on a lost node. As in Kubernetes,
-/// all but its object count expires one grace period after the deletionTimestamp.
+/// Returns the usage to discount for a pod that is stuck terminating, for example on a lost node. As in Kubernetes, the
+/// pod's usage expires one grace period after its deletionTimestamp. Only its object count remains.
 pub fn expired_usage(pod_object: &Value, now: WallTime) -> Usage {
     let deleted = Timestamp::parse(pod_object.str_at(&["metadata", "deletionTimestamp"]));
     let grace = pod_object.path(&["metadata", "deletionGracePeriodSeconds"]).and_then(Value::as_i64);

@@ -188,7 +188,8 @@ impl Allocation<'_> {
         self.claims.take.contains(key) || self.cluster.holder(key).is_some()
     }
 
-    /// Whether this is the DNS address and the Service is outside kube-system. It would get the queries of all pods.
+    /// Whether this is the DNS address and the Service is outside kube-system. Such a Service must not get the address,
+    /// because it would receive the DNS queries of all pods.
     fn is_reserved(&self, address: IpAddr) -> bool {
         self.allocator.service_cidr.offset_of(address) == Some(DNS_OFFSET)
             && !self.claims.holder.starts_with("kube-system/")
@@ -231,8 +232,8 @@ impl Allocation<'_> {
         count(&self.claims.take).saturating_sub(count(&self.claims.release))
     }
 
-    /// How many more addresses of a family, or else node ports, the namespace may take. Returns a cheaper lower bound
-    /// if that is far above `added`.
+    /// How many more addresses of `family` the namespace may take, or node ports if `family` is None. Returns a lower
+    /// bound, which is cheaper to compute, if that bound is far above `added`.
     fn remaining_share(&self, namespace: &str, family: Option<Family>, added: usize) -> usize {
         let size = if let Some(family) = family {
             let ranges = outermost_ranges(self.ranges_of(family).collect());
@@ -313,7 +314,7 @@ impl Allocation<'_> {
     }
 
     fn find_free_address_in(&self, range: Network) -> Option<IpAddr> {
-        // The lowest addresses come last. They are for Services that request a specific one.
+        // Assign the lowest addresses last, to keep them free for Services that request a specific address.
         let size = range_size(range);
         let start = (size / 16).clamp(16, 256).min(size / 2).max(1);
         let end = usable_count(range) + 1;

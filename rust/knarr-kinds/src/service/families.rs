@@ -35,7 +35,8 @@ impl<'v> FamilyFields<'v> {
         FieldError::invalid("spec.ipFamilyPolicy", self.policy, detail)
     }
 
-    /// Applies the policy to the lists: only SingleStack may shorten them, and SingleStack allows no second entries.
+    /// Applies the policy to the lists of addresses and families. Only SingleStack may shorten a list, and SingleStack
+    /// allows no second entry.
     fn apply_policy(&mut self, old: &FamilyFields<'_>) -> Vec<FieldError> {
         let mut details = Vec::new();
         for (list, before, singular, plural) in [
@@ -57,7 +58,7 @@ impl<'v> FamilyFields<'v> {
         details.into_iter().map(|detail| self.policy_error(detail)).collect()
     }
 
-    /// Adds the families of the addresses that have none yet.
+    /// Adds the IP family of each address that has no entry in the list of families yet.
     fn infer_families(&mut self, has_ipv6: bool) -> Vec<FieldError> {
         let mut errors = Vec::new();
         let addresses = self.addresses.iter().enumerate().take_while(|(_, address)| **address != "None");
@@ -96,8 +97,8 @@ fn allows_any_family(spec: &Value) -> bool {
     text(spec, "clusterIP") == "None" && spec.get("selector").is_none_or(Value::is_empty)
 }
 
-/// Whether a PreferDualStack Service is left as it was. It then gets no second family, even if the cluster now has
-/// IPv6.
+/// Whether an update leaves the type, policy, addresses and families of a PreferDualStack Service unchanged. The
+/// Service then gets no second family, even if the cluster has gained IPv6.
 fn keeps_preference(spec: &Value, old: &Value) -> bool {
     let is_same = |field: &str| spec.get(field) == old.get(field);
     text(spec, "ipFamilyPolicy") == PREFER_DUAL_STACK

@@ -1,7 +1,7 @@
 //! Lines as rows of VictoriaLogs, and searches as LogsQL.
 //!
-//! The text of a line is only ever the value of `_msg`, and labels have a prefix, so a pod sets no other field.
-//! LogsQL selects at least the rows that match. Each of them is then checked as a node would check the line.
+//! A line's text goes only into `_msg`, and label fields have a prefix, so a pod cannot set any other field. The LogsQL
+//! query selects a superset of the matching rows. Each row is then filtered as a node would filter the line.
 
 use std::collections::HashMap;
 use std::fmt::Write;
@@ -176,7 +176,8 @@ impl VictoriaLogsQuery {
         let texts: Vec<_> =
             grep.into_iter().chain(values).map(|pattern| format!("_msg:~{}", quote_logsql(&pattern))).collect();
         if !texts.is_empty() {
-            // A line with color codes may match only without them, which `decode` checks.
+            // Also select all lines with color codes: they may match only once the codes are removed. `decode` checks
+            // that.
             let colored = quote_logsql(r"\x1b");
             filters.push(format!("(({}) OR _msg:~{colored} OR knarr.base64:* OR knarr.empty:*)", texts.join(" ")));
         }

@@ -162,7 +162,7 @@ fn no_line_is_lost_or_stored_twice_across_rotations_and_crashes() {
             std::os::unix::fs::symlink(&file, &path).unwrap();
         }
         let (mut open_lines, mut expected, mut rotations) = ([String::new(), String::new()], Vec::new(), 0);
-        // Docker's records then begin alike.
+        // Some seeds pad the text to 200 columns, so that Docker's records all begin with the same bytes.
         let (mut began, width) = ([0; 2], if seed % 4 == 3 { 200 } else { 0 });
         for step in 0..300 {
             let index = rng.below(2) as usize;

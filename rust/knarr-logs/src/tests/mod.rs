@@ -37,7 +37,7 @@ impl Node {
         Node { store: open(&root), root, time: now() - DAY }
     }
 
-    /// Closing writes nothing but the losses, so this is also a crash.
+    /// Closes and reopens the store. Closing writes only the losses, so this also simulates a crash.
     fn restart(&mut self) {
         self.store.close().unwrap();
         self.store = open(&self.root);
@@ -133,7 +133,7 @@ fn append(path: &Path, bytes: impl AsRef<[u8]>) {
     OpenOptions::new().create(true).append(true).open(path).unwrap().write_all(bytes.as_ref()).unwrap();
 }
 
-/// As the agent does; and the runtime has stopped writing there.
+/// Rotates a file as the agent does, and backdates it so that the runtime appears to have stopped writing to it.
 fn rotate(path: &Path, number: u32) -> PathBuf {
     let rotated = path.with_added_extension(format!("20261123-{number:06}"));
     fs::rename(path, &rotated).unwrap();

@@ -282,8 +282,8 @@ fn read_pieces(
 mod tests {
     use super::*;
 
-    /// A list may have found the pieces just before they are dropped. So start with a new one, otherwise their bytes
-    /// would be subtracted twice.
+    /// A list request may still hold a `CachedList` when the cache drops it. The dropped list must be reset, or its
+    /// bytes would be subtracted twice.
     #[test]
     fn what_is_forgotten_while_a_list_comes_is_counted_off_once() {
         let lists = ListCache::default();

@@ -11,10 +11,10 @@ use knarr_base::{Revision, User};
 use knarr_value::{Str, Value};
 use parking_lot::Mutex;
 
-/// The most templates at a time. Each takes some ten times the size of its pod.
+/// The maximum number of cached templates. Each takes about ten times the size of its pod.
 const TEMPLATES_MAX: usize = 256;
 
-/// Everything about a create that its result depends on, except the user and what admission reads.
+/// The inputs that determine the result of a create, except the user and the objects that admission reads.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct CreateRequest {
     pub kind_serial: u64,
@@ -42,7 +42,8 @@ pub(crate) enum Hole {
 pub(crate) enum Naming {
     /// From the first field `name` of the request's body.
     Given,
-    /// From this prefix. The first field `name` is then something else, and must have this value.
+    /// From this `generateName` prefix. The body's first field `name` is then not the pod's name, and must equal
+    /// `first_name`.
     Generated { prefix: Str, first_name: Bytes },
 }
 
@@ -64,9 +65,9 @@ pub(crate) struct ReplicaTemplate {
 
 /// What the cache knows about a request.
 pub(crate) enum Lookup {
-    /// The pod is the first of its kind in this second. Most pods that are not replicas end here.
+    /// This is the first such request in this second. That is the usual result for a pod that is not a replica.
     First,
-    /// Such a pod has come before, so a template is worth making.
+    /// The same request was already seen in this second, so a template is worth making.
     Repeated,
     Found(Arc<ReplicaTemplate>),
 }
@@ -82,7 +83,7 @@ pub(crate) struct ReplicaCache {
 #[derive(Debug, Default)]
 struct CurrentSecond {
     second: i64,
-    /// By the hash of the request.
+    /// The requests seen in this second, by hash, each with its template if one was made.
     seen: HashMap<u64, Option<Arc<ReplicaTemplate>>>,
     templates: usize,
 }
@@ -115,13 +116,13 @@ impl ReplicaCache {
         }
     }
 
-    /// Forgets everything if the clock shows another second.
+    /// Clears the cache if `second` differs from the second in which it was filled.
     pub fn tick(&self, second: i64) {
         let mut current = self.current.lock();
         if current.second != second {
             let ended = std::mem::replace(&mut *current, CurrentSecond { second, ..CurrentSecond::default() });
             drop(current);
-            drop(ended); // without the lock
+            drop(ended); // Free the templates after releasing the lock.
         }
     }
 }

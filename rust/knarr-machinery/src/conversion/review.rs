@@ -203,7 +203,7 @@ mod tests {
         value!({"conversionReviewVersions": ["v2", "v1"]})
     }
 
-    /// The result for one boat, of which the webhook makes `converted`.
+    /// The result of converting one Boat, if the webhook responds with `converted`.
     fn convert(converted: Value) -> Result<Value, String> {
         answered(&value!({
             "kind": "ConversionReview", "apiVersion": "apiextensions.k8s.io/v1",

@@ -80,7 +80,7 @@ pub(crate) fn write_object(
     Ok(())
 }
 
-/// Writes the start of the row of a list's default object, which is marked in its name.
+/// Like `write_cells`, for the default object of a list: appends ` (default)` to its name.
 pub(crate) fn write_default_cells(entry: &KindEntry, mut value: Value, now: WallTime, out: &mut Vec<u8>) {
     let name = format!("{} (default)", value.str_at(&["metadata", "name"]));
     value.set_path(&["metadata", "name"], name);

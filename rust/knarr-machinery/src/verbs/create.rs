@@ -46,7 +46,8 @@ pub(crate) async fn create(machinery: &Machinery, request: &Request) -> Result<R
     let mut revision = meta::text(&value, "resourceVersion").parse::<u64>().unwrap_or(0);
     if recreate::keeps_status(request) {
         machinery.authorize_kept_status(request, meta::name(&value))?;
-        // The client sends a resourceVersion so that a server without this option fails, instead of dropping the status.
+        // Ignore the resourceVersion. The client sends one only so that a server without `keepStatus` fails instead of
+        // dropping the status.
         revision = 0;
     }
     warnings.extend(clean_metadata(request, &mut value)?);
@@ -65,8 +66,8 @@ pub(crate) async fn create(machinery: &Machinery, request: &Request) -> Result<R
     if revision != 0 {
         meta::set(&mut value, "resourceVersion", revision.to_string().as_str());
     }
-    // Retries are rare, so they decode the body again, unless that could call a webhook. A create with a
-    // resourceVersion never reaches the store, and so is never retried.
+    // Retries are rare, so a retry decodes the body again. Keep a copy only if rebuilding the object could call a
+    // webhook. A create with a resourceVersion never reaches the store, and so is never retried.
     let copy = has_webhook.then(|| value.clone());
     let rebuild = || -> Result<Value, Status> {
         if let Some(copy) = &copy {
@@ -118,8 +119,8 @@ pub(crate) async fn create_object(
         let claims = admit_and_validate(machinery, request, &mut new, &mut state, &mut reads, warnings).await?;
         let replica = state.replica.take().filter(|_| warnings.is_empty()).map(|replica| (replica, reads.clone()));
         let counted = machinery.counter_ops(request, Operation::Create, (Some(&new), None), &mut reads)?;
-        // Reject a resourceVersion only after admission and validation, to match Kubernetes' order of errors.
-        // There, the store does that, so a dry run succeeds and returns it.
+        // Reject a resourceVersion only after admission and validation, to match Kubernetes' order of errors. In
+        // Kubernetes the storage layer rejects it, so a dry run succeeds and returns the resourceVersion.
         if !dry_run && !given_version.is_empty() {
             return Err(Status::internal_without_reason("resourceVersion should not be set on objects to be created"));
         }

@@ -149,7 +149,7 @@ fn parse_delete_options(machinery: &Machinery, request: &Request) -> Result<Dele
     Ok(options)
 }
 
-/// An unsafe deletion takes one object, and no option that depends on its content.
+/// Checks an unsafe deletion: it must name a single object, and set no option that depends on the object's content.
 fn unsafe_deletion_errors(verb: Verb, options: &DeleteOptions) -> Vec<FieldError> {
     let others = [
         ("propagationPolicy", options.propagation_policy.is_some()),
@@ -229,7 +229,8 @@ async fn delete_object(
     Err(Status::stale_version_conflict(entry.name(), name))
 }
 
-/// Calls the hook `warnDelete`. It gets the object as the deletion marks it, so that it sees the finalizer `orphan`.
+/// Calls the hook `warnDelete`. The hook gets the object as marked for deletion, so that it sees the finalizer
+/// `orphan`.
 async fn hook_warnings(machinery: &Machinery, request: &Request, old: &Value, action: &DeleteAction) -> Vec<String> {
     let mut new = match action {
         DeleteAction::Leave => return Vec::new(),

@@ -101,7 +101,7 @@ pub(crate) async fn try_fast_renewal(machinery: &Machinery, request: &Request) -
     compare.extend(request.options.term.map(|term| Compare::Term { term }));
     let then = vec![Op::Put { key, value: next.clone(), lease: 0 }];
     let txn = Txn { space: KeySpace::Cluster, compare, then, otherwise: Vec::new() };
-    // With several masters, a deferred write takes tens of milliseconds. Only nodes have that much time.
+    // With several masters, a deferred write takes tens of milliseconds. Only node Leases can tolerate that delay.
     let can_wait = request.namespace == "kube-node-lease" || machinery.store.standing().alone;
     let written = if can_wait { machinery.store.txn_deferrable(txn) } else { machinery.store.txn(txn) };
     match written.await {

@@ -142,7 +142,8 @@ impl Replica {
         Self { request: described, first_name: request.body.slice(name), second: meta::second(identity.created) }
     }
 
-    /// Keeps a pod that the normal path has accepted without warnings, if nothing else about it can differ next time.
+    /// Caches a template of a pod that the normal path has accepted without warnings. Does nothing if the next such pod
+    /// could differ in more than the holes.
     pub fn remember(
         self,
         machinery: &Machinery,
@@ -169,12 +170,14 @@ impl Replica {
         if !is_eligible(machinery, request) {
             return None;
         }
-        // A pod with a node gets that node's labels. The claim of an ephemeral volume is named after its pod.
+        // Make no template for a pod with a node, because it gets that node's labels. Make none for a pod with an
+        // ephemeral volume either, because the volume's claim is named after the pod.
         let has_ephemeral = pod.list_at(&["spec", "volumes"]).iter().any(|volume| volume.get("ephemeral").is_some());
         if !pod.str_at(&["spec", "nodeName"]).is_empty() || has_ephemeral || stored.len() > INLINE_BYTES_MAX {
             return None;
         }
-        // The normal path does not guard what it reads only for warnings.
+        // Add the objects that admission reads only for warnings. The normal path leaves them out of its read set, but
+        // a template depends on them.
         let admission = admission_request(request, Operation::Create, None, "");
         machinery.read_plugin_inputs(&request.kind.compiled, Pass::Warn, &admission, pod, &mut reads).ok()?;
         if reads.found.iter().any(|(query, _)| !query.is_guarded) {
@@ -184,7 +187,8 @@ impl Replica {
         let naming = if identity.is_generated(name) {
             Naming::Generated { prefix: meta::text(pod, "generateName").into(), first_name: self.first_name }
         } else {
-            // Without escapes, a text that occurs only once must be where the name came from.
+            // If the body has no escapes and contains the name only once, that occurrence must be the source of the
+            // pod's name.
             let is_the_name = self.first_name == name && memchr(b'\\', &request.body).is_none();
             (is_the_name && only_offset(&request.body, name.as_bytes()).is_some()).then_some(Naming::Given)?
         };

@@ -174,7 +174,7 @@ fn copy_owners_to_scale(paths: &ScaleDoc, object: &Value, scale: &mut Value) {
     }
 }
 
-/// Makes the owners of the Scale's replicas the only owners of the object's (ScaleHandler.ToParent).
+/// Makes the owners of the Scale's replicas the only owners of the object's replicas (ScaleHandler.ToParent).
 fn copy_owners_to_parent(paths: &ScaleDoc, api_version: &str, scale: &Value, object: &mut Value) {
     let at = fields_path(paths);
     let at: Vec<&str> = at.iter().map(String::as_str).collect();

@@ -26,7 +26,7 @@ pub(crate) async fn handle(machinery: &Machinery, request: &Request) -> Result<R
     let entry = &request.kind;
     let refused = || Status::method_not_supported(entry.name(), request.verb.as_str());
     let info = entry.compiled.subresource(&request.subresource).ok_or_else(Status::no_such_path)?;
-    // Reject cold subresources. They have their own routes, and get here only if those are not served.
+    // Reject cold subresources, which Python routes serve. Their requests get here only if that route is missing.
     if info.cold || !info.verbs.iter().any(|verb| verb == request.verb.as_str()) {
         return Err(refused());
     }
@@ -80,7 +80,7 @@ pub(crate) async fn create(
     if options.dry_run {
         machinery.barrier().await?;
     }
-    // Kubernetes skips this step for a collection path too.
+    // Skip the behavior's mutation for a collection path, as Kubernetes does.
     if !request.subresource.is_empty() {
         machinery.mutate_by_behavior(entry, &mut body, None, subresource);
     }

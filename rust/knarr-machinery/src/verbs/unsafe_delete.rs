@@ -21,7 +21,8 @@ pub(crate) async fn delete(machinery: &Machinery, request: &Request, dry_run: bo
     machinery.barrier().await?;
     let (entry, name) = (&request.kind, request.name.as_str());
     let key = entry.key(&request.namespace, name);
-    // Take the revision from the encrypted record, and first, so that the commit fails if the object is replaced.
+    // Read the revision from the raw record before trying to decrypt it, so that the commit fails if the object is
+    // replaced meanwhile.
     let raw = machinery.store.machine().get(KeySpace::Cluster, &key, None).map_err(Status::internal)?;
     let revision = raw.ok_or_else(|| Status::not_found(entry.name(), name))?.mod_revision;
     if let Ok(Some(record)) = machinery.get_record(&key)
@@ -66,7 +67,8 @@ fn authorize(machinery: &Machinery, request: &Request) -> Result<(), Status> {
     ))
 }
 
-/// The object's share of quotas is unknown. Deleting the namespace's counters has them computed again.
+/// Deletes the namespace's quota counters, so that they are recomputed. The usage of an unreadable object is unknown,
+/// so it cannot be subtracted.
 fn reset_counters(machinery: &Machinery, namespace: &str) -> ExtraOps {
     let mut counters = Vec::new();
     for entry in machinery.registry().iter().filter(|_| !namespace.is_empty()) {

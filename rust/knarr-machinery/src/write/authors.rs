@@ -91,7 +91,8 @@ impl Origin {
         if self.has_editing_manager {
             return Class::Edit;
         }
-        // A change of permissions is always shown, because anybody can give an object an owner.
+        // Ignore the owner of an RBAC object. Anybody can give an object an owner, and that must not hide a change of
+        // permissions.
         let is_owned = || !key.starts_with(RBAC) && object.is_some_and(has_controller);
         let is_operator = self.user.name.starts_with("system:serviceaccount:") && self.caller.session.is_empty();
         if key.starts_with(EVENTS) || self.is_part_of_cluster() || (is_operator && is_owned()) {

@@ -178,7 +178,7 @@ pub(crate) fn apply_field_validation(
 /// The error for invalid JSON; YAML has the message of its own parser.
 const NO_KIND: &str = "couldn't get version/kind; json parse error: ";
 
-/// Parses JSON or YAML. Errors: 400 with the handlers' text for data without apiVersion and kind.
+/// Parses JSON or YAML. Errors: 400, with kube-apiserver's text for a body whose apiVersion and kind cannot be read.
 pub(crate) fn parse_text(body: &[u8], encoding: Encoding, kind: &str) -> Result<Document, Status> {
     let unrecognized = |why: String| unrecognized_body_error(kind, &why, body);
     let parsed = match encoding {

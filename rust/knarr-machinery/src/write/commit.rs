@@ -131,7 +131,7 @@ impl Machinery {
         then.extend(extra.ops);
         let otherwise = vec![Op::Range { from: key.clone(), to: None, limit: 1 }];
         let mut txn = Txn { space: KeySpace::Cluster, compare, then, otherwise };
-        // The author must not make a write fail that would just fit without it.
+        // If only the author record makes the transaction too large, retry without that record.
         let without_author = (is_large && author.is_some()).then(|| txn.clone());
         txn.then.extend(author);
         let outcome = match (self.store.txn(txn).await, without_author) {

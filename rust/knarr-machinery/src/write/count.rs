@@ -26,7 +26,8 @@ use crate::write::commit::{ExtraOps, ReadSet};
 /// Maximum terminating pods that a transaction compares individually. Leaves room for its other conditions.
 const RELEASED_POD_COMPARES_MAX: usize = TXN_OPS_MAX / 2;
 
-/// A counter that has overflowed or is negative is wrong, so its objects must be counted again.
+/// Parses a counter's value. Returns None if the counter is missing, has overflowed or is negative. Its objects must
+/// then be counted again.
 fn valid_amount(counter: Option<&Record>) -> Option<i64> {
     counter.map(|record| counter_value(Some(record))).filter(|amount| (0..i64::MAX).contains(amount))
 }
@@ -123,7 +124,8 @@ impl Machinery {
                 continue;
             }
             if let Some(sibling) = sibling.filter(|_| self.store.standing().level >= LEVEL_COUNTERS) {
-                // Until the commit, the sibling may grow by a part of what is left, and this counter by the rest.
+                // Split the remaining headroom: until the commit, the sibling counter may grow by `part`, and this
+                // counter by the rest.
                 let part = shared.min((effective_max - sum) / 2);
                 effective_max -= part;
                 extra.compare.push(Compare::CounterFits {
@@ -148,7 +150,8 @@ impl Machinery {
             }
             extra.ops.push(Op::Add { key, add });
         }
-        // Require the terminating pods to be unchanged. Removing one lowers the counter, freeing its usage twice.
+        // Require the terminating pods to be unchanged. Removing such a pod lowers the counter, so its usage would be
+        // freed twice.
         let pods = released.map(|released| released.pods).filter(|pods| pods.len() <= RELEASED_POD_COMPARES_MAX);
         for (key, revision) in pods.unwrap_or_default() {
             extra.compare.push(Compare::ModRevision { key, op: Cmp::Equal, revision });

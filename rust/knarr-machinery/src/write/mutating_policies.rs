@@ -143,7 +143,7 @@ impl Machinery {
     ) -> Result<Value, PatchFailure> {
         if patch_type == PatchType::JsonPatch {
             return match json_patch(object.clone(), patch) {
-                // A `test` is the condition of its patch.
+                // A `test` operation is a condition: if it fails, skip the patch without an error.
                 Err(error) if error.is_failed_test() => Ok(object.clone()),
                 patched => patched.map_err(|error| policy_failure(format!("JSON Patch: {error}"))),
             };

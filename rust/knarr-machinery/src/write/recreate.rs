@@ -11,7 +11,7 @@ use crate::request::{Request, Verb};
 use crate::status::Status;
 use crate::write::meta;
 
-/// Keeps the managedFields of the body, if they are well formed. The writer gets no fields.
+/// Keeps the managedFields of the body, if they are well formed. The writer does not become the owner of any field.
 pub(crate) fn keep_managers(entry: &KindEntry, value: Value, manager: &Manager, now: WallTime) -> Value {
     let mut unchanged = value.clone();
     unchanged.remove_path(&["metadata", "managedFields"]);

@@ -78,7 +78,8 @@ struct Reinvocation {
     changed: bool,
     invoked: Vec<usize>,
     to_reinvoke: Vec<usize>,
-    /// The runs of policies with `IfNeeded`. As in Kubernetes, each patch of a policy causes a second round of all.
+    /// The invocations of policies with `IfNeeded`. As in Kubernetes, a patch by any policy makes all of them run a
+    /// second time.
     policies: BTreeSet<String>,
 }
 
@@ -293,7 +294,8 @@ impl Machinery {
         self.convert(&patched, &subject.kind).await
     }
 
-    /// Runs policies and validating webhooks. `value` is None for a deletion, which the mutating webhooks see here too.
+    /// Runs policies and validating webhooks. `value` is None for a deletion; in that case the mutating webhooks are
+    /// called here too.
     pub(crate) async fn run_validating_webhooks(
         &self,
         request: &Request,

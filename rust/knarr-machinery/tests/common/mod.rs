@@ -17,7 +17,7 @@ use knarr_value::{TypeTable, Value, json};
 use knarr_watch::{Hub, Limits, WatchItem, Watcher};
 use parking_lot::Mutex;
 
-/// 2026-11-23T20:00:00Z, moved by hand.
+/// A clock that starts at 2026-11-23T20:00:00Z and moves only when a test advances it.
 pub struct Hand(pub AtomicI64);
 
 impl Clock for Hand {
@@ -29,7 +29,7 @@ impl Clock for Hand {
     }
 }
 
-/// Random numbers that a test can start again.
+/// A random number generator that a test can reseed.
 #[derive(Clone)]
 pub struct Dice(Arc<Mutex<SeededRng>>);
 
@@ -78,7 +78,7 @@ impl World {
         world
     }
 
-    /// Two masters of one group: what the first has written, the second (a follower) only knows once it asks.
+    /// Two masters of one group. The second is a follower, and sees the writes of the first only when it catches up.
     pub fn two() -> (Self, Self, Arc<MemoryMember>) {
         let store = MemoryStore::new();
         let member = MemoryMember::join(&store);
@@ -124,7 +124,7 @@ impl World {
         self.machinery.add_kinds(kinds.iter().map(compile).collect());
     }
 
-    /// Adds a built-in kind as it is declared, with one of its admission plugins only.
+    /// Adds a built-in kind as it is declared, but with only one of its admission plugins.
     pub fn add_built_in(&self, kind: &str, plugin: &str, hooks: &[&str]) {
         let all = json::from_slice(include_bytes!("../../../knarr-kinds/testdata/kinds.json")).expect("kinds");
         let mut kind = all.get(kind).expect("a declared kind").clone();
@@ -230,7 +230,7 @@ impl World {
     }
 }
 
-/// The frames there are now, parsed.
+/// Parses and returns the frames that are ready, without waiting.
 pub fn frames(watcher: &mut Watcher) -> Vec<Value> {
     let mut out = Vec::new();
     while let Poll::Ready(Some(item)) = watcher.poll_next(&mut Context::from_waker(Waker::noop())) {

@@ -77,7 +77,7 @@ impl Page {
 
     fn __next__<'py>(&mut self, py: Python<'py>) -> PyResult<Option<Bound<'py, PyAny>>> {
         let Some(offset) = self.text.next.take() else {
-            // The next page arrives while the reader still holds this one.
+            // Free the text now, because the reader still holds this page when the next one arrives.
             self.text.body = Bytes::new();
             return Ok(None);
         };

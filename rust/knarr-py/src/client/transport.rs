@@ -31,7 +31,7 @@ use crate::values::codec::{from_python, to_python_as, types};
 
 /// The interval in which a blocking call checks whether the user has pressed Ctrl-C.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(100);
-/// How long closing a socket tries to tell a server that does not read.
+/// How long to try to send a socket's close message to a server that is not reading.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The Python callables that turn responses into objects and exceptions.
@@ -489,7 +489,7 @@ impl Chunks {
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct Channels {
     socket: Arc<Socket>,
-    /// Ends a send that waits for a command to read its input.
+    /// Set by `close`. It aborts a send that is blocked because the command does not read its input.
     is_closed: watch::Sender<bool>,
     factories: Arc<ResultFactories>,
 }
@@ -555,7 +555,7 @@ impl Channels {
         let socket = self.socket.clone();
         self.is_closed.send_replace(true);
         run_call(py, on, &self.factories, async move {
-            // Otherwise the connection ends when this object is dropped.
+            // If the close times out or fails, the connection ends when this object is dropped.
             let _ = tokio::time::timeout(CLOSE_TIMEOUT, socket.close()).await;
             Outcome::Nothing
         })

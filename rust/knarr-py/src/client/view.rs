@@ -132,8 +132,8 @@ impl View {
         add_subscription(&mut view, &fields, mapping)
     }
 
-    /// Subscribe to changes, mapping each to the objects in `other` whose selector at `path` matches it. See
-    /// `knarr_view::Mapping::Selected`.
+    /// Subscribe to changes. Each changed object maps to the objects in `other` that select it with their selector at
+    /// `path`. See `knarr_view::Mapping::Selected`.
     #[pyo3(signature = (other, path, fields, *, plain, orphans))]
     fn select(
         &self,

@@ -77,7 +77,8 @@ impl Dns {
         Ok(())
     }
 
-    /// Add or replace a headless Service whose name leads to `healthy`. Only queries from `others` get those too.
+    /// Add or replace a headless Service whose name resolves to the `healthy` endpoints. A query from one of the
+    /// `others` gets all endpoints.
     fn put_healthy_first(&self, namespace: &str, name: &str, healthy: Endpoints, others: Endpoints) -> PyResult<()> {
         let mut endpoints = parse_endpoints(healthy)?;
         let healthy_count = endpoints.len();

@@ -124,9 +124,9 @@ impl NodeHandler for PyHandler {
     }
 }
 
-/// NodeServer(host, port, cert_path, key_path, client_ca_path, handler): HTTPS for clients with a certificate of the CA or an
-/// Authorization header. With only the header, the user is `system:anonymous`, and the handler has to check it. `handler(call)`
-/// gets each request on some thread, returns immediately, and answers the NodeCall at any time.
+/// NodeServer(host, port, cert_path, key_path, client_ca_path, handler): HTTPS for clients with a certificate of the CA
+/// or an Authorization header. With only the header, the user is `system:anonymous`, and the handler has to check the
+/// header. `handler(call)` gets each request on some thread, returns immediately, and answers the NodeCall at any time.
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct NodeServer {
     at: SocketAddr,

@@ -200,7 +200,8 @@ fn read_in_chunks(
     take(values)
 }
 
-/// Decodes and defaults an object of one of `kinds`; others get only a namespace. The kind defaults to Pod.
+/// Decodes and defaults an object of one of `kinds`. Any other object gets only a default namespace. An object without
+/// a kind is treated as a Pod.
 fn decode(kinds: &[CompiledKind], object: Value) -> Result<Value, String> {
     let object = default_namespace(object);
     let name = Some(object.str_at(&["kind"])).filter(|name| !name.is_empty()).unwrap_or("Pod");

@@ -257,7 +257,8 @@ impl Gateway {
         self.core.has_controllers()
     }
 
-    /// Sends this server's nodes to other masters, if they are many. Returns how many are still worth waiting for.
+    /// Starts moving this server's nodes to other masters, if it has many. Returns the number of nodes to wait for: 0
+    /// once few are left or the time is up.
     fn drain(&self) -> usize {
         self.core.drain.advance(&self.core.health)
     }

@@ -1,5 +1,5 @@
-//! Calls the Python handlers of cold routes. A request is queued only once its user has a free thread, so it never runs
-//! if it times out or is cancelled before that.
+//! Calls the Python handlers of cold routes. A request is queued only when its user has a free thread. If the request
+//! times out or is cancelled before then, its handler never runs.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -165,7 +165,8 @@ impl ColdHandler for PyRoute {
     }
 
     fn call(&self, request: ColdRequest) -> BoxFuture<Result<ColdReply, String>> {
-        // Nested requests skip the reservation: their handler already holds a share, and could deadlock.
+        // Nested requests skip the reservation. The calling handler already holds a share, so waiting for another could
+        // deadlock.
         let (handler, handlers, is_nested) = (self.handler.clone(), self.handlers.clone(), CALLS_HANDLERS.get());
         Box::pin(async move {
             let share = if is_nested { None } else { Some(handlers.shares.reserve(&request.user).await) };

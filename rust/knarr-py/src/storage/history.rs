@@ -23,9 +23,10 @@ use crate::runtime::{block_on, start_thread};
 use crate::server::machinery::{PyMachinery, parse_accept};
 use crate::storage::store::Store;
 
-/// How long a reader waits for a leader. The history matters most when the cluster is unwell.
+/// How long a reader waits for a leader. The wait is short, because the history matters most when the cluster is
+/// unhealthy.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
-/// The pieces of expiry that a reader does itself, so that it sees nothing that is long overdue.
+/// The maximum number of maintenance steps that a reader runs itself, so that it sees no records that expired long ago.
 const SYNC_STEPS_MAX: usize = 8;
 
 struct DirectoryHost {

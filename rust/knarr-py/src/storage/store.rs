@@ -173,8 +173,8 @@ impl Store {
         Ok(Self { inner: Backend::Etcd(opened), encrypted: OnceLock::new() })
     }
 
-    /// Checks whether `connect` would succeed, without writing anything. An empty cluster stands for a new one. Raises
-    /// OSError with one line.
+    /// Checks whether `connect` would succeed, without writing anything. An empty `cluster` id means a new cluster.
+    /// Raises OSError with a one-line message.
     #[staticmethod]
     fn check(py: Python<'_>, etcd: &Bound<'_, PyDict>) -> PyResult<()> {
         let options = parse_etcd_options(etcd)?;
@@ -237,7 +237,8 @@ impl Store {
     /// Gives a new embedded store its feature level now, instead of after its first write. Raises OSError.
     fn raise_level(&self, py: Python<'_>) -> PyResult<()> {
         let Backend::Embedded(store) = &self.inner else { return Ok(()) };
-        // The level rises with the first write, and is published before the second is answered.
+        // Write twice: the first write raises the level, and the new level is published before the second write
+        // returns.
         for _ in 0..2 {
             let standing = py.detach(|| store.standing());
             if standing.alone && standing.level == 0 {
@@ -254,7 +255,7 @@ impl Store {
             match &self.inner {
                 Backend::Embedded(store) => {
                     store.finish_upgrade().await?;
-                    // The new level is published before a further write is answered.
+                    // Wait for an empty write, because the new level is published before the next write returns.
                     store.txn(empty_txn()).await.map(|_| ())
                 }
                 Backend::Etcd(store) => store.finish_upgrade().await,
@@ -271,7 +272,8 @@ impl Store {
         }
     }
 
-    /// Names the masters that must be running for the feature level on etcd to rise. An embedded store knows them.
+    /// Sets the masters that must be running before the feature level can rise on etcd. An embedded store ignores this,
+    /// because it knows its members.
     fn expect_masters(&self, names: Vec<String>) {
         if let Backend::Etcd(store) = &self.inner {
             store.expect_masters(names);
@@ -362,7 +364,8 @@ impl Store {
                 if store.get(KeySpace::Cluster, KEYRING, None).is_ok_and(|keyring| keyring.is_some()) {
                     store.machine().require_level(knarr_store::LEVEL_ENCRYPTION);
                 }
-                // An earlier release must reject the file, and a later one must not take it for a new store.
+                // Record the feature level in the file, so that an earlier release rejects the file and a later release
+                // does not mistake it for a new store.
                 store.machine().require_level(store.standing().level);
                 knarr_io::save_state(store.machine(), &to)
             }

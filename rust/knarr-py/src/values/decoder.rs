@@ -9,12 +9,12 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyDict, PyFloat, PyList, PyString, PyType};
 
-/// The size of the table of recent strings. A pod has some 200 different ones.
+/// The base-2 logarithm of the size of the table of recent strings. A pod has about 200 distinct strings.
 const RECENT_BITS: u32 = 12;
-/// Longer strings seldom repeat.
+/// The length limit for a cached string. Longer strings seldom repeat.
 const RECENT_BYTES_MAX: usize = 64;
 
-/// A string as it is in the JSON text, and as Python has it.
+/// A string's bytes in the JSON text, and its Python object.
 type Recent = (Vec<u8>, Py<PyString>);
 
 /// Decodes JSON values. The default makes plain dicts and remembers nothing.

@@ -29,7 +29,7 @@ impl Group {
         self.step_proposal(Some(Entry { data: data.into(), ..Entry::default() }), Bytes::new())
     }
 
-    /// Like [`Group::propose`], but if another member leads, it may hold the entry for a tick.
+    /// Like [`Group::propose`], but if another member leads, that leader may hold the entry for a tick.
     #[must_use]
     pub fn propose_deferrable(&mut self, data: Vec<u8>) -> bool {
         self.step_proposal(Some(Entry { data: data.into(), ..Entry::default() }), DEFERRABLE)

@@ -117,7 +117,7 @@ fn read_spread_args(args: &Field<'_>, profile: &mut Profile, problems: &mut Prob
             Some(position) => position == 1,
             None => return,
         },
-        // kube-scheduler's default is System, which excludes a list.
+        // kube-scheduler defaults to System, which does not allow `defaultConstraints`.
         None => false,
     };
     let constraints =

@@ -30,7 +30,7 @@ pub struct DeviceRequest {
     /// Identifies the specs of the unallocated claims, until devices are freed or changed.
     pub(crate) serial: u64,
     pub(super) search: RefCell<Search>,
-    /// Whether a node counts as fitting if it did before the latest allocations.
+    /// Whether to assume that a node still fits if it fitted before the latest allocations.
     pub(crate) is_optimistic: Cell<bool>,
 }
 
@@ -136,7 +136,7 @@ impl Devices {
 
     fn served_resources(&self, pod: &Pod) -> Result<Vec<ServedResource>, String> {
         if !self.generated_claims(pod).is_empty() {
-            // The claim was made for another attempt's node.
+            // An earlier attempt generated this claim, for the node that it had chosen.
             return Err("cannot schedule extended resource claim".into());
         }
         let mut served = BTreeMap::new();

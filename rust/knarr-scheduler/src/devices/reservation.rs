@@ -77,7 +77,8 @@ impl Devices {
         key
     }
 
-    /// Ends a pod's wait. What was written stays, and so does an allocation that may have been written.
+    /// Ends a pod's wait for its claims. Completed writes are not undone, and an allocation is kept if it may have been
+    /// written.
     pub(crate) fn end_wait(&mut self, reservation: &DeviceReservation) {
         for key in &reservation.claims {
             self.update_claim(key, |claim| {

@@ -93,7 +93,7 @@ impl VerdictCache {
     }
 }
 
-/// What a pod needs on a node. It depends on the resources for which the node has device plugins.
+/// The devices that a pod needs on a node. They depend on which resources the node's device plugins provide.
 #[derive(Debug)]
 pub(super) struct NodeDemand {
     pub demand: Demand,
@@ -104,7 +104,7 @@ pub(super) struct NodeDemand {
 #[derive(Debug, Default)]
 pub(super) struct Search {
     budget: Budget,
-    /// By the positions of the served resources that need a claim.
+    /// Cached demands, keyed by the positions of the served resources that need a claim.
     demands: HashMap<Vec<usize>, Result<Rc<NodeDemand>, Failure>>,
     error: Option<String>,
     is_cut_short: bool,
@@ -126,7 +126,7 @@ impl DeviceRequest {
         self.search.borrow().budget.spent()
     }
 
-    /// Whether a node got too few steps, because the nodes before it had used them up.
+    /// Whether the search on some node ran out of steps, because earlier nodes had used up the budget.
     pub(crate) fn is_cut_short(&self) -> bool {
         self.search.borrow().is_cut_short
     }

@@ -25,7 +25,7 @@ use crate::attachments::ClaimName;
 
 /// The pause before a write is repeated, if the claim still has the same version.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// A claim that cannot be written delays a new leader for this long: twice an API server's limit for a request.
+/// The longest that a claim which cannot be written delays a new leader. It is twice an API server's request timeout.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Debug, PartialEq, Eq)]

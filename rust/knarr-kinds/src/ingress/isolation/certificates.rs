@@ -30,11 +30,11 @@ pub fn check_secret(secret: &Value, hosts: &GrantedHosts) -> Result<(), String> 
     if blocks.len() != chain.matches(PEM_MARK).count() {
         return Err(unreadable());
     }
-    // Traefik uses the first block that it can read, which may not be the first block here. So all blocks are checked,
-    // but later blocks may have a CA's name, such as R11.
+    // Check all blocks, because Traefik uses the first one that it can read, which may not be the first one here. After
+    // the first block, skip names without a dot: they are CA names such as R11.
     for (index, block) in blocks.iter().filter(|block| block.label == CERTIFICATE).enumerate() {
         for names in names_in(block).ok_or_else(unreadable)? {
-            // Traefik joins all names with commas, and splits them again.
+            // Split each name at commas, because Traefik joins all names with commas and later splits them again.
             let may_be_host =
                 |name: &&str| !name.is_empty() && !name.contains(' ') && (index == 0 || name.contains('.'));
             names.split(',').filter(may_be_host).try_for_each(|name| hosts.check(&field, name))?;

@@ -2,7 +2,7 @@
 //!
 //! - IngressNames rejects an Ingress that Traefik would confuse with another one.
 //! - TenantHosts confines a namespace with the annotation `knarr.dev/hosts` to those host names, and keeps it and
-//!   other namespaces from taking each other's.
+//!   other namespaces from taking each other's host names.
 
 mod certificates;
 mod granted_hosts;

@@ -34,7 +34,7 @@ pub fn traefik_annotations(object: &Value) -> impl Iterator<Item = (&str, &str)>
     annotations.filter_map(|(key, value)| Some((key.strip_prefix(TRAEFIK_PREFIX)?, value.as_str()?)))
 }
 
-/// The Secrets in an object's own namespace whose certificates are served for it.
+/// The Secrets in the object's own namespace that hold the certificates to serve for the object.
 pub fn served_secrets<'v>(resource: &str, namespace: &str, object: &'v Value) -> BTreeSet<&'v str> {
     let mut names: BTreeSet<&str> = match resource {
         INGRESSES => object.list_at(&["spec", "tls"]).iter().map(|tls| text(tls, "secretName")).collect(),
@@ -53,7 +53,7 @@ fn is_local(reference: &Value, namespace: &str) -> bool {
     ["", namespace].contains(&text(reference, "namespace"))
 }
 
-/// Allows the annotations that affect only their own route, and refer to nothing that belongs to the administrator.
+/// Allows an annotation only if it affects just its own route and refers to nothing that belongs to the administrator.
 fn check_annotation(key: &str, value: &str) -> Verdict {
     if value.len() > ANNOTATION_BYTES_MAX {
         return Err(format!("the annotation {TRAEFIK_PREFIX}{key} is longer than {ANNOTATION_BYTES_MAX} bytes"));
@@ -67,7 +67,7 @@ fn check_annotation(key: &str, value: &str) -> Verdict {
         _ if key.starts_with("service.sticky.") || key.starts_with("router.respondingtimeouts.") => return Ok(()),
         _ => return Err(format!("the annotation {TRAEFIK_PREFIX}{key} is not allowed in this namespace")),
     };
-    // Traefik would build a repeated middleware again each time.
+    // Reject duplicates, because Traefik would build a middleware once for each time that it is listed.
     let mut seen = BTreeSet::new();
     if value.split(',').map(str::trim).all(|item| allowed_values.contains(&item) && seen.insert(item)) {
         return Ok(());
@@ -120,7 +120,8 @@ fn check_gateway(gateway: &Value, hosts: &GrantedHosts) -> Verdict {
 fn check_route(namespace: &str, route: &Value, hosts: &GrantedHosts) -> Verdict {
     const FIELD: &str = "spec.hostnames";
     let names = route.list_at(&["spec", "hostnames"]);
-    // A route without names gets its listeners' names. Only this namespace's listeners have been checked.
+    // A route without host names inherits those of its listeners. That is safe only for listeners in this namespace,
+    // because no others were checked against its grant.
     let parents = route.list_at(&["spec", "parentRefs"]);
     let has_only_own_parents = !parents.is_empty() && parents.iter().all(|parent| is_local(parent, namespace));
     if names.is_empty() && (!has_only_own_parents || route.path(&["spec", "useDefaultGateways"]).is_some()) {

@@ -5,7 +5,8 @@ use knarr_value::{Value, json};
 
 use crate::{list, text};
 
-/// Traefik builds a handler for each path and backend, and all of them again after any change.
+/// The limit on a route's targets. Traefik builds a handler for each path and backend, and rebuilds all handlers after
+/// any change.
 const TARGETS_MAX: usize = 32;
 const SPEC_BYTES_MAX: usize = 32 << 10;
 
@@ -16,7 +17,7 @@ pub fn check_ingress(ingress: &Value) -> Result<(), String> {
 
 pub fn check_route(route: &Value) -> Result<(), String> {
     let rules = route.list_at(&["spec", "rules"]);
-    // A kilobyte of repetitions compiles to megabytes.
+    // Reject regular expressions, because a kilobyte of repetitions compiles to megabytes.
     if rules.iter().flat_map(|rule| list(rule, "matches")).any(has_regular_expression) {
         return Err("matches of the type RegularExpression are not allowed in this namespace".to_owned());
     }

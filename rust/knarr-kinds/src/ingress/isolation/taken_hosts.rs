@@ -1,8 +1,8 @@
-//! A host name that one namespace routes is taken for the others, if either of the two is a tenant's.
+//! Keeps two namespaces from routing the same host name, if either of them is a tenant's.
 //!
-//! Grants alone do not ensure that: a namespace without a grant may route any name, and a wildcard grant includes the
-//! names that others have begun to route since. An administrator shares a name by creating the namespace's first route
-//! for it, or by granting that very name.
+//! Grants alone do not prevent this: a namespace without a grant may route any name, and a wildcard grant also covers
+//! names that other namespaces began to route later. To share a name with a namespace, an administrator creates that
+//! namespace's first route for the name, or grants it the exact name.
 
 use std::collections::BTreeSet;
 
@@ -18,10 +18,10 @@ const ROUTES: [(&str, &str); 4] =
     [(NETWORKING, INGRESSES), (GATEWAY_API, "httproutes"), (GATEWAY_API, "grpcroutes"), (GATEWAY_API, "tlsroutes")];
 const ACME_CHALLENGES: &str = "/.well-known/acme-challenge/";
 
-/// Adds the reads that `conflict` needs, as far as `found` tells.
+/// Adds the reads that `conflict` needs. They depend on the objects already read, which are in `found`.
 ///
-/// The lists are not guarded, because parallel writes of routes would fail. `knarr status` reports a conflict that
-/// slips through.
+/// The lists are not guarded, because guarding them would make parallel writes of routes fail. `knarr status` reports a
+/// conflict that slips through.
 pub fn add_reads(request: &AdmissionRequest<'_>, route: &Value, found: Reads<'_>, reads: &mut Vec<ObjectQuery>) {
     let grant = grant_of(found, request.namespace);
     let added = added_hosts(request, route, grant.as_ref());
@@ -66,7 +66,8 @@ pub fn conflict(request: &AdmissionRequest<'_>, route: &Value, reads: Reads<'_>)
         if taken.contains(host) {
             return Some(format!("another namespace already routes {host}"));
         }
-        // With a higher priority, a tenant's wildcard would win. Other wildcards serve as catch-alls below tenants.
+        // A tenant's wildcard must not cover a taken name, because it would win with a higher priority. Wildcards of
+        // other namespaces are allowed: they serve as catch-alls below the tenants' routes.
         let is_covering = grant.is_some() && host.starts_with('*') && taken.iter().any(|name| matches_host(host, name));
         is_covering.then(|| format!("another namespace already routes a name in {host}"))
     })
@@ -83,7 +84,7 @@ fn tenants_with<'r>(hosts: &BTreeSet<&str>, reads: Reads<'r>) -> BTreeSet<&'r st
     tenants.map(|namespace| namespace.str_at(&["metadata", "name"])).collect()
 }
 
-/// The names that a write adds, except those that the namespace was granted one by one.
+/// The host names that a write adds, except those that the namespace was granted by their exact name.
 fn added_hosts<'v>(
     request: &AdmissionRequest<'_>,
     route: &'v Value,

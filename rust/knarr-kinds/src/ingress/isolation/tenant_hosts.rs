@@ -18,8 +18,8 @@ const SECRETS_MAX: usize = 100;
 
 pub struct TenantHosts;
 
-/// Whether the write changes anything that is checked. An object that is older than the annotation can still lose its
-/// finalizers.
+/// Whether the write changes anything that this plugin checks. Other writes pass, so that finalizers can still be
+/// removed from an object that predates the annotation.
 fn is_relevant_change(request: &AdmissionRequest<'_>, object: &Value) -> bool {
     let old = request.old.unwrap_or(&knarr_schema::rules::NULL);
     if request.resource == SECRETS {
@@ -64,7 +64,8 @@ fn check_secret_if_used(namespace: &str, secret: &Value, hosts: &GrantedHosts, r
     Ok(())
 }
 
-/// The pass that looks for host names that are taken. An administrator may share one, and is only warned.
+/// The admission pass that looks for taken host names. An administrator may share a taken name, and gets only a
+/// warning.
 fn pass_for_taken_hosts(request: &AdmissionRequest<'_>) -> Pass {
     if request.user.groups.iter().any(|group| group == "system:masters") { Pass::Warn } else { Pass::Validate }
 }

@@ -147,7 +147,8 @@ impl Plugin for IngressNames {
         if added.is_empty() {
             return Ok(());
         }
-        // Two meanings of a key are enough: at least one differs from any given meaning.
+        // Record at most two meanings per key. That is enough to find a conflict, because at least one of the two
+        // differs from any given meaning.
         let mut meanings: BTreeMap<Key, Vec<String>> = added.iter().map(|entry| (entry.key.clone(), vec![])).collect();
         let mut record = |namespace: &str, ingress: &Value| {
             for entry in served_entries(namespace, ingress, &classes) {
