@@ -126,7 +126,7 @@ impl Gangs {
         self.by_name.get(name).map_or(0, Members::succeeded_count)
     }
 
-    /// Starts the timeout of an incomplete gang that holds nodes. `restart` restarts a running one.
+    /// Starts the timeout of an incomplete gang that holds nodes. A running timeout is reset only if `restart` is set.
     pub fn start_timeout(&mut self, name: &GangKey, gang: &Gang, now: Instant, restart: bool) {
         let Some(members) = self.by_name.get_mut(name).filter(|members| restart || members.deadline.is_none()) else {
             return;

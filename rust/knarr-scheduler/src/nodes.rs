@@ -158,8 +158,8 @@ impl Nodes {
         self.record_change(at);
     }
 
-    /// Add (`sign` 1) or subtract (-1) a pod's resources. Sums wrap, like kube-scheduler's: pods that name their node
-    /// may request any amount, and exactly the same amount must be subtracted later.
+    /// Adds (`sign` 1) or subtracts (-1) a pod's resources. A pod that sets `nodeName` may request any amount, so sums
+    /// can overflow. They wrap, as in kube-scheduler, so that subtracting the pod later restores the exact value.
     pub fn add_load(&mut self, at: Ordinal, constraints: &SchedulingConstraints, sign: i64) {
         let i = at.index();
         let requests = &constraints.requests;

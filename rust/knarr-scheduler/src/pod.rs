@@ -125,8 +125,8 @@ pub struct Pod {
 }
 
 impl Pod {
-    /// Reads a Pod object. A starting server passes only parts of the status and metadata: if you read another field of
-    /// these, update `pod_templates.rs` in knarr-io.
+    /// Reads a Pod object. At startup, the server passes only some fields of the status and metadata. To read any other
+    /// status or metadata field here, also update `pod_templates.rs` in knarr-io.
     pub fn from_object(object: &Value) -> Pod {
         let empty = Value::Null;
         let spec = object.get("spec").unwrap_or(&empty);
@@ -176,7 +176,7 @@ impl Pod {
         self.devices.as_ref().map_or(&[], |devices| &devices.claims)
     }
 
-    /// Returns a copy with a numbered name and other total requests.
+    /// Returns a copy named `<name>-<number>`, with the given total requests for cpu and memory.
     #[must_use]
     pub fn numbered_copy(&self, number: usize, milli_cpu: i64, memory: i64) -> Pod {
         let requests = Resources { milli_cpu, memory, ..self.constraints.requests.clone() };

@@ -178,7 +178,7 @@ impl Queue {
         self.waiting.get(key).is_some_and(|waiting| waiting.uid == uid)
     }
 
-    /// Retries a pod that is not ready at the given time, in place of its back-off.
+    /// Schedules a pod's next attempt for `time`, replacing its back-off. Does nothing if the pod is already active.
     pub fn retry_at(&mut self, key: &Key, time: Instant) {
         let Some(waiting) = self.waiting.get_mut(key) else { return };
         match waiting.state {
@@ -194,7 +194,7 @@ impl Queue {
         self.waiting.get(key).map_or(0, |waiting| waiting.attempts)
     }
 
-    /// Gives a requeued pod the longer back-off of its earlier attempts.
+    /// Restores a requeued pod's attempt count, and recomputes its back-off from that count.
     pub fn restore_attempts(&mut self, key: &Key, attempts: u32) {
         let Some(waiting) = self.waiting.get_mut(key) else { return };
         waiting.attempts = attempts;

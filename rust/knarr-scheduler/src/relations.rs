@@ -111,7 +111,7 @@ impl CountedPods {
             CountedPods::Selected(all) => {
                 all.iter().all(|pod_selector| pod_selector.selects(&family.namespace, of, labels))
             }
-            // kube-scheduler counts no pods for a selector that matches all.
+            // As in kube-scheduler, an empty selector counts no pods, although it matches every pod.
             CountedPods::NotTerminating(namespace, selector) => {
                 *namespace == family.namespace && !selector.is_everything() && selector.matches(labels)
             }
@@ -168,16 +168,17 @@ struct NamespaceState {
     labels: Labels,
     families: HashSet<FamilyId>,
     tallies: Vec<TallyId>,
-    /// The terms of pods that exclude or prefer pods here, and the number of families with them.
+    /// The affinity terms that select pods in this namespace, each with the number of families that have the term.
     term_counts: HashMap<AffinityTerm, usize>,
-    /// Selectors of Services and of the controllers of pods, by kind and name, and the number of their last change.
+    /// The selectors of Services and pod controllers, by kind and name. Each is stored with the value that
+    /// `selector_changes` had when it last changed.
     selectors: HashMap<Str, HashMap<Str, (u64, LabelSelector)>>,
     /// The value of `selector_changes` when a Service's selector last changed.
     services: u64,
 }
 
 impl NamespaceState {
-    /// Whether nothing is left of the namespace. A namespace that exists has at least the label with its name.
+    /// Whether this state can be dropped. False for an existing namespace, which always has the label with its name.
     fn is_unused(&self) -> bool {
         self.labels.is_empty()
             && self.families.is_empty()

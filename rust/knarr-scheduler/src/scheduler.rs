@@ -83,8 +83,8 @@ impl Unschedulable {
     }
 }
 
-/// A node was chosen for a pod with claims that lack volumes or devices. The reservations must be written, and so must
-/// the writes from `take_claim_writes`. The pod is assigned once its claims are ready.
+/// The node chosen for a pod whose claims still lack volumes or devices. The caller must write the reservations, and
+/// perform the writes from `take_claim_writes`. The pod is assigned once its claims are ready.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PendingAssignment {
     pub assignment: Assignment,
@@ -423,7 +423,7 @@ impl Scheduler {
         let released = self.release_gangs(now);
         if !released.is_empty() {
             outcomes.extend(released);
-            return outcomes; // the pods to evict are still there
+            return outcomes; // stop early: the released pods occupy their nodes until they are evicted
         }
         while outcomes.len() < limit && !self.throttle.is_batch_full() {
             let Some(key) = self.queue.next(now) else { break };
@@ -476,7 +476,7 @@ impl Scheduler {
                 Err(mut why) => {
                     self.queue.record_failure(&key, now);
                     match why.nominated.clone().or(own.map(|own| own.node)) {
-                        // What was reserved for the pod is free.
+                        // The nomination was cleared, so other pods may fit into its resources.
                         Some(node) if node.is_empty() => self.retry_unschedulable(),
                         Some(node) => self.add_nomination(&key, node, pod.clone()),
                         None => {}

@@ -49,7 +49,7 @@ impl SchedulingRequest {
         self.devices.is_some() || !self.shares_failures()
     }
 
-    /// Whether a failure of this pod also holds for the others of its class and `StateVersion`.
+    /// Whether a failure of this pod also applies to other pods of the same class, at the same `StateVersion`.
     pub fn shares_failures(&self) -> bool {
         self.to_attach.is_empty()
             && self.exclusive.is_empty()

@@ -11,7 +11,8 @@ fn value(text: &str) -> Value {
     json::parse(text.as_bytes()).expect("test JSON").value
 }
 
-/// The node for a pod that asks for 1 cpu, where node `full` has 2 of 4 left, `empty` has 4, and the tainted `large` 8.
+/// Returns the node chosen for a pod that requests 1 cpu. Node `full` has 2 of 4 cpus free, `empty` has all 4 free,
+/// and `large` has 8 free but is tainted.
 fn chosen(configuration: &str) -> String {
     let options = parse(format!("{HEAD}{configuration}").as_bytes()).expect("a valid configuration");
     let mut scheduler = Scheduler::new(options, Box::new(SeededRng::new(1)));
@@ -57,7 +58,7 @@ fn every_wrong_field_is_named() {
     let problems = |text: &str| -> Vec<String> {
         parse(text.as_bytes()).expect_err("it is wrong").iter().map(ToString::to_string).collect()
     };
-    // The words are kube-scheduler's, except for the last two cases, which it accepts.
+    // The messages are kube-scheduler's, except in the last two cases, which kube-scheduler accepts.
     let cases: [(&str, &[&str]); 17] = [
         (
             "percentageOfNodesToScore: 101",

@@ -1,6 +1,6 @@
 //! Goal: knarr's scheduler decides like kube-scheduler. Method: an unmodified kube-scheduler has decided random
-//! cases (`tests/peers/oracle/scheduler.py`); the feasible nodes and all of their scores must be the same here, and the
-//! message where no node fits.
+//! cases (`tests/peers/oracle/scheduler.py`). knarr must find the same feasible nodes with the same scores, and must
+//! give the same message if no node fits.
 
 use std::collections::BTreeMap;
 

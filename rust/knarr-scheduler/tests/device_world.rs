@@ -187,7 +187,7 @@ impl World {
         self
     }
 
-    /// Runs for longer than a few back-offs, but not until parked pods are retried anyway.
+    /// Runs long enough for a few back-offs to expire, but stops before the periodic retry of all parked pods.
     pub fn settle(&mut self) -> &mut Self {
         self.run(40)
     }

@@ -284,7 +284,7 @@ fn a_refused_write_is_reported_and_retried_less_and_less_often() {
     assert_eq!(world.settle().node_of("p"), "a");
 }
 
-/// Holds back the allocation of the only device, and replaces its pod by q.
+/// Holds back the write that allocates the only device to pod p, and replaces p with pod q. Returns that write.
 fn delay_allocation(world: &mut World) -> ClaimWrite {
     let write = world.user("p", 1).run(1).show_all().decide().remove(0);
     world.scheduler.finish_claim_write(write.target.clone(), Some("timeout"), world.now);

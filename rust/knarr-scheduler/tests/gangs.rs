@@ -1,6 +1,6 @@
-//! Goal: pods of a group get nodes together or not at all, and two groups never block each other. Method: groups that
-//! compete for the same nodes, in every order in which their pods can arrive; a cluster in which groups have only a part
-//! of their nodes, bindings fail and schedulers die, all from a seed.
+//! Goal: pods of a group get nodes together or not at all, and two groups never block each other. Method: groups
+//! compete for the same nodes, with their pods arriving in every possible order. Also, a seeded simulation starts with
+//! partly placed groups, makes bindings fail and kills schedulers.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ fn value(text: &str) -> Value {
     json::parse(text.as_bytes()).expect("JSON").value
 }
 
-/// Nodes for one pod each.
+/// Creates a scheduler whose nodes have room for one pod each.
 fn cluster(nodes: usize) -> Scheduler {
     let mut scheduler = Scheduler::new(Options::default(), Box::new(SeededRng::new(1)));
     for node in 0..nodes {
@@ -37,7 +37,7 @@ fn pod(group: &str, number: usize, min: &str) -> Value {
     ))
 }
 
-/// The names of the pods that got a node, and what is said about the others.
+/// Schedules all ready pods. Returns the names of the placed pods, and the message for each unschedulable pod.
 fn run(scheduler: &mut Scheduler, now: Instant) -> (Vec<String>, BTreeMap<String, String>) {
     let (mut placed, mut refused) = (Vec::new(), BTreeMap::new());
     loop {
@@ -237,7 +237,7 @@ fn a_replacement_needs_no_others_in_place_of_those_that_succeeded() {
     scheduler.put_pod(&of(3, "first", "", "Pending"));
     assert_eq!(run(&mut scheduler, Instant(0)).0, ["a3"]);
 
-    // The last one runs again, too.
+    // The last unfinished pod fails, and its replacement is scheduled too.
     scheduler.put_pod(&of(1, "first", "n1", "Succeeded"));
     scheduler.put_pod(&of(3, "first", "n0", "Failed"));
     scheduler.put_pod(&of(4, "first", "", "Pending"));
@@ -371,7 +371,7 @@ fn a_gang_is_bound_when_all_of_its_volumes_are() {
     let chosen = |outcomes: &[Outcome]| outcomes.iter().filter(|each| matches!(each, Outcome::Chosen(_))).count();
     assert_eq!(chosen(&scheduler.schedule(Instant(0), 10)), 2, "the one without a claim waits, too");
 
-    // The volume never comes, so others may have the nodes.
+    // The claim is never bound, so the gang times out and releases its nodes.
     let late = Instant(300 * SECOND);
     let released = scheduler.schedule(late, 10);
     assert!(

@@ -1,6 +1,6 @@
 //! Goal: whatever nodes, pods and bindings do, no node is ever overcommitted, every pod that fits gets a node in the end,
-//! and nobody is evicted in vain. Method: a small API server with random changes from a seed, whose changes reach the
-//! scheduler late; plain sums over its objects.
+//! and no pod is evicted needlessly. Method: a small API server makes random changes from a seed, and delivers them to
+//! the scheduler late. The checks add up the requests in the server's objects.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -48,7 +48,7 @@ struct World {
     pods: BTreeMap<String, Pod>,
     changes: VecDeque<(&'static str, String)>,
     made: usize,
-    /// All that was decided.
+    /// A log of all decisions.
     history: Vec<String>,
 }
 
@@ -165,7 +165,7 @@ fn history(seed: u64) -> Result<Vec<String>, TestCaseError> {
             world.restart();
         }
     }
-    // From now on nothing happens any more.
+    // Stop making changes, and let the scheduler settle.
     for _ in 0..60 {
         now += 10 * SECOND;
         world.deliver(usize::MAX);
@@ -186,7 +186,7 @@ fn an_assigned_pod_counts_again_on_a_node_that_returns() {
     scheduler.put_node(&node("n0", 8));
     scheduler.put_pod(&pod("first"));
     assert!(matches!(&scheduler.schedule(Instant(0), 1)[..], [Outcome::Assigned(_)]));
-    // Its binding is written, but its node went and came before the scheduler sees that.
+    // The pod's binding is written, but its node is removed and added again before the scheduler sees the binding.
     scheduler.remove_node("n0");
     scheduler.put_node(&node("n0", 8));
     scheduler.put_pod(&pod("second"));
@@ -201,7 +201,7 @@ proptest! {
         prop_assert_eq!(history(seed)?, history(seed)?, "the same seed, but another history");
     }
 
-    /// cpu and priority of the pods on each node, and of the one that needs a node.
+    /// `nodes` has the (cpu, priority) of the pods on each node. `cpu` and `priority` describe the pending pod.
     #[test]
     fn nobody_is_evicted_in_vain(
         nodes in prop::collection::vec(prop::collection::vec((1u64..5, 0u64..4), 0..6), 1..5),
@@ -264,7 +264,7 @@ fn pods_that_fit_nowhere_keep_their_back_off_and_delay_no_other_pod() {
     }
     scheduler.schedule(Instant(0), usize::MAX);
     let mut failure_count = 0;
-    // Each second, some pods come and others end, which is a reason to try the hopeless ones again.
+    // Each second, some pods are added and others removed, which triggers retries of the pods that can never fit.
     for second in 1..=60 {
         for number in 0..100 {
             scheduler.remove_pod("d", &format!("p{}-{number}", second - 1));

@@ -427,7 +427,7 @@ fn reasons_are_counted_in_kube_schedulers_words() {
     );
 }
 
-/// Pods name their node themselves, and ask for all that a number holds: sums overflow, and must come back to where they were.
+/// Pods that set `nodeName` request `i64::MAX`, so the node's sums overflow. Removing the pods must restore the sums.
 #[test]
 fn absurd_requests_on_a_node_end_nothing_and_leave_nothing_behind() {
     let mut scheduler = Scheduler::new(Options::default(), Box::new(Counter(1)));

@@ -1,4 +1,4 @@
-//! Pods of higher priority that fit nowhere: who ends for them, where, and who may not take the room meanwhile.
+//! Tests preemption: which pods are evicted, on which node, and which pods may not take the freed resources meanwhile.
 
 #![allow(clippy::expect_used)]
 
@@ -37,7 +37,7 @@ fn runs(scheduler: &mut Scheduler, name: &str, priority: i64, cpu: u32, node: &s
     scheduler.put_pod(&pod(name, priority, cpu, &bound, &status));
 }
 
-/// The pods of one round and what became of them: a node, or where room is made by whose end, or the message.
+/// Runs one round and describes each pod's outcome: its node, its nominated node and victims, or its failure message.
 fn round(scheduler: &mut Scheduler, at: u64) -> Vec<String> {
     let outcomes = scheduler.schedule(Instant(at * MINUTE), 10);
     let shown = outcomes.into_iter().map(|outcome| match outcome {
@@ -54,7 +54,7 @@ fn round(scheduler: &mut Scheduler, at: u64) -> Vec<String> {
     shown.collect()
 }
 
-/// The end of one pod as the scheduler sees it: first marked, then gone.
+/// Marks a pod as preempted and terminating. The caller removes the pod later.
 fn ends(scheduler: &mut Scheduler, name: &str, priority: i64, cpu: u32, node: &str) {
     let condition = r#""conditions":[{"type":"DisruptionTarget","status":"True","reason":"PreemptionByScheduler"}]"#;
     let mut marked = pod(name, priority, cpu, &format!(r#""nodeName":"{node}","#), condition);
@@ -76,7 +76,7 @@ fn the_least_important_end_and_their_room_is_kept() {
     let waits = "high: 0/1 nodes are available: 1 Insufficient cpu. \
                  preemption: not eligible due to a terminating pod on the nominated node.";
     assert_eq!(round(&mut scheduler, 2), [waits]);
-    // What took their place finds the room taken, though nobody is there yet.
+    // The victims are gone, and `high` gets their resources. Of the new pods, only `small` fits next to it.
     scheduler.remove_pod("ns", "three");
     scheduler.put_pod(&pod("late", 2, 2, "", ""));
     scheduler.put_pod(&pod("small", 2, 1, "", ""));
@@ -98,7 +98,7 @@ fn the_room_is_kept_from_lower_pods_before_the_higher_one_is_tried_again() {
     assert_eq!(round(&mut scheduler, 2)[0], "high on a");
 }
 
-/// A pod that runs: its name, priority, cpu, node, and the second it began in.
+/// A running pod: its name, priority, cpu, node, and the seconds of its start time.
 type Running = (&'static str, i64, u32, &'static str, &'static str);
 
 #[test]
@@ -143,7 +143,7 @@ fn nobody_ends_in_vain() {
     let vain = "0/2 nodes are available: 1 Insufficient cpu, 1 Preemption is not helpful for scheduling.";
     assert_eq!(message(&mut scheduler, &pod("q", 9, 4, "", ""), 2), vain);
     scheduler.remove_pod("ns", "q");
-    // A promise that holds no more is taken back.
+    // A nomination is cleared if preemption can no longer make room for the pod.
     let text = message(&mut scheduler, &pod("r", 9, 4, "", r#""nominatedNodeName":"a""#), 3);
     assert_eq!(text, "r to  for ");
 }

@@ -24,11 +24,11 @@ struct Node {
     tainted: bool,
 }
 
-/// Pods with `app` equal to one of these, in the namespaces a, b or both.
+/// An affinity term that selects the pods whose label `app` is in `apps`.
 #[derive(Clone, Debug)]
 struct Term {
     apps: Vec<u8>,
-    /// None: the pod's own. Some(team): the namespaces of that team.
+    /// The namespaces to select pods from. None: the pod's own namespace. Some(team): the namespaces of that team.
     team: Option<u8>,
     by_zone: bool,
 }
@@ -181,7 +181,7 @@ fn fits(nodes: &Nodes, placed: &Placed, pod: &Pod, at: u8) -> bool {
     admits(&nodes[&at], pod) && (near || first) && !clash && hard_spread
 }
 
-/// Feasible nodes with the scores of both plugins, each with weight 1 and 1000.
+/// Returns the feasible nodes and their scores. PodTopologySpread has weight 1, and InterPodAffinity weight 1000.
 fn plain(nodes: &Nodes, placed: &Placed, pod: &Pod) -> BTreeMap<String, i64> {
     let feasible: Vec<u8> = nodes.keys().copied().filter(|at| fits(nodes, placed, pod, *at)).collect();
     let affinity = |at: u8| {
@@ -358,7 +358,7 @@ fn pods_are_spread_as_their_owner_and_services_say_now() {
         ))
     };
     scheduler.put_pod(&pod("there", r#""nodeName":"n0","#));
-    // How much better the node without such a pod is.
+    // How much higher the empty node n1 scores than n0, which already has a matching pod.
     let gain = |scheduler: &mut Scheduler| {
         let scores: BTreeMap<_, i64> = scheduler.feasible_and_scores(&pod("new", "")).into_iter().collect();
         scores["n1"] - scores["n0"]

@@ -127,7 +127,7 @@ impl World {
         self.create(Pod, name, value!({ "spec": spec }))
     }
 
-    /// What the binder does.
+    /// Binds a claim to a volume, as the PersistentVolume binder would.
     fn bind(&mut self, claim: &str, volume: &str) -> &mut Self {
         let to = value!({ "namespace": "ns", "name": claim, "uid": (self.text(claim, &["metadata", "uid"])) });
         self.apply(volume, &value!({ "spec": { "claimRef": to }, "status": { "phase": "Bound" } }));
@@ -187,7 +187,8 @@ impl World {
     }
 }
 
-/// The pod p has chosen a, with the volume v or with a new one.
+/// Creates a world in which pod p waits on node a for its claim. The claim is to get volume v if `class` is `static`,
+/// and a new volume otherwise.
 fn waiting(class: &str) -> World {
     let mut world = World::new();
     world.disk("v", "a", "1Gi").disk("w", "b", "1Gi").claim("data", class, "1Gi").pod("p", &["data"]);

@@ -53,7 +53,7 @@ fn pod(scheduler: &mut Scheduler, name: &str, claim: &str) {
     )));
 }
 
-/// One round, minutes after the last: what became of each pod, without what is said of preemption.
+/// Runs one round, minutes after the previous round. Returns each pod's outcome, without the preemption message.
 fn round(scheduler: &mut Scheduler, at: u64) -> Vec<String> {
     let outcomes = scheduler.schedule(Instant(at * 600_000_000_000), 10);
     let shown = outcomes.into_iter().map(|outcome| match outcome {
@@ -102,7 +102,7 @@ fn a_claim_for_one_pod_has_one() {
     assert_eq!(round(&mut scheduler, 3), ["q on a"]);
 }
 
-/// A pod with a volume of this source that runs on a node, or needs one.
+/// Adds a pod with one volume of the given `source`. The pod runs on `node`, or is pending if `node` is empty.
 fn with_disk(scheduler: &mut Scheduler, name: &str, node: &str, source: &str) {
     scheduler.put_pod(&value(&format!(
         r#"{{"metadata":{{"name":"{name}","namespace":"ns","uid":"{name}"}},"spec":{{"schedulerName":"default-scheduler",

@@ -69,7 +69,8 @@ impl ObjectQuery {
         }
     }
 
-    /// For objects that change so often that guarding them would make writes fail.
+    /// Turns off the transaction's check that these objects are unchanged. Use it for objects that change so often that
+    /// the check would make writes fail.
     #[must_use]
     pub fn unguarded(self) -> Self {
         Self { is_guarded: false, ..self }
@@ -238,8 +239,9 @@ pub trait Plugin: Send + Sync {
         Vec::new()
     }
 
-    /// The name of a discount that only one of the objects which ask for it may get. When stored objects are counted,
-    /// the first of them finds itself among its reads.
+    /// Names a quota discount that this object asks for, and that only one object may get. In a recount of the stored
+    /// objects, the first object to ask for a discount is added to its own reads. That tells [`Self::counts`] to apply
+    /// the discount.
     fn shared_discount<'v>(&self, _request: &AdmissionRequest<'_>, _object: &'v Value) -> Option<&'v str> {
         None
     }

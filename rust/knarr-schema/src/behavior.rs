@@ -19,7 +19,8 @@ pub trait Cluster {
     fn reserved_keys(&self, prefix: &str) -> Vec<String>;
     /// Returns this server's possibly stale copy of a cluster-scoped object of the core group.
     fn object(&self, plural: &str, name: &str) -> Option<Arc<Value>>;
-    /// Returns the labels of such an object that have one of `keys`. A server does not parse the object for this.
+    /// Returns the labels named in `keys` of a cluster-scoped core object. The server reads them from the record's
+    /// header, without parsing the object.
     fn labels(&self, plural: &str, name: &str, keys: &[&str]) -> Vec<(Str, Str)> {
         let Some(object) = self.object(plural, name) else { return Vec::new() };
         let find = |key: &str| Some((key.into(), object.path(&["metadata", "labels", key])?.as_str()?.into()));
@@ -119,8 +120,8 @@ pub trait Behavior: Send + Sync {
         Vec::new()
     }
 
-    /// The counters among [`Self::counters`] that can become wrong without a write of what they count. All count the
-    /// same kind.
+    /// The counters among [`Self::counters`] that can become wrong even if none of the counted objects is written. All
+    /// of these counters count the same kind.
     fn drifting_counters(&self, _object: &Value) -> Vec<crate::admission::KindCounter> {
         Vec::new()
     }
@@ -128,7 +129,7 @@ pub trait Behavior: Send + Sync {
     /// Writes the values of its counters into an object, in the order of [`Self::counters`].
     fn report_counters(&self, _object: &mut Value, _counters: &[i64]) {}
 
-    /// Returns the position of the object that the table of a list marks as the default. `objects` decodes lazily.
+    /// Returns the index of the object to mark as the default in a list's table output. `objects` decodes lazily.
     fn default_position(&self, _objects: &mut dyn Iterator<Item = Value>) -> Option<usize> {
         None
     }

@@ -25,7 +25,7 @@ pub enum Action {
     /// Also drops the enclosing struct if it has nothing else.
     DropWithEmptyParent,
     Reject,
-    /// Rejects a value of a field that is not new itself. The text describes the value.
+    /// Rejects a gated value in a field that is otherwise allowed. The text describes the value in the error.
     RejectValue(&'static str),
 }
 
@@ -97,8 +97,9 @@ impl Gates {
             self.find(&self.roots, level, old, &Path::ROOT, &mut stored);
             found.retain(|index, _| !stored.contains_key(index));
         }
-        // A workload that was stored with such a field must keep running. So its pods only lose the field, and
-        // a copy of its template stays equal to the original, by which the controller recognizes it.
+        // A workload that was stored with a gated field must keep running. So in the objects that it controls, only
+        // `RejectValue` causes an error. Other gated fields are dropped from pods. They are kept in a copy of the
+        // template, because the controller recognizes that copy by comparing it with the original.
         let is_copy = is_controlled_by_workload(new);
         let mut errors = Vec::new();
         found.retain(|index, path| {
@@ -167,7 +168,8 @@ fn is_controlled_by_workload(object: &Value) -> bool {
     })
 }
 
-/// `enclosing` has the types on the way from the root, so that a recursive type ends.
+/// Builds the nodes for the fields of type `id` that are gated or lead to a gated field. `enclosing` lists the types on
+/// the path from the root, to stop at recursive types.
 fn build_nodes(fields: &[GatedField], types: &TypeTable, id: TypeId, enclosing: &mut Vec<TypeId>) -> Vec<Node> {
     if enclosing.contains(&id) {
         return Vec::new();

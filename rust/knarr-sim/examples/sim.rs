@@ -28,7 +28,7 @@ fn main() -> ExitCode {
     let one = seeds.end - seeds.start == 1;
     let (mut failures, mut sum) = (0, GroupReport::default());
     if !one {
-        std::panic::set_hook(Box::new(|_| {})); // the report has its words
+        std::panic::set_hook(Box::new(|_| {})); // a failed group's error already includes the panic message
     }
     for seed in seeds.clone() {
         let ended = if members == 1 {

@@ -32,7 +32,8 @@ pub struct Report {
     pub trace: u64,
     /// The next random number of the simulation.
     pub next_random: u64,
-    /// The numbers of power losses and killed processes, refused flips, snapshots, and written revisions.
+    /// Counters: `losses` for power losses and killed processes, `flips` for detected bit flips, then the snapshots and
+    /// the written revisions.
     pub losses: u64,
     pub flips: u64,
     pub snapshots: u64,

@@ -3,7 +3,7 @@
 
 use knarr_sim::{GroupBug, GroupReport, run_fail_over, run_group};
 
-/// Runs groups of this many members. Returns the sum of their figures.
+/// Simulates a group of this many members for each seed. Returns the sum of the reports.
 fn live(members: u64, seeds: std::ops::Range<u64>) -> GroupReport {
     let mut sum = GroupReport::default();
     for seed in seeds {

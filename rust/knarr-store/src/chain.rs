@@ -122,8 +122,8 @@ impl Version {
         matches!(self, Self::Deleted(_))
     }
 
-    /// The bytes that this version adds to its key space's usage. A shared value counts whole, because it may be the
-    /// last to keep its base.
+    /// The bytes that this version adds to its key space's usage. A shared value counts at its full size, because it
+    /// may hold the last reference to its base.
     pub fn heap_bytes(&self) -> usize {
         match self {
             Self::Live(record) => RECORD_BYTES + record.value_len(),
@@ -168,7 +168,8 @@ impl VersionChain {
         if self.head.revision() <= at {
             return Some(self.older().len());
         }
-        // Most reads are of the last moments, and each look at a version may miss the processor's cache.
+        // Check the two newest older versions before a binary search. Most reads are at recent revisions, and each
+        // version that is probed may cost a CPU cache miss.
         let (earlier, latest) = self.older().split_at(self.older().len().saturating_sub(2));
         match latest.iter().rposition(|version| version.revision() <= at) {
             Some(index) => Some(earlier.len() + index),
@@ -186,7 +187,7 @@ impl VersionChain {
         self.record(self.index_at(at)?)
     }
 
-    /// Like [`Self::record_at`], but leaves a shared value as it is.
+    /// Like [`Self::record_at`], but does not expand a value that is stored as edits to a shared base.
     pub fn held_at(&self, at: Revision) -> Option<Cow<'_, HeldRecord>> {
         let index = self.index_at(at)?;
         match self.version(index) {
@@ -351,7 +352,7 @@ impl<'a> Compressor<'a> {
     /// Compresses `middle` with `dictionary`. Returns None if that saves no space.
     fn compress(&mut self, middle: &[u8], dictionary: &'a [u8]) -> Option<Vec<u8>> {
         if dictionary.starts_with(&MAGIC_DICTIONARY.to_le_bytes()) {
-            return None; // unpacking would take the dictionary for a dictionary in zstd's own format
+            return None; // the decompressor would misread these bytes as a dictionary in zstd's own format
         }
         let mut packed = Vec::with_capacity(compress_bound(middle.len()));
         self.0.ref_prefix(dictionary).ok()?;

@@ -6,7 +6,7 @@
 //!
 //! zstd with a dictionary does the same job, but takes ten times as long in both directions.
 
-/// The largest value and base. It keeps offsets within 16 bits, and a search below a tenth of a millisecond.
+/// The maximum size of a value or base. It keeps offsets within 16 bits, and a search below a tenth of a millisecond.
 pub(crate) const VALUE_BYTES_MAX: usize = 32 << 10;
 /// The shortest piece that is looked for.
 const WORD_BYTES: usize = 16;
@@ -127,7 +127,7 @@ mod tests {
     }
 
     proptest! {
-        /// With three letters, words repeat, and so mislead the search.
+        /// The alphabet has only three bytes, so that words repeat and the search finds misleading matches.
         #[test]
         fn any_value_comes_back(value in vec(0u8..3, 0..300), base in vec(0u8..3, 0..300)) {
             prop_assert_eq!(apply(&edits_of(&value, &base), &base, value.len()), value.clone());

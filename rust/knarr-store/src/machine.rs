@@ -230,7 +230,7 @@ impl Machine {
         self.sinks.write().push(sink);
     }
 
-    /// Drops all sinks. A sink may refer to its store, and then neither would ever be freed.
+    /// Drops all sinks. This breaks the reference cycle between a store and any sink that refers to it.
     pub fn unsubscribe_all(&self) {
         self.sinks.write().clear();
     }

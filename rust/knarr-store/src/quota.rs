@@ -17,7 +17,7 @@ pub struct StoreLimits {
     pub live_bytes_max: usize,
     /// Bytes of superseded versions beyond which history is compacted early.
     pub history_bytes_max: usize,
-    /// Bytes of log after which a snapshot is taken at the latest. A start reads the log into memory.
+    /// The log size in bytes that forces a snapshot. The log is limited because it is read into memory at startup.
     pub log_bytes_max: u64,
 }
 
@@ -46,9 +46,9 @@ pub fn live_bytes(key: &[u8], value: &[u8]) -> usize {
 }
 
 impl Machine {
-    /// Refuses a transaction that adds a key or lengthens a value in a key space with `bytes_max` of live records. This
-    /// is checked before it is proposed, and never while an entry is applied: members may have different limits, but
-    /// the entries of the log must have the same effect on every member and at every replay.
+    /// Refuses a transaction that adds a key or lengthens a value, if the space's live bytes have reached `bytes_max`.
+    /// The check runs before a transaction is proposed, and never while an entry is applied, because members may have
+    /// different limits. The entries of the log must have the same effect on every member and at every replay.
     ///
     /// Errors: [`StoreError::QuotaExceeded`].
     pub fn check_quota(&self, txn: &Txn, bytes_max: usize) -> Result<(), StoreError> {

@@ -18,11 +18,12 @@ use knarr_base::rng::mix;
 use crate::edits::{self, WordIndex};
 use crate::types::Record;
 
-/// A smaller value saves too little.
+/// The minimum size of a shared value. Sharing a smaller value would save too little.
 const VALUE_BYTES_MIN: usize = 512;
-/// A smaller value is shared only in its first version. A small value that changes is most likely a heartbeat.
+/// The minimum size for sharing a value after its first version. A small value that changes is most likely a heartbeat,
+/// so it is stored whole.
 const CHANGED_VALUE_BYTES_MIN: usize = 2 << 10;
-/// Values are compared only if their lengths are in the same step of this size.
+/// Values are grouped by length into buckets of this many bytes, and compared only within a bucket.
 const LENGTH_STEP: usize = 128;
 /// The number of families whose base is remembered. Each takes a value and an index of 4 KiB.
 const FAMILIES_MAX: usize = 512;
@@ -31,7 +32,7 @@ const FAMILIES_MAX: usize = 512;
 #[derive(Clone, Debug)]
 pub struct HeldRecord(Form);
 
-/// Like [`Visit`](crate::Visit), for records that are not read yet.
+/// Like [`Visit`](crate::Visit), but receives records in their stored form, without expanding shared values.
 pub type VisitHeld<'a> = dyn FnMut(&Bytes, &HeldRecord) -> bool + 'a;
 
 #[derive(Clone, Debug)]
@@ -89,10 +90,10 @@ impl HeldRecord {
     }
 }
 
-/// The values that new values are compared with: one for each family that was written lately.
+/// The base values that new values are compared with. Each recently written family ([`family_of`]) has one base.
 #[derive(Debug, Default)]
 pub(crate) struct Bases {
-    /// Indexed by the family's hash; a family replaces another in the same place. Empty until the first value arrives.
+    /// Indexed by the family's hash. On a collision, the newer family wins. Empty until the first value arrives.
     slots: Vec<Option<Box<Base>>>,
 }
 

@@ -19,7 +19,7 @@ use crate::types::{Change, Cmp, Compare, Op, OpResult, Page, Record, StoreError,
 
 /// The size of one entry in the list of changes: a revision and a shared key.
 pub(crate) const CHANGE_BYTES: usize = 48;
-/// How many skipped changes count as one read change, when a history scan limits its time under the lock.
+/// A history scan limits its work under the lock. Skipping this many changes counts as much as reading one change.
 const SKIPS_PER_READ: usize = 32;
 
 #[derive(Debug)]
@@ -182,8 +182,8 @@ impl Space {
     }
 
     /// Whether no key of a range was written or deleted after `since`, up to `at`. A deleted key stays in the index
-    /// until its deletion is compacted, so from the compacted revision on the versions in the index are sufficient. The
-    /// log decides what is compacted, so all members agree.
+    /// until its deletion is compacted, so the index alone can answer this unless `since` is below the compacted
+    /// revision. The log decides what is compacted, so all members agree.
     fn is_unchanged(&self, from: &[u8], to: &[u8], since: Revision, at: Revision) -> bool {
         let Some(range) = key_bounds(from, Some(to)) else { return true };
         let settled = |chain: &VersionChain| chain.last_change_until(at).is_none_or(|revision| revision <= since);
@@ -290,7 +290,7 @@ impl Space {
             self.usage.keys += 1;
             self.usage.live_bytes += KEY_BYTES + key.len() + head_bytes;
         }
-        // Only a range gives the index's key and a mutable chain in one search.
+        // Use `range_mut`, because no other lookup returns both the index's own key and a mutable chain.
         let first = self.index.range_mut::<[u8], _>((Bound::Included(&key[..]), Bound::Unbounded)).next();
         let key = if let Some((known, chain)) = first.filter(|(known, _)| *known == key) {
             chain.supersede(head);

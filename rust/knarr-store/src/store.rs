@@ -34,7 +34,7 @@ pub trait Store: Send + Sync {
         self.machine().get(space, key, at)
     }
 
-    /// Like [`Store::get`], for a caller that keeps many records.
+    /// Like [`Store::get`], but does not expand a shared value. This saves memory if the caller keeps many records.
     fn get_held(&self, space: KeySpace, key: &[u8], at: Option<Revision>) -> Result<Option<HeldRecord>, StoreError> {
         let mut found = None;
         self.visit_held(space, key, &[key, b"\0"].concat(), at, &mut |_, record| {
@@ -71,7 +71,7 @@ pub trait Store: Send + Sync {
         self.visit_held(space, from, to, at, &mut |key, record| visit(key, &record.read()))
     }
 
-    /// Like [`Store::visit`], for a caller that reads only some of the records, or keeps many of them.
+    /// Like [`Store::visit`], but does not expand shared values. Use it to read only some records, or to keep many.
     fn visit_held(
         &self,
         space: KeySpace,

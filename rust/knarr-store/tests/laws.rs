@@ -19,7 +19,7 @@ const SPACE: KeySpace = KeySpace::Cluster;
 enum Step {
     Put(u8, Vec<u8>),
     Delete(u8, u8),
-    /// Puts if the key was last changed at its newest revision (true), or at a revision that it never had (false).
+    /// A put that is guarded by the key's `mod_revision`. The flag says whether the guard holds.
     Guarded(u8, bool),
     /// Asks whether a range is unchanged since an earlier revision.
     Unchanged(u8, u8, u8),
@@ -292,8 +292,8 @@ fn what_an_earlier_leader_decided_is_refused_and_a_full_space_is_no_matter_of_th
     assert!(apply(3, 3).is_ok());
     assert_eq!(apply(4, 3), Err(StoreError::Superseded { term: Term(4) }));
     assert_eq!(machine.revision(SPACE), Revision(2));
-    // By this process's limit, the store is full. It proposes nothing that adds to it, but still applies what was
-    // proposed.
+    // The store exceeds this process's quota. The process refuses to propose writes that grow the store, but still
+    // applies writes that were already proposed.
     assert_eq!(machine.check_quota(&put(SPACE, "new", "b"), 1), Err(StoreError::QuotaExceeded));
     assert_eq!(machine.check_quota(&put(SPACE, "a", "a longer value"), 1), Err(StoreError::QuotaExceeded));
     assert_eq!(machine.check_quota(&put(SPACE, "a", ""), 1), Ok(()));

@@ -8,7 +8,7 @@ use proptest::prelude::*;
 
 const TRANSCRIPT: &str = include_str!("../testdata/spdystream.txt");
 
-/// The bytes one end wrote, all turns joined.
+/// Returns all bytes that one end of the connection wrote in the transcript.
 fn written_by(end: &str) -> Vec<u8> {
     let hex: String =
         TRANSCRIPT.lines().filter_map(|line| line.strip_prefix(end)?.strip_prefix(' ')).collect::<Vec<_>>().concat();
@@ -18,7 +18,7 @@ fn written_by(end: &str) -> Vec<u8> {
         .collect()
 }
 
-/// Feeds `bytes` in pieces of `step` bytes and joins the data of each stream, like its reader.
+/// Feeds `bytes` in pieces of `step` bytes. Merges consecutive data events of a stream, as a reader would.
 fn receive(session: &mut Session, bytes: &[u8], step: usize) -> Vec<Event> {
     let mut events: Vec<Event> = Vec::new();
     for piece in bytes.chunks(step) {

@@ -23,8 +23,9 @@ use x509_parser::x509::X509Version;
 
 /// The cryptography of all the core's TLS connections.
 ///
-/// It comes from AWS-LC, which has the post-quantum key exchange X25519MLKEM768. With a peer that lacks it, a rustls
-/// server chooses P-384. rustls' other provider, ring, has only that choice, and takes milliseconds for it.
+/// The provider is AWS-LC, because it has the post-quantum key exchange X25519MLKEM768. If either side lacks that key
+/// exchange, a rustls server chooses P-384. rustls' other provider, ring, lacks it, so with ring every handshake would
+/// use P-384, for which ring takes milliseconds.
 pub fn crypto_provider() -> CryptoProvider {
     rustls::crypto::aws_lc_rs::default_provider()
 }

@@ -58,7 +58,8 @@ fn owned_pod() -> Value {
     pod
 }
 
-/// Our value filled through serde: what sonic-rs would give in the place of our reader (without duplicates, depth and Go's words).
+/// A `Value` that is built through serde, to measure sonic-rs as a replacement for this crate's reader. It lacks the
+/// reader's reports of duplicate keys, its depth limit and Go's error texts.
 struct Filled(Value);
 
 impl<'de> serde::Deserialize<'de> for Filled {

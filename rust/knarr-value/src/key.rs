@@ -11,13 +11,13 @@ pub(crate) fn bucket(key: &str) -> usize {
     key.len().wrapping_mul(5).wrapping_add(usize::from(first) * 2 + usize::from(last)) % BUCKETS
 }
 
-/// The bit of a key's bucket.
+/// Returns a mask in which only the bit for the key's bucket is set.
 #[inline(always)]
 pub(crate) fn fingerprint(key: &str) -> u64 {
     1 << bucket(key)
 }
 
-/// Whether two keys are equal, like `a == b`. It compares the two ends, which may overlap.
+/// Whether two keys are equal, like `a == b`. It compares fixed-size chunks from both ends. The chunks may overlap.
 #[inline(always)]
 pub(crate) fn same(a: &str, b: &str) -> bool {
     #[inline(always)]

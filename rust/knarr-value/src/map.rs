@@ -1,9 +1,9 @@
 //! [`Map`]: the fields of an object, in the order in which they were inserted.
 //!
 //! Nearly every map of a Kubernetes object has fewer than 16 keys, and there a linear search in a vector is faster than
-//! any hash table. But a ConfigMap, or an object with many annotations, may have tens of thousands. So from `SMALL_MAX`
-//! keys on, the map also has a hash index, which keeps insertions constant in cost. Most lookups are for absent fields,
-//! and a filter of 64 bits answers those without a search.
+//! any hash table. But a ConfigMap, or an object with many annotations, may have tens of thousands. So above
+//! `SMALL_MAX` keys, the map also has a hash index, which keeps insertions constant in cost. Most lookups are for
+//! absent fields, and a filter of 64 bits answers those without a search.
 
 use crate::key::{fingerprint, same};
 use crate::{Str, Value};

@@ -1,10 +1,10 @@
 //! YAML as kubectl's users know it from sigs.k8s.io/yaml: plain scalars are resolved like in YAML 1.1 (go-yaml v2),
 //! then converted to JSON.
 //!
-//! Text becomes `tokens`, then a `tree` of nodes, and `read` converts that to a value. The syntax is go-yaml's too: what
-//! it reads gives the same value here. Where it rejects what YAML 1.2 or JSON allow, such as `\/` or a tab in an empty
-//! line, that is accepted. `0644` is 420, `y` and `off` are booleans, `1.0` is 1 (as it is after JSON), and dates and
-//! `1:30` stay strings. Values without a JSON form (`.nan`, a map as a key) are errors.
+//! Text becomes `tokens`, then a `tree` of nodes, and `read` converts the tree to a value. Any text that go-yaml
+//! accepts gives the same value here. This parser also accepts valid YAML 1.2 and JSON that go-yaml rejects, such as
+//! `\/` or a tab in an empty line. `0644` is 420, `y` and `off` are booleans, `1.0` is 1 (as it is after JSON), and
+//! dates and `1:30` stay strings. Values without a JSON form (`.nan`, a map as a key) are errors.
 
 mod cursor;
 mod read;

@@ -1,7 +1,7 @@
-//! Measures the resident bytes of a pod in a view, for pods like those of a Deployment, from /proc/self/status. usage:
-//! memory [PODS]
+//! Measures the resident bytes per pod in a view, from /proc/self/status. The pods resemble a Deployment's replicas.
+//! Usage: memory [PODS]
 
-// A measuring program has a clock and reads /proc; the crate does neither.
+// This benchmark reads the clock and /proc, which the crate itself must not do.
 #![allow(clippy::disallowed_methods)]
 
 use knarr_view::View;

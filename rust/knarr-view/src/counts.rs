@@ -7,7 +7,7 @@
 //!                                                      {app=web} Pending -           1
 //! ```
 //!
-//! A group's interned texts are kept alive by its records, so it is removed with its last record.
+//! Only a group's records keep its interned texts alive, so the group must be removed with its last record.
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;

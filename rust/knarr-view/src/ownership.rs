@@ -3,8 +3,8 @@
 //! For most changes the owner exists, and nothing is reported. The uids of these objects are reported:
 //!
 //! - objects with an owner that is missing, being deleted, or of a kind that is not served;
-//! - objects that are being deleted and keep their dependents waiting, or wait for them (finalizers `orphan` and
-//!   `foregroundDeletion`), also when one of their dependents has gone;
+//! - objects that are being deleted and have the finalizer `orphan` or `foregroundDeletion`. With `foregroundDeletion`,
+//!   an object is reported again whenever it loses a dependent;
 //! - deleted objects that have dependents.
 //!
 //! The views are locked one at a time, so a result may be stale. The next change then corrects it.
@@ -73,8 +73,8 @@ impl TrackedKind {
 }
 
 impl Ownership {
-    /// Adds a kind; all its objects count as changed. Returns its number. Errors: the view does not store finalizers
-    /// and deletions.
+    /// Adds a kind and returns its number. Its existing objects count as changed if they have owners, finalizers or a
+    /// deletion timestamp. Errors: the view does not store finalizers and deletion timestamps.
     pub fn add_kind(
         &mut self,
         view: Arc<Mutex<View>>,

@@ -1,7 +1,7 @@
 //! Scans JSON text without building values. Unwanted parts are skipped, not parsed.
 //!
-//! The text comes from an API server, so it is assumed to be valid JSON. The scanner follows the structure, and fails
-//! with an offset if there is none. It does not check what it skips, such as digits of numbers and escapes in strings.
+//! The text comes from an API server, so it is assumed to be valid JSON. The scanner fails with an offset if the
+//! structure is broken. It does not check what it skips, such as digits of numbers and escapes in strings.
 
 use std::borrow::Cow;
 
@@ -139,7 +139,8 @@ impl<'t> Cursor<'t> {
     }
 }
 
-/// Most strings are short. Comparing eight bytes at a time ends those before a call of memchr would have started.
+/// Returns the offset of the first quote or backslash. It starts by comparing eight bytes at a time, because most
+/// strings are so short that this costs less than calling memchr.
 #[inline]
 fn find_quote_or_escape(text: &[u8]) -> Option<usize> {
     const ONES: u64 = u64::from_le_bytes([1; 8]);

@@ -1,11 +1,13 @@
-//! The volume with a ServiceAccount's token has a random name. Often nothing else differs in the specs of replicas.
+//! Masks the random name of the ServiceAccount token volume in pods. That name is often the only difference between the
+//! specs of replicas, so masking it lets them share their interned texts.
 
 use std::sync::LazyLock;
 
 use memchr::memmem::Finder;
 
 const SUFFIX_BYTES: usize = 5;
-/// What follows the suffix in the volume and in its mounts. Neither text can occur in a map of labels.
+/// The JSON that follows the name's random suffix, in the volume and in its mounts. Neither text can occur in a map of
+/// labels, so labels are never masked by mistake.
 const AFTER_SUFFIX: [&[u8]; 2] = [br#"","projected":{"#, br#"","readOnly":true"#];
 
 static BEFORE_SUFFIX: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(r#"{"name":"kube-api-access-"#));

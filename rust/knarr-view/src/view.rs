@@ -101,7 +101,8 @@ impl View {
         })
     }
 
-    /// Makes replicas share their volumes and containers, for readers that need no name of a token's volume.
+    /// Masks the random names of token volumes, so that replicas share the texts of their volumes and containers. Use
+    /// it only if no reader needs those names.
     pub fn mask_token_volumes(&mut self) {
         self.masks_token_volumes = true;
     }
@@ -393,7 +394,7 @@ impl View {
                 && let Some(old) = self.slab[id as usize].as_mut()
                 && old.revision >= revision
             {
-                old.list_generation = self.generation; // a page that is older than the last events of the watch
+                old.list_generation = self.generation; // keep the record: this list page is not newer than it
                 self.pool.release(namespace);
                 continue;
             }

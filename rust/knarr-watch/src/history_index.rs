@@ -18,7 +18,8 @@ use crate::class::Key;
 use crate::history_steps::REVISIONS_PER_STEP;
 use crate::occurrences::for_each_value;
 
-/// Maximum number of changes that one watch indexes, because others wait meanwhile. The next watch continues.
+/// Maximum number of changes that one watch adds to the index, because other watches are blocked meanwhile. The next
+/// watch continues the indexing.
 const CHANGES_PER_WATCH_MAX: usize = 30_000;
 /// How long an index is kept after its last use.
 const UNUSED_SECONDS_MAX: u32 = 60;
@@ -83,7 +84,7 @@ impl HistoryIndex {
 }
 
 impl Revisions {
-    /// Drops the compacted revisions once they are half of the covered ones.
+    /// Drops compacted revisions from the index, once they make up half of the indexed range.
     fn remove_compacted(&mut self, compacted: u64) {
         if compacted > self.covered.start.midpoint(self.covered.end) {
             self.by_hash.retain(|(_, revision)| *revision > compacted);

@@ -1,4 +1,4 @@
-//! Divides a read of the store's history into steps, because each record that is read may be a copy.
+//! Divides a read of the store's history into steps. This bounds memory, because reading a record may copy it.
 
 use knarr_base::Revision;
 

@@ -179,7 +179,8 @@ impl Hub {
     }
 
     /// Looks up a value in the field's index. Returns a revision, `at_least` or later, and the sorted keys of the objects
-    /// that may match at it; the caller must read and check them. None if the field has no index.
+    /// that may match at that revision. The caller must read and check those objects. Returns None if the field has no
+    /// index, or if `INDEX_LOOKUP_ATTEMPTS` attempts found no usable revision.
     pub fn lookup_index(
         &self,
         resource: ResourceId,
@@ -253,7 +254,7 @@ impl Hub {
     pub fn tick(&self) {
         let now = self.shared.now_seconds();
         let mut due = Vec::new();
-        let mut unused = Vec::new(); // freed at the end, without a lock that writes wait for
+        let mut unused = Vec::new(); // freed after the locks are released, so that writes are not delayed
         self.for_each_resource(|resource, state, _| {
             unused.push((resource.replays.take_unused(now), resource.history_index.take_unused(now)));
             state.occurrences.remove_evicted(&state.ring);
@@ -288,7 +289,7 @@ impl Hub {
         self.for_each_resource(|_, state, wake| state.classes.iter_mut().for_each(|class| class.expire(wake)));
     }
 
-    /// Requests a bookmark on each of this user's watches that allows them. It follows any pending events.
+    /// Requests a bookmark on each of this user's watches that allows bookmarks. Pending events are sent first.
     pub fn send_bookmarks(&self, owner: u32) {
         self.for_each_resource(|_, state, wake| {
             let slots = state.classes.iter_mut().flat_map(|class| &mut class.slots);

@@ -1,7 +1,7 @@
 //! The events that a watcher has found in the store's history, and has not delivered yet.
 //!
-//! Their records are copies, so a slow watcher must not keep them. The watcher uses the records that a cached replay or
-//! the ring still has, and reads the others again when their turn comes.
+//! Records from the history are copies, so a slow watcher that kept them would use a lot of memory. The watcher holds
+//! only weak references. If neither a cached replay nor the ring still has a record, it is read from the store again.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};

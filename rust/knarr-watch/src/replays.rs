@@ -1,7 +1,7 @@
 //! Caches recent reads of the store's history, for other watchers with the same selection.
 //!
-//! Thousands of nodes can return at once from before the ring's oldest event. If each read and matched the history
-//! itself, that would take the CPU time that their Leases need.
+//! Thousands of nodes can resume at once from revisions older than the ring. If every watch scanned the history
+//! separately, too little CPU time would be left to renew the nodes' Leases.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::event::{Kind, RingEntry};
 use crate::missed::MissedEvent;
 
 const CACHED_REPLAYS_MAX: usize = 4;
-/// How much of its newest entries a replay holds. Watchers read the others from the store again.
+/// A replay keeps its newest entries in memory, up to this many bytes. Watchers reread older entries from the store.
 const HELD_BYTES_MAX: usize = 16 << 20;
 /// How long a replay is cached after its last use.
 const REPLAY_TTL_SECONDS: u32 = 5;

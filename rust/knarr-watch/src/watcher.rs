@@ -146,7 +146,7 @@ impl Watcher {
         };
         let (now, bookmark_seconds) = (shared.now_seconds(), shared.limits.bookmark_seconds);
         let deadline = now.saturating_add(spec.timeout_seconds.max(1));
-        // Watches of up to two seconds get no bookmarks. Kubernetes sends its last one that long before the end.
+        // Kubernetes sends its last bookmark two seconds before the timeout, so watches of up to two seconds get none.
         let bookmarks = spec.bookmarks && spec.timeout_seconds > 2;
         let mut slot = WatcherSlot {
             bookmarks,
@@ -351,7 +351,7 @@ impl Watcher {
     /// Reads the next events or registers the waker, under one lock, so that no event is missed in between.
     fn read_events(&mut self, cx: &Context<'_>) -> ReadOutcome {
         let resource = Arc::clone(&self.resource);
-        // This may read the store, so it is done before the lock that writes wait for.
+        // `pop` may read the store, so call it before taking the state lock, which blocks writes.
         if let Some(Backlog::History(missed)) = self.backlog.as_deref_mut() {
             self.pending.extend(std::iter::from_fn(|| missed.pop(&*self.shared.store)).take(EVENTS_PER_READ));
         }

@@ -1,8 +1,8 @@
 //! DefaultPreemption: which pods of lower priority are evicted for a pod that fits on no node.
 //!
-//! For each node, it first removes all of them, and then puts back those that fit next to the new pod: pods that a
-//! budget protects first, and more important pods before others. It chooses the node with the smallest loss. Source:
-//! kube-scheduler, `defaultpreemption` and `framework/preemption`.
+//! For each node, the plugin removes all lower-priority pods, and then puts back those that fit next to the new pod.
+//! Pods that a PodDisruptionBudget protects are put back first, and more important pods before others. The node with
+//! the lowest preemption cost wins. Source: kube-scheduler, `defaultpreemption` and `framework/preemption`.
 
 use std::cmp::Reverse;
 
@@ -25,7 +25,7 @@ pub fn candidate_nodes_to_find(profile: &Profile, nodes: usize) -> usize {
     (nodes * profile.candidates_percent / 100).max(profile.candidates_min)
 }
 
-/// Picks the fewest pods of `lower` to evict. Fails with the filters' reasons if evicting all would not help.
+/// Picks a minimal set of pods in `lower` to evict. Fails with the filters' reasons if evicting all would not help.
 pub fn select_victims<'p>(
     state: &mut ClusterState,
     at: Ordinal,

@@ -1,8 +1,8 @@
 //! InterPodAffinity: a pod may have to run in the same topology domain as certain other pods, or in a different one,
 //! or may prefer to.
 //!
-//! Anti-affinity works in both directions: a new pod must also respect the terms of those that are there. Preferences
-//! count in both directions, too.
+//! Anti-affinity works in both directions: a new pod must also respect the terms of existing pods. Preferences count in
+//! both directions, too.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
 //! The plugins of the default profile, under kube-scheduler's names, one file each.
 //!
 //! A plugin is *static* if its result depends only on the pod's class and on properties of the node itself. It runs
-//! once per class and node, and the results are stored in bitmaps. What InterPodAffinity and PodTopologySpread exclude
-//! is a bitmap, too (`relations.rs`). Plugins that depend on the load of a node run for each pod and node.
+//! once per class and node, and the results are stored in bitmaps. InterPodAffinity and PodTopologySpread also exclude
+//! nodes with bitmaps (`relations.rs`). Plugins that depend on the load of a node run for each pod and node.
 
 pub mod allocated;
 pub mod balanced_allocation;

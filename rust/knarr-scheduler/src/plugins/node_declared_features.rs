@@ -1,7 +1,7 @@
 //! NodeDeclaredFeatures: the node must have the features that the pod uses.
 //!
-//! It runs with the load filters, because it comes after them in kube-scheduler, and that order shows in the message of
-//! a failed preemption.
+//! This filter runs with the load filters, not the static ones, because kube-scheduler runs it after the load filters.
+//! The order matters because it determines the message of a failed preemption.
 
 use crate::nodes::{Nodes, Ordinal};
 use crate::pod::SchedulingConstraints;

@@ -15,7 +15,8 @@ use crate::relations::{
 use crate::tally::Skew;
 use crate::topology::NO_DOMAIN;
 
-/// The constraints of a pod, or the default ones with the selector of its Services and its controller.
+/// Returns the pod's spread constraints. A pod without any gets the default constraints, which then select the pods
+/// that match both its Services and its controller.
 fn constraints_of(relations: &Relations, settings: &InterPodSettings, pod: &FamilyKey) -> Vec<SpreadConstraint> {
     let own = &pod.inter_pod.spread;
     let defaults = &settings.default_constraints;
@@ -64,7 +65,7 @@ pub fn add_preferences(
 ) {
     preferences.all_labels = !(pod.inter_pod.spread.is_empty() && settings.system_defaults);
     for constraint in constraints_of(relations, settings, pod).into_iter().filter(|constraint| constraint.soft) {
-        // kube-scheduler counts the pods of the node itself, not those of its hostname.
+        // As in kube-scheduler, each node is its own domain for the hostname key, even if nodes share a hostname.
         let by_node = constraint.topology == HOSTNAME;
         let tally = relations.ensure_tally(TallyDefinition {
             pods: CountedPods::NotTerminating(pod.namespace.clone(), constraint.selector),

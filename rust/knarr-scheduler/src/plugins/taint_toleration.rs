@@ -1,5 +1,5 @@
 //! TaintToleration: excludes nodes with NoSchedule or NoExecute taints that the pod does not tolerate, and prefers
-//! those with fewer such PreferNoSchedule taints.
+//! nodes with fewer untolerated PreferNoSchedule taints.
 
 use crate::nodes::{Nodes, Ordinal};
 use crate::pod::SchedulingConstraints;

@@ -9,7 +9,7 @@ use crate::pod::spread::ZONE;
 use crate::pod::{SchedulingConstraints, find_label};
 
 const REGION: &str = "topology.kubernetes.io/region";
-/// The zone and region labels, each with its current name.
+/// Maps each zone or region label, including the deprecated beta labels, to its current name.
 const LABELS: [(&str, &str); 4] = [
     ("failure-domain.beta.kubernetes.io/zone", ZONE),
     ("failure-domain.beta.kubernetes.io/region", REGION),

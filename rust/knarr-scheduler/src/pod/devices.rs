@@ -7,7 +7,7 @@ use knarr_value::{Map, Str, Value};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodDevices {
     pub claims: Vec<ClaimReference>,
-    /// In the order of the containers. A device class may serve these resources.
+    /// The requests for extended resources, in container order. A device class may serve these resources.
     pub extended: Vec<ExtendedRequest>,
 }
 
@@ -34,7 +34,7 @@ pub struct ExtendedRequest {
 }
 
 impl PodDevices {
-    /// None if the pod can need no devices. `requests` are its total requests.
+    /// Reads a pod's device requests. Returns None if it cannot need any devices. `requests` are its total requests.
     pub fn from_pod(pod: &Value, spec: &Value, requests: &Resources) -> Option<Self> {
         let entries = spec.list_at(&["resourceClaims"]);
         if entries.is_empty() && requests.scalar.is_empty() {

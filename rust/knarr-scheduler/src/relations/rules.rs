@@ -68,7 +68,7 @@ impl Relations {
             && pod_topology_spread::rejection_reason(self, rules, at).is_none()
     }
 
-    /// Whether the rules allow a node, or would without some of its pods.
+    /// Whether the rules allow a node, or might allow it after some of its pods are evicted.
     pub fn may_allow_after_preemption(&self, rules: &InterPodRules, at: usize) -> bool {
         let lacks = pod_topology_spread::rejection_reason(self, rules, at)
             .or_else(|| inter_pod_affinity::rejection_reason(self, rules, at));

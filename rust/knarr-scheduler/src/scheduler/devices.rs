@@ -19,9 +19,9 @@ use crate::profile::Plugin;
 use crate::queue::{Key, Queue};
 use crate::state::SchedulingRequest;
 
-/// The time in which a namespace earns one pod's search budget. Spending that budget takes about a fifth of this time.
+/// A namespace earns one pod's device search budget per period. Using up that budget takes about a fifth of a period.
 const BUDGET_PERIOD: Duration = Duration::from_millis(500);
-/// How far a namespace may spend in advance before its pods are postponed.
+/// How much search budget a namespace may borrow before its pods are postponed, as the time needed to earn it back.
 const CREDIT: Duration = Duration::from_millis(400);
 /// The credit for the members of one gang, which are placed in one call.
 const GANG_CREDIT: Duration = Duration::from_secs(5);
@@ -29,7 +29,7 @@ const GANG_CREDIT: Duration = Duration::from_secs(5);
 /// Limits the share of the scheduler's time that one namespace spends on searching for devices.
 #[derive(Clone, Debug, Default)]
 pub(super) struct SearchThrottle {
-    /// When each namespace will have earned the steps that it has spent.
+    /// The time at which each namespace will have earned back the search steps that it has used.
     repaid_at: HashMap<Str, Instant>,
     batch_steps: u64,
 }
@@ -96,7 +96,7 @@ impl Scheduler {
         self.state.devices.put_claim(&key, object);
     }
 
-    /// Retries the pods of a claim that is about to change. For a new claim, they skip their back-off.
+    /// Retries the pods that use a claim, which is about to change. If the claim is new, the pods skip their back-off.
     fn wake_users(&mut self, claim: &ClaimName) {
         for name in self.state.devices.users_of(claim) {
             let key = pod_key(&claim.0, name);
@@ -128,7 +128,8 @@ impl Scheduler {
             && self.profile_of(pod).is_some_and(|index| self.profiles[index].0.is_enabled(Plugin::DynamicResources))
     }
 
-    /// Leaves a pod in the queue, without a verdict, if it is too early to try it. Returns whether it did.
+    /// Leaves a pod queued without trying it, if its namespace is throttled or a claim has yet to be created from its
+    /// template. Returns whether the pod was postponed.
     pub(super) fn postpone(&mut self, key: &Key, pod: &Pod, now: Instant) -> bool {
         let repaid_at = self.throttle.repaid_at.get(&pod.namespace).filter(|time| **time > now + CREDIT);
         if let Some(time) = repaid_at {
@@ -191,7 +192,8 @@ impl Scheduler {
         self.preempt(own, pod, request, why, is_cacheable)
     }
 
-    /// Frees a claim that alone keeps the pod off a node. Returns the name of that operation.
+    /// Frees a claim if it is the only thing that keeps the pod off a node. Returns how the claim is freed:
+    /// "deallocation" or "deletion".
     pub(super) fn release_obstructing_claim(
         &mut self,
         pod: &Pod,

@@ -56,7 +56,7 @@ impl Scheduler {
         let awaits_template = |key: &&Key| self.pods.get(*key).is_some_and(|entry| self.awaits_template(&entry.pod));
         if !self.queue.is_fifo && there - waiting.iter().filter(awaits_template).count() < min {
             self.release_claims_of(&waiting);
-            return Vec::new(); // each new claim brings its pod back
+            return Vec::new(); // each member is retried when its claim is created
         }
         let (mut placed, mut lacking, mut why) = (Vec::new(), waiting, String::new());
         // Repeat, because a member may have affinity to one that is placed later.

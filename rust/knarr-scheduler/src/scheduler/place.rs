@@ -36,7 +36,7 @@ impl Scheduler {
     /// Selects the best node for a pod, or returns why no node fits.
     ///
     /// `first` is the pod's nominated node, which is tried first. `is_cacheable` allows caching a failure for the whole
-    /// class: the pod has no nomination or volumes of its own, and must respect all other nominations.
+    /// class. Set it only if the pod has no nomination or volumes of its own, and must respect all other nominations.
     pub(super) fn select_node(
         &mut self,
         request: &SchedulingRequest,

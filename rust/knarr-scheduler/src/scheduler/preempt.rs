@@ -26,7 +26,7 @@ use crate::state::SchedulingRequest;
 const NOT_HELPFUL: &str = "Preemption is not helpful for scheduling";
 const NO_VICTIMS: &str = "No preemption victims found for incoming pod";
 
-/// Resources that are reserved for a pod. They count as used, except for pods of higher priority.
+/// Resources that are reserved for a pod. They count as used, except when a pod of higher priority is being scheduled.
 #[derive(Clone)]
 pub(super) struct Nomination {
     pub node: Str,
@@ -83,7 +83,7 @@ impl Scheduler {
         }
     }
 
-    /// The reservations that a pod of this priority may use.
+    /// The nominated pods of lower priority, and their nodes. A pod of this priority may use their reserved resources.
     pub(super) fn nominations_below(&self, priority: i64) -> Vec<(Ordinal, Arc<Pod>)> {
         let lower = self.nominated_by_priority.range(..(priority, Key::from("")));
         let found = lower.filter_map(|(_, key)| self.nominated.get(key));

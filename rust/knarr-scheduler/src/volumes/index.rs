@@ -28,7 +28,8 @@ struct Buckets {
     by_label: BTreeMap<Str, HashMap<Str, BTreeSet<Entry>>>,
 }
 
-/// Returns the labels to index under: every matching node has at least one. None if the affinity requires none.
+/// Returns the node labels under which to index an entry. Every node that matches `terms` has at least one of these
+/// labels. Returns None if the affinity requires no particular label value.
 fn required_labels(terms: Option<&[NodeSelectorTerm]>) -> Option<Vec<(&Str, &Str)>> {
     let narrowness = |each: &&Requirement| (each.key != HOSTNAME, each.values.len());
     let mut labels = Vec::new();

@@ -31,8 +31,9 @@ impl Volumes {
         Ok(chosen)
     }
 
-    /// Returns, for each class, the percentage of its storage that the claims would use on a node. That storage is the
-    /// existing volumes that they get. If they get none, it is the capacity for new volumes.
+    /// Returns, for each storage class, the claims' requested size as a percentage of the storage available on a node.
+    /// The available storage is the total size of the existing volumes that the claims would get. If all claims need
+    /// new volumes, it is the capacity that the driver publishes.
     pub fn utilization_by_class(&self, unbound: &[ClaimName], host: Host<'_>) -> Vec<i64> {
         let chosen = self.choose_volumes(unbound, host).unwrap_or_default();
         let provisions_all = chosen.iter().all(Option::is_none);
@@ -87,8 +88,8 @@ impl Volumes {
         Ok(self.free.find_smallest_fit(&claim.class, host, claim.size(), is_left))
     }
 
-    /// Whether the claim's class can create its volume for this node. Each claim is compared with the capacity by itself,
-    /// because only the driver knows how volumes add up. Returns that capacity, if the driver publishes any.
+    /// Checks that the claim's class can provision a volume for this node. Returns the capacity that fits the claim, if
+    /// the driver publishes any. Each claim is checked separately, because only the driver knows how volumes add up.
     fn check_provisioning(&self, claim: &Claim, host: Host<'_>) -> Result<Option<&Capacity>, RejectionReason> {
         let can = |class: &&Class| class.has_provisioner() && host.matches(class.topologies.as_deref());
         let class = self.classes.get(&claim.class).filter(can).ok_or(RejectionReason::NoVolume)?;

@@ -60,7 +60,8 @@ fn object_decl(schema: &Value, object: bool) -> Decl {
     }))
 }
 
-/// Declares the implicit fields. Rules see only the names in metadata, unless the schema declares these fields itself.
+/// Declares `apiVersion`, `kind`, `metadata.name` and `metadata.generateName`, unless the schema declares all four. The
+/// added declaration hides all other metadata from rules.
 fn add_resource_fields(properties: &mut Map) {
     let is = |path: &[&str], kind: &str| {
         let (first, rest) = path.split_first()?;

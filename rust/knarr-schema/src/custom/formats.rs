@@ -67,7 +67,7 @@ impl Format {
     }
 }
 
-/// Names the type and format of a schema if they cannot hold this number.
+/// Checks that a number fits a schema's type and format. If not, returns their description for the error message.
 pub fn exceeded_type(is_integer: bool, format: Option<&Format>, number: &Value) -> Option<&'static str> {
     let float = number.as_f64()?;
     let is_int64 = matches!(number, Value::Int(_)) || (float.fract() == 0.0 && float.abs() < i64::MAX as f64);

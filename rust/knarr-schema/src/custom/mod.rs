@@ -6,7 +6,7 @@
 //!
 //! Objects are pruned and stored in one version. Each record has a schema tag, which names the version and the schema
 //! it was written with. If the schema has changed since, or another version is requested, the object is pruned and
-//! defaulted again on read. If the definition names a webhook, only that can convert between versions ([`conversion`]).
+//! defaulted again on read. If the CRD names a webhook, only the webhook converts between versions ([`conversion`]).
 //!
 //! Start reading at [`CustomKind`], then [`node`].
 
@@ -190,7 +190,8 @@ impl CustomKind {
         prune::apply_defaults(value, &self.own.root);
     }
 
-    /// Sets the default of a new object's status. Kubernetes does so on each read, hence after validation.
+    /// Applies the default status to a new object. This runs after validation, because Kubernetes applies that default
+    /// only when the object is read.
     pub fn apply_status_default(&self, value: &mut Value) {
         if self.own.defaults_status && self.is_storage_version() {
             self.apply_schema_defaults(value);

@@ -142,7 +142,7 @@ impl Rules {
         })
     }
 
-    /// Appends rule violations to the schema's errors. The rules are skipped if those include structural errors.
+    /// Appends rule violations to `errors`. The rules are skipped if `errors` already has structural errors.
     pub fn append_violations(&self, value: &Value, old: Option<&Value>, errors: &mut Vec<FieldError>) {
         let blocks = |reason| {
             matches!(
@@ -159,7 +159,7 @@ impl Rules {
         }
     }
 
-    /// Returns errors and warnings. A violation is only a warning if that part of `old` is unchanged.
+    /// Returns errors and warnings. A violation in a part that is unchanged from `old` is downgraded to a warning.
     pub fn check(&self, value: &Value, old: Option<&Value>) -> (Vec<FieldError>, Vec<FieldError>) {
         let mut run = RuleEvaluation { budget: OBJECT_COST_MAX, ..RuleEvaluation::default() };
         let correlation = Correlation { current: old.map(|old| (value, old, &*self.decl)), parent: None };
@@ -195,7 +195,8 @@ impl<'a> Correlation<'a> {
         if self.current.is_none() { self } else { Correlation { current, parent: self.current } }
     }
 
-    /// Whether the value is unchanged. `known` caches results, as each item of an unkeyed list compares the whole list.
+    /// Whether the value is unchanged. `known` caches the results, because the whole of an unkeyed list would otherwise
+    /// be compared once for each of its items.
     fn is_unchanged(self, known: &mut BTreeMap<*const Value, bool>) -> bool {
         let pair = self.current.or(self.parent);
         pair.is_some_and(|(value, old, decl)| *known.entry(value).or_insert_with(|| equals_old(value, old, decl)))

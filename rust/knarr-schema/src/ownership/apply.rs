@@ -21,8 +21,8 @@ const ANNOTATIONS_BYTES_MAX: usize = 256 * 1024;
 /// Merge `config` into `live` (an empty map, or null, if this apply creates the object). Returns the merged object with
 /// its managedFields. The caller then sets defaults, decodes and validates it.
 ///
-/// `config` is not decoded yet, because a field that is not in the schema is a separate error. Errors: conflicts
-/// without `force`; a configuration of another kind or with managedFields; one that does not fit the schema.
+/// `config` must not be decoded yet, because apply has its own error for fields that are not in the schema. Fails on a
+/// conflict without `force`. Also fails if `config` is of another kind, has managedFields, or does not fit the schema.
 pub fn apply(
     schema: Schema<'_>,
     live: &Value,

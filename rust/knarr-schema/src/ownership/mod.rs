@@ -95,7 +95,7 @@ pub fn update(schema: Schema<'_>, live: Option<&Value>, mut new: Value, manager:
     let empty = if live.is_none() { schema.zero_object() } else { Value::Null };
     let old = live.unwrap_or(&empty);
     let mut list = starting_entries(given, stored, !manager.subresource.is_empty());
-    // Tracking starts at creation. An object without owners is not tracked until somebody applies it.
+    // Tracking starts at creation. An existing object without managedFields stays untracked until its next apply.
     let creating = old.str_at(&["metadata", "uid"]).is_empty();
     if !list.is_empty() || creating {
         take_ownership(schema, old, &new, &manager.identity(false), &mut list, now);

@@ -48,8 +48,8 @@ impl<'a> DeclaredFields<'a> {
         }
     }
 
-    /// The default of an optional key field in an item of an associative list: the declared one (the protocol of a
-    /// port), or else the zero value if Go always writes the field, because OpenAPI declares that as its default.
+    /// Returns the default of an optional key field in an associative list, such as a port's `protocol`. If none is
+    /// declared and Go always writes the field, returns the zero value, which OpenAPI lists as the field's default.
     fn key_default(self, types: &TypeTable, key: &str) -> Option<Value> {
         match self {
             DeclaredFields::None => None,

@@ -180,7 +180,7 @@ fn replay_apply(step: &Step<'_>, live: &Value) {
 fn replay_patch(step: &Step<'_>, live: &Value, op: &str) {
     let id = type_of(live);
     if step.text("sub") == "scale" {
-        // The patch is for a Scale. Its effect on the object belongs to the update.
+        // The patch applies to a Scale, not to the object. So take the recorded result, and check only its owners.
         let mut new = step.answer().clone();
         new.remove_path(MANAGED_FIELDS);
         step.same_owners(&update(Schema::new(&TYPES, id), Some(live), new, &step.manager(live), NOW));

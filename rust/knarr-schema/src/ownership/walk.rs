@@ -389,7 +389,8 @@ fn empty_value(type_ref: TypeRef<'_>, value: &Value) -> Value {
     }
 }
 
-/// Adds each declared field with members below it to the set, so that removing the last one also removes the field.
+/// Returns the set plus each declared field that has members below it. Removing a field's last member then also removes
+/// the field.
 pub(super) fn with_named_fields(types: &TypeTable, type_ref: TypeRef<'_>, set: &Set) -> Set {
     let atom = type_ref.resolve(types, None);
     let nodes = set.0.iter().map(|(pe, node)| {

@@ -474,8 +474,8 @@ fn partition_by_presence(
     Ok((inside, outside))
 }
 
-/// Sorts patch items by the patch and server items by the server, then merges them: a server item goes before the first
-/// patch item that was after it on the server.
+/// Sorts `patch` by `patch_order` and `server` by `server_order`, then merges the two lists. A server item goes before
+/// the first patch item that follows it in `server_order`.
 fn restore_order(
     patch: Vec<Value>,
     server: Vec<Value>,

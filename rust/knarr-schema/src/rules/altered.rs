@@ -1,5 +1,5 @@
-//! `altered`: applies rules to a transformed copy of the value. It is allowed only at the root of a group, to which `$`
-//! refers. Errors use paths in the copy.
+//! `altered`: applies rules to a transformed copy of the value. It is allowed only at the root of a group, because the
+//! copy becomes the group's root (`$`). Errors use paths in the copy.
 
 use super::{Builder, Frame, Node, Scope};
 use crate::error::{CompileError, FieldError};

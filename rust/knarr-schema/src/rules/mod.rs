@@ -57,7 +57,7 @@ impl Scope<'_> {
     pub fn run(&self, nodes: &[Node], errors: &mut Vec<FieldError>) {
         for node in nodes {
             match node {
-                // Most nodes are about a field that is absent, and this saves them a call.
+                // Fast path: most nodes are `At` nodes for an absent field, so skip the call of `Node::run`.
                 Node::At(node) => node.run(self, errors),
                 _ => node.run(self, errors),
             }

@@ -18,7 +18,8 @@ impl RatchetRule {
         let frame = Frame::new(old, Some(old), scope.frame.parent);
         Scope { value: old, frame: &frame, ..*scope }.run(&self.0, &mut stored);
 
-        // Items may have moved within a list, so also match old errors regardless of their index, each once.
+        // Items may have moved within a list, so also compare errors without their list indexes. Each old error cancels
+        // at most one new error.
         let found = errors.split_off(before);
         let current: BTreeSet<String> = found.iter().map(ToString::to_string).collect();
         let mut moved: BTreeMap<String, usize> = BTreeMap::new();

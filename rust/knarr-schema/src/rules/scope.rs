@@ -17,7 +17,7 @@ pub struct Scope<'a> {
     /// The value at the same place of the old object; None on create, or if there is no counterpart.
     pub old: Option<&'a Value>,
     pub path: &'a Path<'a>,
-    /// The value to which the current group is applied, and those of its callers.
+    /// The root value of the current rule group, linked to the root values of the calling groups.
     pub frame: &'a Frame<'a>,
     pub groups: &'a dyn Apply,
 }

@@ -94,7 +94,7 @@ impl GroupSimulation {
             && self.leader_term_of(member).is_none()
             && self.rng.chance(0.01)
         {
-            self.deliver(member, ProcessInput::Submit(0, command.clone())); // nobody is waiting for this one
+            self.deliver(member, ProcessInput::Submit(0, command.clone())); // no client waits for call 0
         }
         if self.verbose {
             println!("{} ms: member {member} takes call {number}: {what:?}", self.now);

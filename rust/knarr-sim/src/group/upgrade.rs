@@ -12,7 +12,7 @@ const FINISH_RETRY_MS: u64 = 1_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Upgrade {
-    /// The previous release has not given the new store a level yet.
+    /// The store is new, and the previous release has not set its feature level yet.
     Founding,
     Held,
     Finishing,
@@ -70,7 +70,8 @@ impl GroupSimulation {
         ProcessInput::Level(id, self.hosts[&id].options.level)
     }
 
-    /// Real members repeat the handshake after each broken connection. The simulated network has no connections.
+    /// Repeats the handshakes between all running members. Real members do so after each broken connection, but the
+    /// simulated network has no connections that could break.
     pub(super) fn repeat_handshakes(&mut self) {
         let running: Vec<MemberId> =
             self.hosts.values().filter(|host| host.process.is_some()).map(|host| host.id).collect();

@@ -1,6 +1,6 @@
 //! After the last fault, every member comes back, votes, serves requests, and reaches the same state as the others.
 //!
-//! Source: docs/maintainers/invariants.md, 10. (Raft promises this of a majority that can talk.)
+//! Source: docs/maintainers/invariants.md, 10. (Raft guarantees this as long as a majority can communicate.)
 
 use knarr_base::{LogIndex, MemberId};
 

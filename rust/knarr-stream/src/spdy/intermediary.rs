@@ -3,7 +3,8 @@
 //! The runtimes' SPDY library has two faults that a client can trigger by its timing alone:
 //!
 //! - It stops writing when it reads the end of the connection or GOAWAY. If it has not replied to a stream by then, it
-//!   waits for that reply for ever, and an attached container blocks on its output. So the end waits for all replies.
+//!   waits for that reply for ever, and an attached container blocks on its output. So the end of the connection is
+//!   passed on only after the runtime has replied to every stream.
 //! - It closes its socket as soon as it has written the last output. A ping that arrives then resets the connection,
 //!   which discards the unsent output. So pings wait until the runtime's output has been read.
 //!

@@ -39,7 +39,7 @@ type Slot = (Str, Value);
 /// An unused slot.
 const EMPTY_SLOT: Slot = (Str::const_new(""), Value::Null);
 
-/// Fills a part of an unused slot. That owns no memory, so its destructor need not run.
+/// Overwrites the key or value of an unused slot. The old content owns no memory, so its destructor is skipped.
 #[inline(always)]
 fn fill<T>(empty: &mut T, value: T) {
     std::mem::forget(std::mem::replace(empty, value));

@@ -155,7 +155,7 @@ proptest! {
 
     #[test]
     fn agrees_with_serde_json(v in values()) {
-        // Without a feature, serde_json's floats can be off by one ulp, so leave them out.
+        // Leave out floats: without its `float_roundtrip` feature, serde_json can be off by one ulp.
         let v = without_floats(v);
         let bytes = to_vec(&v);
         let theirs: serde_json::Value = serde_json::from_slice(&bytes).unwrap();

@@ -139,7 +139,8 @@ fn depth_and_aliases_are_bounded() {
     assert!(parse_all(laughs.as_bytes()).unwrap_err().to_string().contains("excessive aliasing"));
 }
 
-/// An alias is one value, but that may be as large as the body. Anchors copy nothing, even if they are nested.
+/// The limit on aliases counts bytes, not values, because one aliased value may be as large as the request body.
+/// Anchors alone copy nothing, even if they are nested.
 #[test]
 fn copies_are_bounded_by_their_bytes() {
     let excessive = |text: String| parse_all(text.as_bytes()).unwrap_err().to_string().contains("excessive aliasing");
@@ -153,7 +154,7 @@ fn copies_are_bounded_by_their_bytes() {
     };
     assert!(parse_all(nested(200, 100_000).as_bytes()).is_ok());
     assert!(excessive(format!("%TAG !a! {long}\n---\n[{}]", "!a!b c,".repeat(1000))));
-    // One may be as large as a body.
+    // A single anchored value may be as large as a request body.
     assert!(parse_all(nested(1, 1_000_000).as_bytes()).is_ok());
 }
 
@@ -217,7 +218,7 @@ text: |
     assert_eq!(one(expected), v);
 }
 
-/// go-yaml's order has cycles among such keys.
+/// go-yaml's key order is not transitive for keys that mix digits and letters. Sorting must not panic or lose keys.
 #[test]
 fn keys_that_mix_digits_and_letters_are_all_written() {
     for count in [30, 100, 1000] {

@@ -16,7 +16,8 @@ use crate::selector::Selector;
 impl View {
     // ---- ownership ----
 
-    /// Starts recording changes of `slots` for the garbage collector. Existing objects that have one count as changed.
+    /// Starts recording changes of `slots` for the garbage collector. Existing objects count as changed if any of these
+    /// slots is set.
     pub(crate) fn track_ownership(&mut self, slots: [usize; 3]) {
         let has_any = |record: &&Record| slots.iter().any(|&slot| !record.slots[slot].is_absent());
         let objects = self.all().filter(has_any).map(|record| record.uid.clone()).collect();
@@ -63,7 +64,7 @@ impl View {
         Ok(SubscriptionId(at))
     }
 
-    /// Reports the `count` records that have changed last once more.
+    /// Reports the `count` most recently changed records to a subscription again.
     pub fn report_newest(&mut self, subscription: SubscriptionId, count: usize) {
         let mut revisions: Vec<u64> = self.all().map(|record| record.revision).collect();
         let older = revisions.len().saturating_sub(count);
@@ -94,7 +95,8 @@ impl View {
         self.is_awaited = is_awaited;
     }
 
-    /// Whether a reader should learn of the last changes at once. Deferred ones are not known yet, so they count.
+    /// Whether a reader should be notified of the latest changes at once. Changes that a hold has deferred count as
+    /// urgent, because their keys are not known yet.
     pub fn has_urgent_changes(&self) -> bool {
         let has_keys = |each: &Subscription| !each.is_lazy && !each.pending.is_empty();
         self.is_awaited || !self.waiting.is_empty() || self.subscriptions.iter().any(has_keys)

@@ -4,7 +4,8 @@ use super::{Map, View, label_key};
 use crate::pool::{Atom, Labels};
 use crate::selector::Selector;
 
-/// Names with their selectors, by a `key=value` that the selector requires. Selectors that require none are under "".
+/// Object names with their selectors, indexed by one `key=value` label that the selector requires. Selectors that
+/// require no particular label value are under "".
 type Selectors = Map<String, Vec<(Box<str>, Selector)>>;
 
 /// The parsed selectors of a view. A namespace's selectors are parsed when they are first needed.

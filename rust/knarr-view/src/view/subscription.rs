@@ -37,7 +37,8 @@ pub enum Mapping {
 }
 
 impl Mapping {
-    /// All that the keys of a record depend on. None if few records have the same.
+    /// Returns the atoms that determine a record's keys, so that callers can skip records with equal inputs. Returns
+    /// None for mappings where few records would have equal inputs.
     pub(crate) fn inputs(&self, record: &Record) -> Option<[Atom; 3]> {
         match self {
             Self::Itself | Self::Containing { .. } | Self::NamespaceContaining { .. } => None,

@@ -108,7 +108,8 @@ impl Watcher {
     }
 
     /// Reads this watcher's events after `last` from the store's history, and the revision up to which they are
-    /// complete. `required` is the field and value of a narrow watch. Others share a replay that reaches `floor`.
+    /// complete. `required` is the field and value of a watch that selects by name or by an indexed field. All other
+    /// watches share a cached replay, which must extend at least to `floor`.
     fn read_history(
         &self,
         selection: &Selection,

@@ -115,7 +115,7 @@ enum Step {
     Reconnect {
         watcher: usize,
     },
-    /// The server starts anew over the same store: everybody comes back to empty rings.
+    /// Restarts the server on the same store. All watchers reconnect and find the rings empty.
     Restart,
     Tick,
 }
@@ -333,7 +333,7 @@ proptest! {
         run(steps, 600);
     }
 
-    /// A ring of about ten entries: what was found in it for earlier watchers is partly evicted.
+    /// A ring of about ten entries: some of the matches that were cached for earlier watchers have been evicted.
     #[test]
     fn a_short_ring_loses_nothing(steps in steps()) {
         run(steps, 6_000);
@@ -480,7 +480,8 @@ fn a_parked_watcher_is_woken_by_its_event_and_no_other() {
     assert_eq!(world.hub.usage().0, 0, "the class goes with its last watcher");
 }
 
-/// A clock that looks into the index when it is read next: while a change is being added.
+/// A clock that looks up the index on its next read. The hub reads the clock while it adds a change, so the lookup runs
+/// in the middle of that change.
 #[derive(Default)]
 struct Looking {
     next: AtomicBool,

@@ -58,7 +58,8 @@ fn nodes_resume_from_far_behind_and_share_one_pass_over_the_history() {
     let restarted = World::over(Arc::clone(&world.store), Arc::clone(&world.clock), 1 << 20);
     for world in [&world, &restarted] {
         let watch = |node, from| world.watch(&Selects { node: Some(node), ..all() }, from, None);
-        // The history is too long for one watch. The others succeed only because they continue its work.
+        // The history is too long for one watch to index, so the first watch expires. Later watches succeed only
+        // because they continue its indexing.
         let first = watch(0, from).poll_next(&mut Context::from_waker(Waker::noop()));
         assert!(matches!(first, Poll::Ready(Some(WatchItem::End(frame))) if frame.starts_with(b"Expired")));
         for (node, revision) in (0..).zip(own) {
@@ -68,7 +69,7 @@ fn nodes_resume_from_far_behind_and_share_one_pass_over_the_history() {
         }
     }
     assert!(next(&mut world.watch(&all(), from, None)).is_some_and(|frame| frame.starts_with("Added")));
-    // The index outlives a compaction, but a watch from before it must still end.
+    // The index survives a compaction, but a watch from a compacted revision must still end.
     world.store.machine().compact(KeySpace::Cluster, Revision(from + 31_000));
     let late = world.put("core/pods/ns0/p0", object(2, 0));
     world.put("core/pods/ns0/p2", other);

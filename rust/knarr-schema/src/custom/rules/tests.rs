@@ -1,5 +1,5 @@
-//! Goal: rules are applied to the right values, with the right old ones. Method: tables; verdicts of Kubernetes itself are in
-//! tests/api/exchanges/rules.txt.
+//! Goal: each rule sees the right `self` and `oldSelf`. Method: table tests. Results recorded from Kubernetes itself
+//! are in tests/api/exchanges/rules.txt.
 
 use proptest::prelude::*;
 
@@ -54,7 +54,7 @@ fn broken_rules_are_reported_at_their_fields() {
             Some(value!({"min": 1, "max": 2, "name": "b"})),
             vec!["spec.name: Invalid value: \"a\": is immutable"],
         ),
-        // Items belong together by their keys, not by their places.
+        // Old and new items are matched by key, not by position.
         (
             value!({"min": 1, "max": 2, "ports": [port("b", 2), port("a", 4)]}),
             Some(value!({"min": 1, "max": 2, "ports": [port("a", 4), port("b", 4)]})),
@@ -100,7 +100,7 @@ fn the_rules_of_an_object_share_a_budget() {
 }
 
 proptest! {
-    /// An object that is written back as it was is accepted, whatever it breaks.
+    /// An update that changes nothing is accepted, even if the object violates rules.
     #[test]
     fn an_unchanged_object_is_accepted(
         min in 0..4i64, max in 0..4i64, ports in proptest::collection::btree_map("[a-c]", 0..4i64, 0..3),
