@@ -8,6 +8,9 @@ from tests.support.clusters import ROOT, eventually, free_port, run
 BASE = ROOT / ".cache" / "vm"
 TIMEOUT_SECONDS = 900
 """Emulation is some twenty times slower than the machine."""
+# While the guest computes, its clock advances by one nanosecond per instruction. So the timeouts of its programs, such
+# as containerd's 100 ms for a connection to a shim, do not depend on the speed or the load of this machine.
+INSTRUCTION_CLOCK = "shift=0,sleep=on"
 # qemu can reuse the code that it has translated only if each process has it at the same address: norandmaps.
 KERNEL_OPTIONS = (
     "root=/dev/vda console=ttyS0 no_timer_check "
@@ -41,7 +44,7 @@ class Guest:
         console = self.directory / "console.log"
         command = [
             "qemu-system-x86_64", "-accel", "tcg", "-cpu", "Nehalem", "-m", "3G", "-no-reboot",
-            "-nodefaults", "-display", "none", "-device", "virtio-rng-pci",
+            "-icount", INSTRUCTION_CLOCK, "-nodefaults", "-display", "none", "-device", "virtio-rng-pci",
             "-chardev", f"file,id=console,path={console},append=on", "-serial", "chardev:console",
             "-kernel", BASE / "kernel", "-initrd", BASE / "initrd",
             "-append", KERNEL_OPTIONS,

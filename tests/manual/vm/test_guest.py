@@ -82,22 +82,8 @@ def cluster(guest, runtime, images):
     guest.ok("knarr apply -f /srv/deploy/examples/hello/hello.yaml -f -", (HERE / "workloads.yaml").read_text())
     cluster.ok("patch", "service/hello", "-p", json.dumps({"spec": {"ports": [{"port": 80, "nodePort": NODE_PORT}]}}))
     wait(lambda: ready_containers(cluster))
-    if has_second_shim(guest, cluster):
-        cluster.ok("delete", "pods", "--all", "--now")
-        guest.ok("knarr apply -f -", (HERE / "workloads.yaml").read_text())
-        wait(lambda: ready_containers(cluster))
-        assert not has_second_shim(guest, cluster), "the machine is too busy for this test"
-    # A client that was replaced above has recorded its shutdown on the volume.
-    in_pod(cluster, "client", "rm -f /data/shutdown; echo kept >/data/index.html; sync")
+    in_pod(cluster, "client", "echo kept >/data/index.html; sync")
     return cluster
-
-
-def has_second_shim(guest, cluster):
-    """Whether containerd has given a container a shim beside its pod's. Its next start would then end that pod:
-    see docs/operating/runtimes.md. Docker gives each container a shim of its own."""
-    shims = guest.ok("pgrep -a containerd-shim")
-    ids = [each.partition("://")[2] for each in ready_containers(cluster).values()]
-    return cluster.runtime != "docker" and any(f"-id {each}" in shims for each in ids)
 
 
 def wait(check):
