@@ -1,4 +1,4 @@
-"""Rejects arguments that Python would silently take for something else, such as a string for the list of its letters.
+"""Rejects arguments that Python would silently misread. For example, it would treat a string as a list of letters.
 
 Each check raises TypeError with the argument's name. The SDK has its own error class, so it uses the `is_` functions.
 """
@@ -24,7 +24,7 @@ def wrong_shape(name: str, expected: str, value: object, error: type[Exception] 
 
 
 def warn_caller(message: str) -> None:
-    """Report a likely mistake that a correct program may also make on purpose, at the line that called knarr."""
+    """Issue a warning at the line that called knarr. Use this for a likely mistake that could also be intentional."""
     frame, level = inspect.currentframe(), 1
     while frame is not None and frame.f_globals.get("__name__", "").startswith("knarr."):
         frame, level = frame.f_back, level + 1
@@ -73,7 +73,7 @@ def check_list(name: str, value: Any, each: Check | None = None) -> None:
 
 
 def read_list(name: str, value: Any, each: Check) -> list[Any]:
-    """The checked items of an argument that is read only once, and so may be a generator."""
+    """Check the items of an argument, and return them as a list. The argument is read once, so a generator passes."""
     items = list(value) if isinstance(value, Iterator) else value
     check_list(name, items, each)
     return list(items)

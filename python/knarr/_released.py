@@ -1,6 +1,6 @@
 """Decorators that keep the signatures of earlier releases working (docs/reference/compatibility.md).
 
-Each decorator records the old signature in `EARLIER`, which the listing of the public interface reads.
+Each decorator records the old signature in `EARLIER`, so that the listing of the public interface can include it.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
-"""Admission plugins, one file each. A file declares the kinds that its plugin runs for, its settings and what it
-reads; the core runs it.
+"""Admission plugins, one file each. A file declares which kinds the plugin runs for, which settings it has, and which
+objects it reads. The Rust core runs the plugin.
 
 A plugin is a module with a `PLUGIN`. Adding the file is enough.
 """

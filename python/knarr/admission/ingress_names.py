@@ -1,4 +1,4 @@
-"""IngressNames: rejects an Ingress whose Service, route or Secret Traefik would confuse with another one."""
+"""IngressNames: rejects an Ingress if Traefik would confuse its Service, route or Secret with another of that kind."""
 
 from knarr.declare import Plugin
 

@@ -1,5 +1,5 @@
-"""NamespaceLifecycle: refuses new objects in a namespace that is missing or being deleted, and the deletion of
-system namespaces."""
+"""NamespaceLifecycle: refuses new objects in a namespace that is missing or being deleted. It also refuses to
+delete system namespaces."""
 
 from knarr.declare import Plugin
 

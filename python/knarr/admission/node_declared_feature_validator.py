@@ -1,5 +1,5 @@
-"""NodeDeclaredFeatureValidator: refuses a resize that the pod's node cannot apply, and a pod that an old agent would
-start wrongly."""
+"""NodeDeclaredFeatureValidator: refuses a resize that the pod's node cannot apply. It also refuses a pod that an old
+agent would start incorrectly."""
 
 from knarr.declare import Plugin
 

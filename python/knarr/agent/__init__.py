@@ -42,8 +42,8 @@ def run(
     on_ready: Callable[[], None] | None = None,
     companions: Sequence[CompanionTask] = (),
 ) -> None:
-    """Run the node until SIGTERM or SIGINT, which leave containers running, or SHUTDOWN_SIGNAL. Blocks, and creates
-    its own event loop.
+    """Run the node until a signal ends it. SIGTERM and SIGINT leave containers running, and SHUTDOWN_SIGNAL stops them.
+    Blocks, and creates its own event loop.
 
     on_ready: called once, when the node is registered and Ready. companions: further tasks to supervise.
     Raises AgentError when the node cannot be started.
@@ -57,12 +57,13 @@ def run(
     from .main import serve
 
     connection = load_kubeconfig(config.kubeconfig)
-    # Containers read volumes as any user. Private files get an explicit mode.
+    # Make new files world-readable, because a container may read its volumes as any user. Private files get an
+    # explicit mode.
     os.umask(0o022)
     if config.real:
         from knarr.network import nft
 
-        with suppress(nft.NftError):  # Each part that needs nftables reports this itself.
+        with suppress(nft.NftError):  # Each part that needs nftables reports the failure itself.
             nft.reserve_context()
     uvloop.run(serve(config, connection, on_ready, companions))
 

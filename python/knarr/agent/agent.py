@@ -31,7 +31,10 @@ SLOW_SECONDS = 15.0
 
 
 class Agent:
-    """`async with Agent(config, connection) as agent: await agent.serve()`. Containers keep running afterwards."""
+    """The agent of one node. Containers keep running after it exits.
+
+    Usage: `async with Agent(config, connection) as agent: await agent.serve()`.
+    """
 
     parts: Parts
 
@@ -125,7 +128,7 @@ class Agent:
         self._supervise("volumes-in-use", volumes.csi.run_reports)
 
     async def _take_over_pods(self) -> None:
-        """List the node's pods, remove what belongs to none of them, and follow them from then on."""
+        """List the node's pods, remove the leftovers of other pods, and keep watching the node's pods."""
         pods = self.parts.pods
         self._serve_socket("device-plugins")
         self._supervise("pod-watch", pods.pod_watch.run, critical=True)

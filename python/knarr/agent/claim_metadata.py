@@ -11,7 +11,7 @@ from typing import Final
 
 from knarr.kits.objects import Object, annotations_of, labels_of
 
-TAG_CHARACTERS_MAX: Final = 4096  # Each listing of a repository reads the tags of all its backups.
+TAG_CHARACTERS_MAX: Final = 4096  # Tags must be small, because listing a repository reads the tags of all its backups.
 #: Only annotations with known prefixes are stored. Others may describe the former volume, or hold a whole manifest.
 _HELM_PREFIXES: Final = ("meta.helm.sh/", "helm.sh/")
 _ANNOTATION_PREFIXES: Final = (*_HELM_PREFIXES, "knarr.dev/backup")
@@ -26,8 +26,8 @@ def encode(claim: Object) -> str:
 
 
 def encode_for_record(claim: Object) -> str:
-    """Like `encode`, but without the backup settings. A record dates from the last mount, so restoring its stale
-    settings might turn backups off."""
+    """Like `encode`, but without the backup settings. A volume's record dates from the last mount, so its settings
+    may be stale. Restoring them might turn backups off."""
     return _encode(_restorable(claim, _HELM_PREFIXES))
 
 

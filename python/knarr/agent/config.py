@@ -58,10 +58,10 @@ class AgentConfig(CheckedFields):
     log_max_bytes: int = 10 << 20
     log_max_files: int = 5
     allowed_unsafe_sysctls: tuple[str, ...] = ()
-    eviction_hard: Mapping[str, str] | None = None  # thresholds by kubelet's signals; None for the defaults
+    eviction_hard: Mapping[str, str] | None = None  # thresholds by eviction signal; None for the defaults
     host_paths: bool = False  # whether to provide /var/lib/kubelet and the like; see kubelet_directories.py
     system_reserved: Mapping[str, str] = field(default_factory=dict)  # quantities that pods cannot request
-    pod_max_pids: int | None = None  # With None, only the namespace's share applies.
+    pod_max_pids: int | None = None  # With None, only the namespace's share of process ids limits a pod.
     max_container_restart_period: int = CRASH_BACKOFF_MAX  # the longest back-off, in seconds
     pod_routing: str = "auto"  # "auto" tunnels only between subnets, and "vxlan" always does.
     proxy_kubeconfig: Path | None = None  # None turns off the service proxy, DNS, routes and policies.
@@ -69,7 +69,7 @@ class AgentConfig(CheckedFields):
     api_address: str = ""  # the address of the Service `kubernetes`
     cluster_ports: tuple[int, ...] = ()  # TCP ports of this host that no Service or pod may take
     virtual_addresses: VirtualConfig | None = None
-    cluster_servers: tuple[tuple[str, int], ...] = ()  # reserved ports of other hosts; the host "" means all
+    cluster_servers: tuple[tuple[str, int], ...] = ()  # reserved (host, port) pairs of other hosts; "" means every host
     logs: LogSettings | None = None  # None turns off the log store.
     own_logs: Mapping[str, Path] = field(default_factory=dict)  # log files of knarr's processes, by name
     external_cloud: bool = False  # whether a cloud controller sets the Node's addresses
@@ -81,7 +81,7 @@ class AgentConfig(CheckedFields):
     routed_cidrs: tuple[str, ...] = ()  # pod ranges that the network routes to the nodes: they are not masqueraded
     directories: tuple[Directory, ...] = ()  # the directories that this host writes to; the agent reports their faults
     shared_settings: Mapping[str, str] = field(default_factory=dict)  # see conventions/shared_settings.py
-    # The forwarder of a cluster's host, which both kubeconfigs name as their server.
+    # This host's forwarder to the masters. `kubeconfig` and `proxy_kubeconfig` both name it as their server.
     _forwarder: Forwarder | None = None
 
     @property
@@ -136,6 +136,6 @@ def instance_id(config: AgentConfig) -> str:
     return _instance_id(config.data_dir, config.node_name)
 
 
-@lru_cache  # Each pod needs it several times, and resolving the path is slow.
+@lru_cache  # Each pod needs the id several times, and resolving the path is slow.
 def _instance_id(data_dir: Path, node_name: str) -> str:
     return short_id(str(data_dir.resolve()), node_name)

@@ -3,7 +3,7 @@
     lease     the Lease, and the forwarder's probes of the master
     requests  all other requests and watches
 
-So a renewal never waits behind the statuses of many pods, or behind a large list.
+The Lease has its own connection so that a renewal never waits behind the statuses of many pods, or behind a large list.
 Hollow nodes imitate all this (knarr.load.nodes).
 """
 
@@ -66,7 +66,7 @@ class Connections:
             connection = load_kubeconfig(self._proxy_kubeconfig)
             if self._is_cluster_host:
                 self._proxy = _ProxyClient(connection, self._pods_resumed, self.requests)
-            else:  # The kubeconfig may name any user, and any server.
+            else:  # The kubeconfig may name any user and any server, so the proxy needs its own connection.
                 self._proxy = _AgentClient(connection, self._pods_resumed)
         return self._proxy or self.requests
 
@@ -119,7 +119,7 @@ class _AgentClient(HttpClient):
                 await self._pods_resumed.wait()
 
     def _on_response(self, seconds: float) -> None:
-        """Called when the server has accepted or refused a stream, after this time."""
+        """Called when the server has accepted or refused a stream. seconds: how long the server took to respond."""
 
     def _on_connection_lost(self) -> None:
         """Called when a stream breaks, or no server responds."""
@@ -164,8 +164,8 @@ class _FairClient(_AgentClient):
 
 
 class _ProxyClient(_AgentClient):
-    """Impersonates the service proxy's user on the node's connection. If the cluster forbids that, as before release
-    0.6, it uses the proxy's own credentials from then on, which takes a third connection."""
+    """Impersonates the service proxy's user on the node's connection. Clusters before release 0.6 forbid that.
+    After a refusal, this client switches to the proxy's own credentials, which need a third connection."""
 
     def __init__(self, connection: Connection, pods_resumed: asyncio.Event, node: HttpClient) -> None:
         super().__init__(connection, pods_resumed)
@@ -179,7 +179,7 @@ class _ProxyClient(_AgentClient):
                 async for chunk in super().stream(path, **options):
                     yield chunk
                     del chunk  # Free the chunk while the watch is idle.
-            except Forbidden as error:  # The refusal comes before the first chunk.
+            except Forbidden as error:  # The refusal comes before the first chunk, so a retry repeats nothing.
                 if was_separate:
                     raise
                 self._stop_impersonating(error)

@@ -30,7 +30,7 @@ class Credentials:
         self.revoke = api.revoke
 
     def renew_tokens(self, key_id: str) -> None:
-        """Begin to replace the tokens that another key has signed."""
+        """Begin to replace the tokens that are not signed by the key `key_id`."""
         for uid in self._tokens.expire_unless_signed_by(key_id) & self._workers.keys():
             self._workers[uid].objects_changed()
 

@@ -1,4 +1,4 @@
-"""What the agent uses of its host's forwarder to the masters (rust/knarr-gateway/src/forwarder.rs)."""
+"""The agent's interface to its host's forwarder to the masters (rust/knarr-gateway/src/forwarder.rs)."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ class Forwarder(Protocol):
         """Probe the chosen master now."""
 
     def record_renewal(self, transport: Any) -> None:
-        """Record that the node has just renewed its Lease with this transport. That may replace a probe."""
+        """Record that the node has just renewed its Lease with this transport. The renewal may count as a probe."""
 
     def lease_interval(self) -> int | None:
         """The seconds between two renewals of a node's Lease, if the masters announce them."""

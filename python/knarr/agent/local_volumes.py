@@ -4,7 +4,7 @@
     DIR/volumes/.knarr-disk, ...          a random id, which tells a mounted disk from its empty mount point
     DIR/volumes/.bin, ...                 deleted and replaced volumes; see volume_bin.py
     VOLUMES-DIR/.records                  see record_copies.py
-    DIR/volume-records/NAME.json          a `Record`. It is apart from the volumes, so it outlasts their disk
+    DIR/volume-records/NAME.json          a `Record`. Kept separately, it survives the loss of the volume's disk
     DIR/volume-records/volumes-dir        the last VOLUMES-DIR that got an id
     DIR/volume-records/bins               each VOLUMES-DIR that has got a bin, one a line
 
@@ -68,7 +68,7 @@ class Record:
     claim_uid: str = ""
     metadata: str = ""  # the claim's labels and annotations; see claim_metadata.py
     is_reused: str = ""  # "true" once a second claim has mounted the volume
-    exceeded: str = ""  # the size that the volume has passed, which an Event has reported
+    exceeded: str = ""  # the requested size, once an Event has reported that the volume exceeds it
     mounted_inode: str = ""  # the inode of the directory that the last container got
     mounted_since: str = ""  # when that directory replaced an earlier directory, in RFC 3339
     # The UID of the last pod that mounted the volume. A pod with only one claim does not overwrite an earlier pod here.
@@ -106,7 +106,8 @@ class Record:
         return replace(self, pod_uid=other.pod_uid, pod_claims=other.pod_claims)
 
     def used_by(self, pod: Mapping[str, Any]) -> Record:
-        """Note which claims belong together, because a restore may come when the pod is long gone."""
+        """Record the pod and all its claims. A restore needs to know which claims belong together, and the pod may be
+        long gone by then."""
         sources = (each.get("persistentVolumeClaim") for each in pod["spec"].get("volumes") or ())
         names = sorted({each["claimName"] for each in sources if each})
         return replace(self, pod_uid=pod["metadata"]["uid"], pod_claims=",".join(names))
@@ -141,11 +142,11 @@ class Lineage:
     `origin` and `series`, even at the path of an earlier directory."""
 
     origin: str  # A move and a restore keep the origin.
-    series: str  # Only a move keeps the series. A backup can push out only older backups of its own series.
+    series: str  # Only a move keeps the series. A new backup can make older backups expire only within its series.
 
     @classmethod
     def of(cls, directory: Path, record: Record) -> Lineage:
-        """Raises OSError."""
+        """Return the lineage of a volume's directory. Raises OSError."""
         inode = inode_of(directory)
         own = short_id(record.disk, inode)
         return cls(record.origin or own, record.series or own) if record.inode == inode else cls(own, own)
@@ -213,8 +214,8 @@ class LocalVolumes:
         return path.name != ".." and path.parent in (self.default, self.default.resolve(), self.directory.resolve())
 
     def scan(self) -> None:
-        """At startup, record the volumes that an earlier release has created, that were moved, or that a reset has
-        kept. Unknown entries of VOLUMES-DIR are left alone, because they may be somebody else's. Raises OSError."""
+        """At startup, record the volumes that were created by an earlier release, moved, or kept by a reset.
+        Unknown entries of VOLUMES-DIR are left alone, because they may be somebody else's. Raises OSError."""
         with self._lock:
             if self.directory != self.default and not self.is_disk_absent():
                 self._register_volumes_dir()
@@ -224,13 +225,16 @@ class LocalVolumes:
             for name in {*self.names(), *(path.name for path in glob(self.default, "pvc-*"))}:
                 if len(copies := self.copies(name)) == 1:
                     self._save_record(copies[0], self.record(name) or Record())
-                    with suppress(OSError):  # The disk may be full. It is tried again when the bin is needed.
+                    with suppress(OSError):  # The disk may be full. This step is retried when the bin is needed.
                         self._prepare_bin(copies[0].parent)
             self.bin.remove_stray_records()
 
     def open(self, provisioned: Path, details: Record, was_created: bool) -> Path:
-        """The directory of a volume, which is created if it never existed. provisioned: its path according to the API.
-        was_created: whether the cluster knows that it existed. Raises OSError."""
+        """Return a volume's directory, and create it if it has never existed. Raises OSError.
+
+        provisioned: the directory's path according to the API.
+        was_created: whether the cluster knows that the directory has existed.
+        """
         name = provisioned.name
         with self._lock:
             if (hold := self.holds.get(name)) is not None:
@@ -270,7 +274,7 @@ class LocalVolumes:
         with self._lock:
             path, record = self._find_unique_directory(name), self.record(name)
             if path is not None and record is not None:
-                with suppress(OSError):  # The next attempt needs the record if this one is interrupted.
+                with suppress(OSError):  # If the removal is interrupted, the next attempt needs the record.
                     self._save_record(path, record)
             if path is not None and to_bin:
                 self._move_to_bin(path, new_entry_id(), "deleted")
@@ -285,13 +289,14 @@ class LocalVolumes:
             self.forget(name)
 
     def retire(self, name: str, entry_id: str, reason: Reason) -> None:
-        """Put a volume's directory into the bin, if it has one. Its record stays, so pods wait. Raises OSError."""
+        """Move a volume's directory into the bin, if the directory exists. The volume's record stays, so pods wait
+        instead of getting a new, empty directory. Raises OSError."""
         with self._lock:
             if (path := self._find_unique_directory(name)) is not None:
                 self._move_to_bin(path, entry_id, reason)
 
     def begin_copy(self, entry_id: str, claim: str) -> Path:
-        """The directory in the bin in which a restore or a move builds a volume. Raises OSError."""
+        """Create or find the bin directory where a restore or a move builds its copy of a volume. Raises OSError."""
         with self._lock:
             if (entry := self.bin.find(entry_id)) is not None and entry.reason == "copy":
                 return entry.path
@@ -375,7 +380,7 @@ class LocalVolumes:
         self.bin.add(path, entry_id, reason, {**saved, "volume": path.name})
 
     def last_state_in_bin(self, name: str) -> BinEntry | None:
-        """The entry with a volume's last directory. None if a restore or a move has installed another one since."""
+        """The bin entry with a volume's last directory. None if a restore or a move has installed a newer directory."""
         entry, record = self._newest_entry(name), self.record(name) or Record()
         if entry is not None and record.installed_by not in ("", Record.parse(entry.record).installed_by):
             return None
@@ -444,7 +449,7 @@ class LocalVolumes:
 
     def _create(self, name: str) -> Path:
         self._prepare_directory(name)
-        # Every user may write to it. The fsync keeps that mode across a power cut.
+        # Every user may write to the new directory. The fsync keeps that mode across a power cut.
         with tree.open_directory(self.directory.resolve(), [name], 0o777) as created:
             os.fsync(created)
         sync_directory(self.directory)
@@ -474,7 +479,8 @@ def _in_bin_error(name: str, entry: BinEntry) -> VolumeUnavailable:
 
 
 def inode_of(directory: Path) -> str:
-    """Identify a directory across renames. File systems reuse inode numbers, but then change the generation."""
+    """Identify a directory across renames. The result includes the inode's generation, because file systems reuse
+    inode numbers, and change the generation when they do."""
     with tree.open_directory(directory.resolve()) as descriptor:
         try:
             generation = fcntl.ioctl(descriptor, FS_IOC_GETVERSION, bytes(8)).hex()

@@ -1,8 +1,8 @@
-"""Ends the commands of `exec` whose client has left, and which can never write again.
+"""Ends `exec` commands that are blocked on their output because their client has disconnected.
 
 containerd stops reading a command's output when its client has left, but the shim keeps the pipe open. So the command
-gets no SIGPIPE. Once the pipe is full it blocks for ever, with its memory and its locks. A command that prints less
-than that may still do useful work, and is left alone.
+gets no SIGPIPE. Once the pipe is full, the command blocks for ever and keeps its memory and its locks. A command that
+has not filled the pipe may still do useful work, and is left alone.
 """
 
 from __future__ import annotations
@@ -39,10 +39,10 @@ class _Output:
 
 
 async def end_blocked_commands(containerd: Containerd) -> None:
-    """Raises OSError."""
+    """Kill the commands that are blocked on a full pipe. Raises OSError."""
     for output in await asyncio.to_thread(_abandoned_outputs, containerd):
         ids: dict[str, Any] = {"container_id": output.container, "exec_id": output.command}
-        with suppress(Error, TimeoutError):  # The command has ended. Otherwise the next sweep tries again.
+        with suppress(Error, TimeoutError):  # Either the command has ended, or the next sweep tries again.
             async with asyncio.timeout(CALL_SECONDS), Client(containerd.endpoint, NAMESPACE) as client:
                 pid = (await client.tasks.get(**ids)).process.pid
                 if _is_full_pipe(Path(f"/proc/{pid}/fd/{output.descriptor}")):

@@ -1,4 +1,4 @@
-"""Keeps containerd running with the programs and drop-ins that are on disk, except drop-ins that break it."""
+"""Keeps containerd up to date with the programs and drop-ins on disk. Drop-ins that break containerd are skipped."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ class _Record(TypedDict):
     """The content of RECORD."""
 
     accepted: Texts
-    rejected: Mapping[str, str]  # the reason, by the id of a file's name and text
+    rejected: Mapping[str, str]  # why each drop-in was rejected; the key is a hash of its name and text
 
 
 @dataclass
@@ -45,7 +45,8 @@ class Configuration:
     data_dir: Path
     binary: str
     base: Callable[[], str]  # Renders knarr's own settings.
-    # Runs containerd with this config.toml, unless it already runs with the same id. Raises AgentError.
+    # Takes the text of a config.toml and an id for it, and runs containerd with that text. A containerd that was
+    # started with the same id keeps running. Raises AgentError.
     run: Callable[[str, str], Awaitable[None]]
     try_pod: Callable[[], Awaitable[str]]  # Returns why no pod starts, or "".
     plugin_directory: Callable[[], str]  # returns the CNI plugins' directory, the only part of `base` that changes
@@ -104,7 +105,7 @@ class Configuration:
             require_working_program(name, "install it again; containerd needs it to find the running containers")
 
     def _last_config(self) -> Table:
-        """The configuration with which containerd last started, also under an earlier agent."""
+        """The configuration with which containerd last started, even if an earlier agent started it."""
         try:
             config = self.active or tomllib.loads(drop_ins.read(self.data_dir / CONFIG))
             drop_ins.programs(drop_ins.default_handler(config))  # Fails if the file is truncated.
@@ -116,7 +117,8 @@ class Configuration:
         return read_state(self.data_dir / RECORD) or _Record(accepted={}, rejected={})
 
     def validate(self) -> list[str]:
-        """Return the mistakes in drop-ins that show without running containerd, or that `apply` has found. Blocks."""
+        """Check the drop-ins without starting containerd. Returns their mistakes, including those that `apply` has
+        found earlier. Blocks."""
         texts, errors = self._read()
         valid: dict[str, str] = {}
         rejected = self._read_record()["rejected"]
@@ -144,13 +146,14 @@ class Configuration:
         return texts, errors
 
     async def _choose(self, accepted: Texts, texts: Texts, errors: dict[str, str]) -> tuple[Texts, dict[str, str]]:
-        """Return the drop-ins that work, and the problems of the others. A wrong file keeps its accepted text."""
+        """Return the drop-ins that work, and the problems of the others. If an edit has broken a file, the last
+        accepted version of that file is used."""
         chosen = {name: text for name, text in accepted.items() if name in texts or name in errors}
         if not (wanted := {**chosen, **texts}) or not await self._failure(wanted):
             return wanted, errors
         if chosen and await self._failure(chosen):
             chosen = {}
-        # If no pod starts without drop-ins either, a failed pod says nothing about them.
+        # Skip the trial pod if it fails even without drop-ins, because its failure then says nothing about a drop-in.
         with_pod = bool(chosen) or not await self._failure({})
         for name, text in sorted(wanted.items() - chosen.items()):
             if why := await self._failure(chosen | {name: text}, with_pod):

@@ -100,8 +100,8 @@ class Containerd:
     async def start(self, *, keep_pods: bool = True) -> None:
         """Adopt or start containerd, and wait until its CRI responds.
 
-        A containerd whose program or configuration has changed is restarted. Raises AgentError. With `keep_pods`, it
-        also raises if a start would lose the running pods.
+        A containerd whose program or configuration has changed is restarted. Raises AgentError. With `keep_pods`, the
+        error is also raised if starting containerd would lose the running pods.
         """
         async with self._starting:
             self._process = self.running()
@@ -142,7 +142,7 @@ class Containerd:
         return "" if is_inconclusive(failure) else failure
 
     async def try_handler(self, handler: str) -> str:
-        """Return why no pod in the host's network starts with this handler, or ""."""
+        """Start a trial pod in the host's network with this runtime handler. Returns why that failed, or ""."""
         driver: CgroupDriver = "systemd" if self._systemd_cgroup else "cgroupfs"
         config = self._config
         runtime = CriRuntime(self.endpoint)
@@ -156,7 +156,7 @@ class Containerd:
         return drop_ins.programs(drop_ins.default_handler(self.configuration.active))
 
     def host_network_handler(self) -> str:
-        """A handler that can run a pod in the host's network, which a virtual machine cannot."""
+        """A handler that can run a pod in the host's network. Handlers that use virtual machines cannot do that."""
         return (
             "" if drop_ins.default_handler(self.configuration.active)["runtime_type"] == drop_ins.RUNC_TYPE else "runc"
         )
@@ -181,7 +181,8 @@ class Containerd:
             raise AgentError(f"containerd ended; {self._log_hint()}")
 
     async def stop_if_restartable(self) -> None:
-        """Stop the process, or leave it to the next agent if a new one could not take over its containers."""
+        """Stop containerd if a new containerd could take over its containers. Otherwise leave the process running for
+        the next agent to adopt."""
         self._stopping = True
         if obstacle := await asyncio.to_thread(lambda: self.shims() and self.configuration.restart_obstacle()):
             log.warning("containerd keeps running", extra={"reason": obstacle})
@@ -217,7 +218,7 @@ class Containerd:
         return shims
 
     def validate_drop_ins(self) -> list[str]:
-        """Return the mistakes that show without starting anything. Blocks. Raises AgentError."""
+        """Check the drop-ins without starting anything, and return their mistakes. Blocks. Raises AgentError."""
         self._process = self.running()
         self._choose_cgroup_driver()
         return self.configuration.validate()
@@ -348,11 +349,11 @@ class Containerd:
             f"[{cri}]",
             f"  sandbox_image = {q(self._config.sandbox_image)}",
             f"  restrict_oom_score_adj = {q(not may_lower_oom_score())}",
-            # Root of a user namespace usually may not load the default profile, and then no container would start.
+            # In a user namespace, root usually may not load the default AppArmor profile, so no container would start.
             *(["  disable_apparmor = true"] if is_in_user_namespace() else []),
             '  stream_server_address = "127.0.0.1"',
             '  stream_server_port = "0"',
-            "  enable_cdi = true",  # containerd 1.6 ignores this option, which is the default since 2.0.
+            "  enable_cdi = true",  # containerd 1.6 ignores this option. Since 2.0, it is on by default.
             f"[{cri}.cni]",
             f"  bin_dir = {q(cni_plugins.directory(self._config))}",
             f"  conf_dir = {q(str(self.cni_conf_dir))}",

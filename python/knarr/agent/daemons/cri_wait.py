@@ -17,8 +17,8 @@ STALL_SECONDS = 180.0
 
 
 async def wait_for_cri(endpoint: str, process: Process | None = None) -> None:
-    """Wait until the runtime responds. Raises AgentError with the last error. If its process is known, the wait ends
-    when the process exits, and is extended while the process is busy."""
+    """Wait until the runtime responds. Raises AgentError with the last error. If `process` is given, the wait ends
+    when that process exits, and is extended while the process is busy."""
     runtime = CriRuntime(endpoint)
     began = time.monotonic()
     deadline = Deadline(STALL_SECONDS, processes=lambda: [process])

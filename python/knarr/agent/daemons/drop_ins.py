@@ -180,7 +180,7 @@ def programs(handler: Table) -> list[str]:
 
 
 def usable_handlers(config: Table) -> tuple[list[str], list[str]]:
-    """Return the handlers beside runc whose programs are installed, and a message for each of the others."""
+    """Check the handlers other than runc. Returns the usable handlers, and a message for each that lacks a program."""
     usable = []
     problems = []
     for name in sorted(handlers(config).keys() - {"runc"}):

@@ -40,10 +40,11 @@ class StrayShims:
         self._clock = clock
         self._stray_since: dict[Process, float] = {}
         self._shims: list[tuple[Process, str]] = []
-        self._searched: object = None  # the state of the bundles, and the period, at the last search
+        # The mtime of the bundles' directory at the last search, and the time slot of that search.
+        self._searched: object = None
 
     async def sweep(self) -> None:
-        """Raises OSError."""
+        """End the shims that have been stray for STRAY_SECONDS. Raises OSError."""
         shims = await asyncio.to_thread(self._find_shims)
         try:
             known = await self._known_ids() if shims else set()
@@ -58,8 +59,9 @@ class StrayShims:
                 await asyncio.to_thread(self._end, shim, sandbox)
 
     def _find_shims(self) -> list[tuple[Process, str]]:
-        """The running shims. A search reads the command line of every process on the host, so it is repeated only if a
-        bundle has come or gone: containerd makes one before it starts a shim. Blocks."""
+        """The running shims. A search reads the command line of every process on the host, so the result is cached for
+        up to _SEARCH_SECONDS_MAX. Creating or removing a bundle invalidates the cache. containerd creates a bundle
+        before it starts a shim. Blocks."""
         try:
             changed_at = (self._containerd.dir / "state" / _TASKS / NAMESPACE).stat().st_mtime_ns
         except FileNotFoundError:
@@ -70,7 +72,7 @@ class StrayShims:
         return [(shim, sandbox) for shim, sandbox in self._shims if shim.alive()]
 
     async def _known_ids(self) -> set[str]:
-        """The CRI's sandboxes, and containerd's containers, which include those of other clients."""
+        """The ids of the CRI's sandboxes and of containerd's containers, including other clients' containers."""
         runtime = CriRuntime(self._containerd.endpoint)
         try:
             async with asyncio.timeout(CALL_SECONDS), Client(self._containerd.endpoint, NAMESPACE) as client:

@@ -1,4 +1,4 @@
-"""The devices of containers as values, and how they change a container's request. Pure."""
+"""Data types for device allocations, and functions that apply allocations to a container's spec. Pure."""
 
 from __future__ import annotations
 
@@ -51,12 +51,12 @@ PodAllocations = dict[str, dict[str, Allocation]]
 
 
 def claimed_resources(pod: v1.Pod) -> list[v1.ContainerExtendedResourceRequest]:
-    """The extended resources of containers that the scheduler has put into a ResourceClaim."""
+    """The containers' requests for extended resources, if the scheduler has put those requests into a ResourceClaim."""
     return ((pod.get("status") or {}).get("extendedResourceClaimStatus") or {}).get("requestMappings") or []
 
 
 def requested_counts(pod: v1.Pod, resource: str) -> dict[str, int]:
-    """How many devices each container needs from a plugin, in the order in which they start."""
+    """How many devices each container needs from a plugin, in the order in which the containers start."""
     claimed = {each["containerName"] for each in claimed_resources(pod) if each["resourceName"] == resource}
     containers = (each for each in init_and_main_containers(pod) if each["name"] not in claimed)
     limits = ((c["name"], (c.get("resources") or {}).get("limits") or {}) for c in containers)
@@ -68,7 +68,7 @@ def device_ids(allocations: Collection[Allocation]) -> set[str]:
 
 
 def reusable_ids(pod: v1.Pod, container: str, allocated: Mapping[str, Allocation]) -> set[str]:
-    """The pod's devices that no other container uses while this one runs."""
+    """The pod's devices that `container` can reuse, because no other container uses them at the same time."""
     names = [each["name"] for each in init_and_main_containers(pod)]
     exiting = {each["name"] for each in pod["spec"].get("initContainers") or () if not is_sidecar(each)}
     position = names.index(container)
@@ -96,6 +96,7 @@ def with_devices(spec: ContainerSpec, allocations: Mapping[str, Allocation]) -> 
     for path, device in files.items():
         if spec.namespaces.host_ids and path != device.host_path:
             # In a user namespace, runc cannot create a device. It mounts whatever the host has at the container's path.
+            # So pass the device under its host path, and add a mount at the container's path.
             files[path] = replace(device, container_path=device.host_path)
             if path not in own_paths:
                 mounts[path] = Mount(path, device.host_path, idmapped=False)

@@ -1,4 +1,4 @@
-"""Saves and restores allocations. Each has two copies: a file of its pod, and an annotation of its container."""
+"""Saves and restores allocations. Each is stored twice: in a file of its pod, and in an annotation of its container."""
 
 from __future__ import annotations
 
@@ -35,13 +35,14 @@ def write(pod_dir: Path, content: bytes) -> None:
 
 
 def restore(pods_dir: Path, containers: Iterable[Container]) -> dict[str, PodAllocations]:
-    """Return the allocations by pod. If the copies disagree, running containers win, and then the files."""
+    """Return the allocations by pod. If the copies disagree, the annotations of running containers take precedence.
+    The files come next, and the annotations of exited containers come last."""
     running: list[Entry] = []
     exited: list[Entry] = []
     for container in sorted(containers, key=lambda each: -each.created_at):
         if container.state in (ContainerState.RUNNING, ContainerState.UNKNOWN):
             running += _read_annotation(container)
-        else:  # A pod that has finished has no directory, and no devices.
+        else:  # Skip pods without a directory: they have finished, so they hold no devices.
             exited += (entry for entry in _read_annotation(container) if exists(pods_dir / entry[0]))
     saved = [entry for path in sorted(glob(pods_dir, f"*/{FILE}")) for entry in _read_file(path)]
     pods: dict[str, PodAllocations] = {}
@@ -76,7 +77,7 @@ def _read_file(path: Path) -> list[Entry]:
 
 def _decode(saved: dict[str, Any], is_same_boot: bool) -> Allocation:
     ids, edits = tuple(map(str, saved["ids"])), saved["edits"]
-    if edits is None or not is_same_boot:  # Device files can have other names after a reboot.
+    if edits is None or not is_same_boot:  # Drop the edits after a reboot, which can rename device files.
         return Allocation(ids)
     edits["mounts"] = tuple(Mount(**each) for each in edits["mounts"])
     edits["devices"] = tuple(Device(**each) for each in edits["devices"])

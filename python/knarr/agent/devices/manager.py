@@ -1,8 +1,8 @@
 """Decides which pod gets which devices.
 
-A pod holds its devices from before its first sandbox until its containers have stopped. What the API says about the
-pod does not matter: the successor of a force-deleted pod waits. Devices are chosen under the lock of their resource,
-and saved before a container gets them.
+A pod holds its devices from before its first sandbox until its containers have stopped. This is so even if the pod
+is gone from the API, so the successor of a force-deleted pod waits. Devices are chosen under the lock of their
+resource, and saved before a container gets them.
 """
 
 from __future__ import annotations
@@ -103,12 +103,12 @@ class DeviceManager:
         return {name: counts for name in sorted(resources) if (counts := requested_counts(pod, name))}
 
     async def _reserve(self, pod: v1.Pod, resource: str, counts: Mapping[str, int], replace_unhealthy: bool) -> None:
-        """Choose devices for the containers that have none. Either all get theirs, or nothing changes."""
+        """Choose devices for the containers that have none. If that fails for any container, nothing changes."""
         uid = pod["metadata"]["uid"]
         async with self._locks[resource]:
             chosen = dict(self._pods.get(uid, {}).get(resource, {}))
             if replace_unhealthy and any(each.edits is None for each in chosen.values()):
-                # A device may have been removed or exchanged while the host was down.
+                # Keep only healthy devices, because a device may have been removed or replaced while the host was down.
                 healthy = self.plugins.get(resource).healthy_ids()
                 chosen = {name: each for name, each in chosen.items() if healthy.issuperset(each.ids)}
             missing = [name for name in counts if name not in chosen]
@@ -153,7 +153,7 @@ class DeviceManager:
             self._saved[uid] = content
 
     def add_health(self, pod: v1.Pod, status: v1.PodStatus) -> None:
-        """Add the health of devices to a new status. A pod that has released them keeps the last report."""
+        """Add the health of devices to a new status. A pod that has released its devices keeps the last report."""
         before = {each["name"]: each.get(HEALTH_FIELD) for each in pod["status"].get("containerStatuses") or ()}
         for entry in status.get("containerStatuses") or ():
             current: list[v1.ResourceStatus] = [
@@ -181,7 +181,7 @@ class LazyClaims:
         return self._manager
 
     def for_pod(self, pod: v1.Pod) -> ClaimManager | None:
-        """Returns None if the pod has no claims."""
+        """Return the claim manager, or None if the pod has no claims."""
         return self._load() if pod["spec"].get("resourceClaims") or claimed_resources(pod) else None
 
     def holders(self) -> set[str]:

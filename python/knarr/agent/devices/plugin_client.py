@@ -27,7 +27,8 @@ TRANSIENT_CODES = ("Unavailable", "Cancelled", "DeadlineExceeded")
 class PluginClient:
     def __init__(self, service: Service, options: pb.Options) -> None:
         self._service, self._options = service, options
-        self._allocating = asyncio.Lock()  # A kubelet admits one pod at a time, so plugins need no locks of their own.
+        # Serialize allocations. A kubelet admits one pod at a time, so a plugin may have no locking of its own.
+        self._allocating = asyncio.Lock()
 
     @classmethod
     async def connect(cls, resource: str, socket: Path, stack: AsyncExitStack) -> PluginClient:
@@ -67,7 +68,7 @@ class PluginClient:
         if not response.containers:
             raise AllocationFailed("an empty response of the device plugin")
         edits = response.containers[0]
-        # Older plugins name CDI devices in annotations, which Docker would ignore.
+        # Older plugins name CDI devices in annotations. Docker would ignore those, so pass them on as CDI devices.
         annotated = [names for key, names in edits.annotations.items() if key.startswith(CDI_ANNOTATION_PREFIX)]
         return ContainerEdits(
             env=dict(edits.envs),

@@ -46,7 +46,7 @@ class DevicePlugins:
         self._node = node
         self._tasks = TaskSet("device-plugins")
         self._connected: dict[str, list[Plugin]] = {}  # A resource has two plugins while its DaemonSet is updated.
-        self._stopped: dict[str, tuple[int, float]] = {}  # the capacity, and when it expires
+        self._stopped: dict[str, tuple[int, float]] = {}  # the capacity of each stopped plugin, and when it expires
         self.listeners: list[Callable[[], None]] = []
 
     async def close(self) -> None:

@@ -72,7 +72,7 @@ class PodResources:
             "Get": _method(pb.GetRequest, self._get),
             "GetAllocatableResources": _method(pb.Empty, self._allocatable),
         }
-        # The older version's fields are a subset, with the same numbers.
+        # One method serves both versions: the fields of v1alpha1 are a subset of those of v1, with the same numbers.
         return {"v1.PodResourcesLister": methods, "v1alpha1.PodResourcesLister": {"List": methods["List"]}}
 
     async def _list(self, _: pb.Empty) -> pb.ListResponse:

@@ -59,7 +59,8 @@ class KubeletSocket:
         self._path.parent.mkdir(0o750, parents=True, exist_ok=True)
         self._path.unlink(missing_ok=True)
         if self._is_for_plugins:
-            # Some plugins register again when their own socket is deleted, others when kubelet.sock is created.
+            # Delete the plugins' sockets, which makes some plugins register again. The other plugins register again
+            # when kubelet.sock is created.
             for path in filter(is_socket, self._path.parent.iterdir()):
                 path.unlink(missing_ok=True)
         with socket.socket(socket.AF_UNIX) as listener, short_socket_path(self._path) as address:

@@ -11,7 +11,7 @@ in it. With the systemd driver the groups are slices (slices.py):
     /knarrID.slice/knarrID-kubepods.slice/knarrID-kubepods-burstable.slice/knarrID-kubepods-burstable-podUID.slice
 
 Monitoring agents recognize pods by the word `kubepods`. The slices of releases up to 0.3 lack that level. A cgroup
-cannot move, so their pods keep these legacy slices.
+cannot be moved, so pods that those releases started keep their legacy slices.
 """
 
 from __future__ import annotations
@@ -190,7 +190,8 @@ class Cgroups:
         suffix = "max" if self.unified else "limit_in_bytes"
         for size, limit in limits.items():
             prefix = f"hugetlb.{huge_pages.size_name(size)}"
-            # With a limit on reservations (Linux 5.7), mmap fails. Without one, the process gets SIGBUS later.
+            # Also limit reservations (since Linux 5.7), so that an mmap beyond the limit fails at once. Otherwise the
+            # process would get SIGBUS later.
             _write_setting(folder / f"{prefix}.rsvd.{suffix}", str(limit))
             _write_setting(folder / f"{prefix}.{suffix}", str(limit), required)
 
@@ -198,7 +199,8 @@ class Cgroups:
         """Return the cgroup v2 settings of all containers: an OOM kill ends all processes, and swap is off."""
         if not self.unified or not self.has("memory"):
             return {}
-        # Omit files that the kernel lacks, or the runtime fails. Look in child groups: the root never has them.
+        # The runtime fails on a file that the kernel lacks, so omit such files. Look for the files in child groups,
+        # because the root group never has them.
         settings = {"memory.oom.group": "1", "memory.swap.max": "0"}
         return {name: value for name, value in settings.items() if any(glob(self.root, f"*/{name}"))}
 
@@ -342,7 +344,7 @@ class Cgroups:
         limit = read_or_empty(folder / "pids.max").strip()
         if not limit.isdigit() or (left := int(limit) - self.processes(path)) > margin:
             return 0
-        # Most kernels count a refusal in the group of the process that forked.
+        # Read the child groups too, because most kernels count a refused fork in the group of the process that forked.
         events = (folder / "pids.events", *glob(folder, "*/pids.events"))
         return int(limit) if left <= 0 or any(_read_counters(each).get("max") for each in events) else 0
 

@@ -66,7 +66,8 @@ def conflist(pod_cidrs: tuple[str, ...], bridge: str, ipam_dir: Path, mtu: int =
 
 
 def write(directory: Path, pod_cidrs: tuple[str, ...], bridge: str, ipam_dir: Path, mtu: int = 0) -> None:
-    """Write the file if it differs; the runtime watches the folder. Plugins that others have added to it stay."""
+    """Write the CNI configuration, but only if it has changed, because the runtime watches the folder. Plugins that
+    others have added to the configuration are kept."""
     path = directory / OWN_FILE
     backup = ipam_dir.parent / CHAINED_FILE
     current = _read_valid(path)
@@ -88,7 +89,7 @@ def _with_chained_plugins(plain: Object, existing: Object) -> Object:
     chained = [each for each in existing["plugins"] if each["type"] != bridge["type"]]
     if all(each["type"] != portmap["type"] for each in chained):
         chained.insert(0, portmap)
-    # An earlier release wrote only some of portmap's options. An entry that someone has edited stays as it is.
+    # Add the portmap options that an earlier release did not write. An entry that someone has edited stays as it is.
     chained = [portmap if portmap | each == portmap else each for each in chained]
     return plain | existing | {"name": plain["name"], "plugins": [bridge, *chained]}
 
@@ -132,7 +133,8 @@ def allow_teardown(config: AgentConfig, has_pods: bool) -> None:
 def force_teardown(config: AgentConfig) -> None:
     """Let the runtime stop pods without the plugins of add-ons, which may be missing or need the API server."""
     _write_for_teardown(config, config.cni_dir / "net.d" / FORCED_FILE)
-    shutil.rmtree(config.cni_dir / "results", ignore_errors=True)  # Docker's records name each pod's plugins.
+    # Remove the Docker runtime's records too, because they name the plugins to call for each pod.
+    shutil.rmtree(config.cni_dir / "results", ignore_errors=True)
 
 
 def end_forced_teardown(config: AgentConfig) -> None:
@@ -166,10 +168,12 @@ def recover_after_boot(ipam_dir: Path, network: str, results: Path = LIBCNI_RESU
         if record.read_bytes() == boot:
             return
         for path in glob(ipam_dir / network, "*"):
-            # Keep the plugin's last address, so that new pods do not get addresses that the API still shows.
+            # Keep the plugin's record of the last address that it assigned. New pods then do not get addresses that
+            # the API still shows for old pods.
             if not path.name.startswith(("last_reserved_ip", "lock")):
                 path.unlink()
-        # Remove empty records: libcni does not fsync them, and older versions then cannot delete the network.
+        # libcni does not fsync its records, so a reboot can leave them empty. Remove the empty records, because older
+        # versions of libcni cannot delete a network that has one.
         for path in (*glob(results, f"{network}-*"), *glob(results, "cni-loopback-*")):
             with suppress(FileNotFoundError):
                 if not path.stat().st_size:

@@ -23,7 +23,8 @@ STANDARD_DIR = Path("/opt/cni/bin")
 
 
 def directory(config: AgentConfig) -> str:
-    """The node's own directory if `install` has filled it, else the installed plugins. Raises AgentError."""
+    """The directory with the CNI plugins. It is the node's own directory if `install` has filled that, and otherwise
+    the directory where the plugins are installed. Raises AgentError."""
     own = config.cni_dir / "bin"
     return str(own) if exists(own / COPIES_FILE) else cni_bin_dir(config.cni_bin_dirs)
 
@@ -50,7 +51,7 @@ def refresh(config: AgentConfig) -> None:
     own.mkdir(parents=True, exist_ok=True)
     with suppress(AgentError):  # The package is being upgraded or is gone, and the copies still work.
         sources += Path(cni_bin_dir(config.cni_bin_dirs)).iterdir()
-    # Our directory is not mounted over STANDARD_DIR if that already had files. In that case, copy those plugins too.
+    # If STANDARD_DIR already had files, our directory is not mounted over it. Then copy STANDARD_DIR's plugins too.
     if is_dir(STANDARD_DIR) and not STANDARD_DIR.samefile(own):
         sources += STANDARD_DIR.iterdir()
     try:

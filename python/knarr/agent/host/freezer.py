@@ -60,7 +60,8 @@ class Freezer:
             await guard.wait()
 
     def thaw_pods(self, root_path: str) -> None:
-        """Thaw what an earlier agent has left frozen, if it was killed together with its guard."""
+        """Thaw the pods that an earlier agent left frozen. That happens if the agent was killed together with the shell
+        that `freeze` starts as a guard."""
         for group in self._groups(root_path):
             if "pod" in group.name:
                 self._thaw(group / self.control)

@@ -126,7 +126,7 @@ async def report_lost_paths(config: AgentConfig) -> None:
 
 
 def find_lost_path(config: AgentConfig) -> Path | None:
-    """Return a path that `make` has provided, and that somebody has deleted or unmounted since."""
+    """Return a host path that was deleted or unmounted after `make` provided it."""
     foreign = read_or_empty(FOREIGN_PATHS_FILE).splitlines()
     for target, source in bind_mounts(config).items():
         if str(target) not in foreign and not _is_same(target, source):
@@ -233,7 +233,7 @@ def log_link(pod: Mapping[str, Any], container: Container) -> tuple[str, str]:
 
 
 def sync_log_links(links: Mapping[str, str]) -> None:
-    """Create missing links, and remove those of containers that no longer exist. Others' files stay."""
+    """Create missing links, and remove the links of containers that no longer exist. Other programs' files stay."""
     LINKS.mkdir(exist_ok=True)
     existing = {path.name for path in LINKS.iterdir()}
     directories = {Path(target).parent for target in links.values()}

@@ -55,7 +55,7 @@ def mount_read_only(source: MountSource, target: Path) -> None:
     target.mkdir(parents=True, exist_ok=True)
     if source.kind == "bind":
         mount(source.source, str(target), flags=MS_BIND)
-        # Mounts below the target must not reach other users of the source.
+        # Make the mount private, so that mounts below the target do not propagate to other users of the source.
         mount("none", str(target), flags=MS_PRIVATE)
         make_read_only(target, MS_NODEV)
         return
@@ -72,7 +72,8 @@ def make_read_only(point: Path, flags: int = 0) -> None:
 
 
 def _with_short_paths(option: str, descriptors: ExitStack) -> str:
-    """Name the layers of an overlay by descriptors, because all options must fit into one page."""
+    """Replace the paths of an overlay's layers with short file descriptor paths, because all mount options must fit
+    into one memory page."""
     name, _, paths = option.partition("=")
     if name != "lowerdir":
         return option

@@ -21,8 +21,9 @@ REMOVE_TIMEOUT_SECONDS = 60.0
 FOLDER = Path("/run/netns")
 _BUSY_ERROR = re.compile(r"(/[^\s:]*/netns/[^\s:/]+): device or resource busy")
 
-# The script unmounts whatever hides the file, in a private mount namespace. It can then remove the file, and the kernel
-# detaches its mounts everywhere. Source: mount_namespaces(7), "Restrictions on mount namespaces".
+# The script unmounts whatever hides the file, in a private mount namespace. It can then remove the file. The kernel
+# then detaches the mounts on that file in all mount namespaces.
+# Source: mount_namespaces(7), "Restrictions on mount namespaces".
 _REMOVE_SCRIPT = """
 while umount -l "$(dirname "$1")"; do :; done 2>/dev/null
 while umount -l "$1"; do :; done 2>/dev/null
@@ -49,7 +50,7 @@ def hidden_file_in(message: str) -> str:
 
 
 def remove_hidden(path: str) -> None:
-    """Remove a network namespace's file that a later mount hides. Blocks. Raises OSError."""
+    """Remove a network namespace's file that is hidden by a later mount. Blocks. Raises OSError."""
     command = ["unshare", "--mount", "sh", "-c", _REMOVE_SCRIPT, "sh", path]
     try:
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=REMOVE_TIMEOUT_SECONDS)

@@ -24,7 +24,7 @@ StalledPort = tuple[int, int, int]
 
 
 class Traffic(NamedTuple):
-    accepted_count: int  # all TCP connections so far
+    accepted_count: int  # how many TCP connections the pod has accepted so far
     is_serving: bool  # whether a connection that is still open is in use
 
 
@@ -47,7 +47,7 @@ def read_listeners(directory: Path) -> list[Listener]:
 def read_stalled_ports(directory: Path, listeners: Sequence[Listener]) -> list[StalledPort]:
     """The ports whose server has stalled.
 
-    Listing connections takes the kernel milliseconds, so a pod that has none is skipped.
+    The kernel needs milliseconds to list connections, so a pod without connections is skipped.
     """
     servers = sum(protocol == "TCP" for protocol, _, _ in listeners)
     with suppress(OSError):  # The sandbox has ended, or the kernel lacks tcp_diag.

@@ -40,7 +40,8 @@ def session_members(leader: int, container_id: str) -> set[Process]:
     members = set()
     while pending:
         process = pending.pop()
-        # A runtime with a kernel or a PID namespace of its own reports pids that mean something else here.
+        # Check that the process is in the container. A runtime with its own kernel or PID namespace reports pids that
+        # belong to unrelated processes on this host.
         if container_id in read_or_empty(f"/proc/{process.pid}/cgroup"):
             members.add(process)
             pending += other_children.pop(process.pid, ())

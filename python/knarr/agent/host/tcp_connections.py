@@ -57,9 +57,10 @@ def silent_seconds(pid: int) -> list[float]:
 
 
 def stalled_ports(seconds: float = STALLED_SECONDS) -> list[tuple[int, int, int]]:
-    """The listening ports of this thread's network namespace whose server has neither taken up a waiting connection nor
-    sent anything for `seconds`. Each item has the port, the number of such connections, and the seconds of the longest
-    wait.
+    """Find the stalled listening ports in this thread's network namespace.
+
+    A port is stalled if, for `seconds`, its server has sent nothing and has left connections unaccepted or unread.
+    Each item has the port, the number of waiting connections, and the longest wait in seconds.
     Blocks. Raises OSError.
     """
     by_port = defaultdict(list)

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
 WAIT_SECONDS: Final = 1.5
 ABANDONED_SECONDS: Final = 30.0
-NAMESPACE_PULLS_MAX: Final = 512  # Finished pulls count until they are abandoned.
+NAMESPACE_PULLS_MAX: Final = 512  # A finished pull counts until the caller stops asking about it.
 
 
 @dataclass

@@ -66,8 +66,8 @@ def select_images(
     wanted: float,
     now: float,
 ) -> list[Image]:
-    """The images to remove in order to free `wanted` bytes. keep: names of images that must stay, such as those that
-    were loaded into the cluster and that no registry has."""
+    """The images to remove in order to free `wanted` bytes. keep: names of images that must stay, such as images that
+    were loaded into the cluster and are in no registry."""
     unused = [i for i in images if records[i.id].used < now and not i.pinned and not set(keep).intersection(i.tags)]
     chosen, freed = [], 0
     for image in sorted(unused, key=lambda image: (records[image.id].used, records[image.id].detected)):

@@ -68,7 +68,7 @@ class _Node:
 
 
 def parse(root: YamlNode, warn: Warn) -> dict[str, Registry]:
-    """The registries by name, perhaps with one for OTHERS. Raises FileError."""
+    """Return the registries by name. The result may include the wildcard entry OTHERS. Raises FileError."""
     # Scalars stay text, so that `password: 007` keeps its zeros.
     document = _Node(ValueBuilder(lambda node: None if is_null(node) else node.text).build(root), "", root.line)
     if document["auths"].value:
@@ -82,14 +82,15 @@ def parse(root: YamlNode, warn: Warn) -> dict[str, Registry]:
         has_own_config = name in configs and config != Registry()  # k3s then does not ask the mirrors of `*`.
         mirror = mirrors.get(name) or (None if has_own_config else mirrors.get(OTHERS)) or Registry()
         known[name] = replace(config, mirrors=mirror.mirrors, rewrites=mirror.rewrites, is_k3s=True)
-    if "docker.io" in configs:  # An endpoint may be Docker Hub itself.
+    if "docker.io" in configs:  # A mirror's endpoint may be Docker Hub's server, which then needs this config too.
         known[_HUB_SERVER] = replace(configs["docker.io"], is_k3s=True)
     return known
 
 
 def _read_section(section: _Node, read: Callable[[str, _Node], Registry], warn: Warn) -> dict[str, Registry]:
     entries: dict[str, Registry] = {}
-    for key in sorted(section.keys(), key=lambda key: key == _HUB_SERVER):  # Of Docker Hub's names, `_HUB_SERVER` wins.
+    # Read `_HUB_SERVER` last, so that its entry overrides the entries for Docker Hub's other names.
+    for key in sorted(section.keys(), key=lambda key: key == _HUB_SERVER):
         node = section[key]
         name = _registry_name(key, node)
         entry = read(name, node)

@@ -58,7 +58,7 @@ def _content(tar: tarfile.TarFile, entry: str | tarfile.TarInfo) -> IO[bytes]:
 
 
 def _split(name: str) -> list[str]:
-    """The components of a path in the image. `..` ends at the root."""
+    """The components of a path in the image. `..` cannot lead above the image's root."""
     return [part for part in posixpath.normpath(f"/{name}").split("/") if part]
 
 

@@ -1,4 +1,4 @@
-"""Opens the runtime's image store. The store's clients take memory, and many nodes never need them."""
+"""Opens the runtime's image store. Its clients are imported lazily: they take memory, and many nodes never use them."""
 
 from __future__ import annotations
 

@@ -86,8 +86,8 @@ class _Failure:
 
 
 class ImagePuller:
-    """Pulls images for all pods. A namespace's concurrent pulls of an image with the same logins are combined;
-    the back-off is per pod and image."""
+    """Pulls images for all pods. Concurrent pulls are combined if they have the same namespace, image and logins.
+    The back-off is per pod and image."""
 
     def __init__(
         self,

@@ -4,8 +4,9 @@
     pulled-IMAGE                the image is private; lists its grants
 
 An image without a record is public: it was loaded, built, or pulled without a Secret. While a pull is unfinished, all
-new images of its repository are private. A file's name alone restricts access and its content only permits it, so
-neither a crash nor a damaged file makes an image public. Source: Kubernetes, pkg/kubelet/images/pullmanager.
+new images of its repository are private. A file restricts access by its name alone, and its content can only grant
+access. So neither a crash nor a damaged file makes an image public.
+Source: Kubernetes, pkg/kubelet/images/pullmanager.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ def _grants(reference: str, used: SecretLogin | None) -> list[str]:
 
 @dataclass
 class _UnfinishedPull:
-    repository: str  # a digest
+    repository: str  # a digest of the repository's name
     public: Collection[str]  # image ids
     abandoned_at: float = math.inf
 
@@ -87,7 +88,7 @@ class PullRecords:
         granted = set(self._records.get(image.id, ()))
         for login in (None, *logins):
             if not granted.isdisjoint(grants := _grants(reference, login)):
-                if not granted.issuperset(grants[1:]):  # another Secret with the same login
+                if not granted.issuperset(grants[1:]):  # The login matches, but comes from a new Secret.
                     with suppress(OSError):  # If the write fails, the pod's login still matches the record.
                         await self._add_grants(image.id, grants[1:])
                 return True
@@ -99,7 +100,8 @@ class PullRecords:
 
     @asynccontextmanager
     async def private_pull(self, reference: str) -> AsyncIterator[None]:
-        """Keep what the block pulls private until it calls `record`. Raises OSError, RuntimeCallError."""
+        """Treat the images that are pulled inside the block as private, until the block calls `record`.
+        Raises OSError, RuntimeCallError."""
         public = {image.id for image in await self._runtime.images() if self.is_public(image)}
         pull = _UnfinishedPull(_digest(repository_of(reference)), public)
         path = self._directory / f"pulling-{pull.repository}-{secrets.token_hex(8)}"
@@ -133,7 +135,8 @@ class PullRecords:
                     await self._close_failed_pull(path, images)
             for image_id in self._records.keys() - {image.id for image in images}:
                 async with self._writing:
-                    if await self._runtime.image(image_id) is None:  # The image may have been pulled since the list.
+                    # Check again, because the image may have been pulled after `images` was listed.
+                    if await self._runtime.image(image_id) is None:
                         (self._directory / f"pulled-{image_id}").unlink(missing_ok=True)
                         del self._records[image_id]
         except OSError as error:

@@ -38,8 +38,8 @@ def registry_of(image: str) -> str:
 
 
 def credentials(image: str, secrets: Sequence[Mapping[str, Any] | None]) -> list[SecretLogin]:
-    """The logins in dockerconfigjson and dockercfg Secrets whose keys match the image, the most specific first. Raises
-    TooManyLogins."""
+    """Find an image's logins in dockerconfigjson and dockercfg Secrets. A login applies if its registry key matches the
+    image, and the most specific key comes first. Raises TooManyLogins."""
     files = {
         file: (secret.get("metadata") or {}).get("uid", "")
         for secret in secrets

@@ -10,11 +10,11 @@
     docker.io:
       mirrors: [https://registry.example.com:5000]     asked first, in this order
 
-It may also have k3s' format (k3s_registries.py).
+The file may also be in k3s' format (k3s_registries.py).
 
-The file is read again when it or a file that it names has changed. containerd gets one `hosts.toml` for each registry
-(containerd's docs/hosts.md). For Docker, `DockerRuntime` asks the mirrors, and the certificates are copied to where
-Docker looks for them.
+The file is read again when it changes, or when a file named in it changes. containerd gets one `hosts.toml` for each
+registry (containerd's docs/hosts.md). For Docker, `DockerRuntime` asks the mirrors, and the certificates are copied to
+where Docker looks for them.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ def read(path: Path) -> dict[str, Registry]:
     if not exists(path):
         return {}
     hint = "docs/guides/images.md describes it"
-    warnings: list[FileError] = []  # These mistakes are not errors, because earlier releases accept them.
+    warnings: list[FileError] = []  # These mistakes only cause warnings, because earlier releases accept them.
     try:
         found = _parse_registries(path.read_bytes(), lambda line, problem: warnings.append(FileError(line, problem)))
     except OSError as error:
@@ -116,7 +116,8 @@ def _parse_registries(data: bytes, warn: Callable[[int, str], None]) -> dict[str
 def _has_k3s_format(document: LocatedFields) -> bool:
     """Whether a file has k3s's format.
 
-    In knarr's format, a host may be called `mirrors` too, but then it has knarr's fields.
+    A section's name alone does not decide that, because a host in knarr's format may be called `mirrors` too. Such a
+    host is recognized by having only knarr's fields.
     """
     sections = [value for name, value in document.items() if name in k3s_registries.SECTIONS]
     return any(not isinstance(each, dict) or each.keys() - FIELDS.keys() for each in sections)
@@ -172,10 +173,14 @@ def _scheme(url: str) -> str:
 
 
 def hosts_toml(name: str, known: Mapping[str, Registry]) -> str:
-    """containerd's configuration of a registry. Without mirrors, it lists the registry itself, because containerd 1.6
-    refuses a file without hosts. It has no logins, because containerd also sends a host's headers to other hosts."""
+    """Render containerd's hosts.toml for a registry.
+
+    If there are no mirrors, the file lists the registry itself, because containerd 1.6 refuses a file without hosts.
+    The file contains no logins, because containerd also sends one host's headers to other hosts.
+    """
     registry, server = entry_of(name, known), server_url(name)
-    # Without `server`, containerd reaches the registry as it does without this file: localhost by plain HTTP.
+    # Set `server` only if there are TLS settings. Without it containerd keeps its defaults, such as plain HTTP for
+    # localhost.
     lines = [f"server = {json.dumps(server)}", *tls] if (tls := _tls_lines(registry)) else []
     mirrors = _direct_mirrors(registry) or (server,)
     endpoints = {root: each for each in mirrors for root in ([each] if registry.is_k3s else _api_roots(each))}
@@ -294,7 +299,8 @@ class Registries:
         return list(wanted)
 
     def refresh(self, registry: str = "") -> str:
-        """Like `load`, but an invalid file keeps the previous settings. Returns what is not in effect, or ""."""
+        """Like `load`, but if the file is invalid, the previous settings stay in effect. Returns a message if the file
+        or one of its settings could not be applied, else ""."""
         try:
             self.load(registry)
         except AgentError as error:
@@ -322,12 +328,12 @@ class Registries:
         return [(f"{url.netloc}{_repository_prefix(url.geturl())}", self.login(url.netloc)) for url in urls]
 
     def mirrored_path(self, name: str) -> str:
-        """What mirrors are asked for, given an image's full name: `library/web:1` for `docker.io/library/web:1`."""
+        """The path to request from mirrors for a full image name: `library/web:1` for `docker.io/library/web:1`."""
         registry, _, path = name.partition("/")
         return rewrite_path(path, entry_of(registry, self._registries).rewrites)
 
     def aliases(self, name: str) -> list[tuple[str, dict[str, str] | None]]:
-        """For knarr's containerd: an image's name at each mirror that has rules, and that mirror's login."""
+        """For knarr's containerd: an image's name at each mirror with rewrite rules, and that mirror's login."""
         entry = entry_of(name.partition("/")[0], self._registries)
         aliases = []
         for mirror in entry.mirrors if entry.rewrites and self._hosts_dir is not None else ():

@@ -26,7 +26,7 @@ class Registry:
     key: str = ""  # a path
     insecure_skip_verify: bool = False
     identity_token: str = ""
-    rewrites: tuple[Rewrite, ...] = ()  # rules that rename the repositories that the registry's mirrors are asked for
+    rewrites: tuple[Rewrite, ...] = ()  # rules for renaming a repository in requests to the registry's mirrors
     is_k3s: bool = False  # With k3s' format, a mirror's path replaces /v2.
 
     @property
@@ -47,7 +47,7 @@ def entry_of(name: str, known: Mapping[str, Registry]) -> Registry:
 
 def path_error(field: str, path: str, may_be_relative: bool = False) -> str:
     if not may_be_relative and not os.path.isabs(path):
-        return f"{field}: write the absolute path of a file"  # The value may be the key itself, so it is not shown.
+        return f"{field}: write the absolute path of a file"  # Omit the value: it may be a pasted private key.
     return "" if os.path.isfile(path) else f"{field}: there is no file {path}"
 
 

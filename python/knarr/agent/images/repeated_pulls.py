@@ -13,7 +13,7 @@ DELAY_FIRST = 30.0
 
 @dataclass(frozen=True)
 class LastPull:
-    """A pull after which the container was not created. Its image is used again for `delay` seconds."""
+    """The last pull for a container that has not been created yet. Retries reuse the image for `delay` seconds."""
 
     image: str
     at: float

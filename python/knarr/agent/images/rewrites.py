@@ -1,4 +1,4 @@
-"""The rules `rewrite` of k3s' registries.yaml, which rename a repository for a mirror. They are written for Go's
+"""The `rewrite` rules of k3s' registries.yaml, which rename a repository for a mirror. The rules are written for Go's
 `Regexp.ReplaceAllString`."""
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ class Rewrite:
 
     @staticmethod
     def parse(pattern: str, replacement: str) -> Rewrite:
-        """Raises ValueError."""
+        """Compile a rule that is written in Go's syntax. Raises ValueError."""
         if re.search(r"\[:\^?\w+:\]|\[\[", pattern):  # Python would give the pattern another meaning.
             raise ValueError("classes such as [[:alpha:]] are not supported; write [a-z]")
         try:
@@ -35,7 +35,8 @@ class Rewrite:
 
         def replace(match: re.Match[str]) -> str:
             nonlocal last_end
-            if match.end() == last_end:  # Go skips an empty match right after another, as `(.*)` has at the end.
+            # Like Go, skip an empty match that directly follows another match. `(.*)` has one at the end of the text.
+            if match.end() == last_end:
                 return ""
             last_end = match.end()
             return _VARIABLE.sub(lambda variable: _group(match, variable[1] or variable[2]), self.replacement)

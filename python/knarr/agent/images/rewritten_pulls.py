@@ -41,7 +41,8 @@ class RewrittenPulls:
         return RewrittenPulls(runtime, registries, partial(lazy_store.open_store, config))
 
     async def pull(self, reference: str, sandbox: SandboxSpec) -> str | None:
-        """Return the image's id, or None if no such mirror has it. Raises RuntimeCallError."""
+        """Pull from the mirrors that have rewrite rules. Returns the image's id, or None if none of them has the image.
+        Raises RuntimeCallError."""
         name = full_name(reference)
         for alias, login in self._registries.aliases(name):
             # Lock the repository, because a concurrent pull of another tag would remove the alias's digest.
@@ -62,7 +63,8 @@ class RewrittenPulls:
             raise ImagePullError(f"a mirror has sent {name}, but the runtime does not have it")
         old, new = repository_of(alias), repository_of(name)
         digests = [each for each in image.digests if repository_of(each) == old]
-        pulled = digests if "@" in alias else [*digests, alias]  # The name that is awaited below comes last.
+        # Rename the alias last, because the loop below waits only for its new name.
+        pulled = digests if "@" in alias else [*digests, alias]
         try:
             store = self._open_store()
             try:

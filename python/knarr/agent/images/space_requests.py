@@ -71,7 +71,7 @@ class SpaceRequests:
         self._attempt: asyncio.Task[None] | None = None
         self._short_at = self._ended_at = -math.inf
         self._ended_revision = 0
-        self._wait_floor = math.inf  # Eviction waits for the attempt while this many bytes are free.
+        self._wait_floor = math.inf  # Eviction waits for `_attempt` while at least this many bytes are free.
         self._response = SpaceResponse()
 
     async def close(self) -> None:
@@ -114,7 +114,7 @@ class SpaceRequests:
     async def _request_removal(self) -> bool:
         """Ask for loaded images to be removed.
 
-        Returns whether the list has changed, after this node has applied the change.
+        Waits until this node has applied the removals. Returns whether the cluster's list of images has changed.
         """
         disk = self._measure()
         size = max(bytes_above_low_mark(disk), math.ceil(disk.capacity * REQUEST_FRACTION_MIN))
@@ -131,7 +131,7 @@ class SpaceRequests:
 
 
 async def _wait_until(is_met: Callable[[], bool], seconds: float) -> None:
-    """Raises TimeoutError."""
+    """Poll until `is_met` returns True. Raises TimeoutError after `seconds`."""
     async with asyncio.timeout(seconds):
         while not is_met():  # noqa: ASYNC110  (a rare and short wait, for state of several owners)
             await asyncio.sleep(POLL_SECONDS)

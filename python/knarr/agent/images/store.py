@@ -52,7 +52,7 @@ class ImageStore(Protocol):
     """A runtime's image storage. Every method may raise AgentError."""
 
     async def load(self, archive: Path, progress: Progress = lambda _count: None) -> dict[str, str]:
-        """Load all images of an archive. Returns their digests by name. If it fails, nothing of them remains."""
+        """Load all images of an archive. Returns their digests by name. A failed load leaves nothing behind."""
 
     async def present(self) -> Mapping[str, str]:
         """The digests of all images by name."""
@@ -64,7 +64,7 @@ class ImageStore(Protocol):
         """The `config` of an image, as in OCI's image specification, with Docker's additions."""
 
     async def volume_directories(self, container_id: str) -> dict[str, Path]:
-        """The directories that the runtime has made for the VOLUMEs of a container's image, by their paths in it."""
+        """The directories that the runtime has made for an image's VOLUMEs, by their paths in the container."""
 
     async def tag(self, name: str, new_name: str) -> None:
         """Give an image one more name."""
@@ -79,8 +79,8 @@ class ImageStore(Protocol):
         """Stream an image as an archive."""
 
     async def unpack(self, image_id: str, directory: Path) -> MountSource:
-        """Keep an image's files until `release`, and return how to mount them. Repeating it is harmless. `directory`
-        identifies them, and the store may write there. Raises ImageMissing, OSError."""
+        """Keep an image's files until `release`, and return how to mount them. Repeating the call is harmless.
+        `directory` identifies the unpacked image, and the store may write into it. Raises ImageMissing, OSError."""
 
     async def release(self, directory: Path) -> None:
         """Undo `unpack`. The caller then removes the directory."""
@@ -103,7 +103,8 @@ class ContainerdStore:
             return {image.name: image.digest for image in images}
 
     async def _cri_snapshotter(self) -> str:
-        """Read the snapshotter from the CRI's image directory name. A wrong fallback only costs a second unpacking."""
+        """Read the snapshotter from the name of the CRI's image directory, or fall back to overlayfs. If that guess is
+        wrong, the only cost is that an image is unpacked twice."""
         filesystem = await self._runtime.image_filesystem()
         match = re.search(r"/io\.containerd\.snapshotter\.v1\.([^/]+)$", filesystem.mountpoint if filesystem else "")
         return match[1] if match else "overlayfs"
@@ -277,7 +278,7 @@ class DockerStore:
         return MountSource("bind", str(root))
 
     async def release(self, directory: Path) -> None:
-        """Rename the copy, so that a half-removed one is never taken for the image."""
+        """Rename the copy before the caller removes it, so that a half-removed copy is never mistaken for the image."""
         with contextlib.suppress(FileNotFoundError):
             (directory / _ROOT).rename(directory / "released")
         await asyncio.to_thread(sync_directory, directory)
@@ -305,7 +306,8 @@ def store_of(config: AgentConfig) -> ImageStore:
 
 
 def archive_timeout_seconds(size: int) -> float:
-    """How long a runtime may take to unpack or to assemble an archive of `size` bytes. It reports no progress."""
+    """How long a runtime may take to unpack or to assemble an archive of `size` bytes. The limit is for the whole
+    operation, because runtimes report no progress."""
     return ARCHIVE_SECONDS + size / ARCHIVE_BYTES_PER_SECOND_MIN
 
 

@@ -7,7 +7,8 @@ nodes remove it too.
     kube-system/knarr-images
         KEY: {"name": "docker.io/library/web:1", "digest": "sha256:...", "size": 1048576, "nodes": []}     [] is all
 
-The annotation loaded.knarr.dev/KEY has the time of the load. Earlier releases reject entries with more fields.
+The time of the load is in the annotation loaded.knarr.dev/KEY, because earlier releases reject an entry that has
+additional fields.
 """
 
 from __future__ import annotations
@@ -139,7 +140,7 @@ def loaded_image_ids(config: AgentConfig) -> set[str]:
 
 
 def unnamed_image_ids(config: AgentConfig) -> list[str]:
-    """The ids of the images that were listed once, and that containers on this node still use."""
+    """The ids of the images that are no longer listed, but are still used by containers on this node."""
     return _unnamed_ids(read_local_images(config.data_dir / "agent" / STATE_FILE))
 
 
@@ -201,7 +202,7 @@ class LoadedImages:
         self._changed = Latch()
         self._listed_revision = 0
         self._has_unnamed = False
-        self.revision = 0  # the revision of the list up to which this node has carried out the removals
+        self.revision = 0  # This node has applied the list's removals up to this revision.
 
     def has_any(self) -> bool:
         return bool(read_local_images(self._state_file))
@@ -281,7 +282,7 @@ class LoadedImages:
         await self._remove_unnamed(known)
         try:
             await self._report_and_save(known, here)
-        finally:  # The disk may be too full to save.
+        finally:  # Advance the revision even if the disk is too full to save the state.
             self.revision = revision
         for entry in wanted.values():
             if entry.name in here or not entry.is_for(self._node):
@@ -321,7 +322,7 @@ class LoadedImages:
             try:
                 if image_id in named or await self._store.remove_unnamed(image_id):
                     del known[image_id]
-            except AgentError as error:  # With Docker, for example, a user's image may be built on it.
+            except AgentError as error:  # With Docker, for example, a user's image may be built on this image.
                 log.info("could not free the space of an image", extra={"image": image_id, "error": error.message})
         self._has_unnamed = bool(_unnamed_ids(known))
 
@@ -384,7 +385,7 @@ class LoadedImages:
         self._transfers.step = f"downloading from {peer}"
         loop = asyncio.get_running_loop()
         bytes_max = EXPANSION_MAX * entry.size + DOWNLOAD_BYTES_EXTRA
-        unwritten = bytearray()  # The pieces are small, and each write costs a hand-over to a thread.
+        unwritten = bytearray()  # Buffer the small pieces, because each write must be handed to a thread.
         with await asyncio.to_thread(open, path, "wb") as file:
             async with asyncio.timeout(archive_timeout_seconds(entry.size)) as deadline:
                 async for piece in self._fetch(peer, entry.digest):

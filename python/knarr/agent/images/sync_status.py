@@ -74,7 +74,8 @@ class TransferReporter:
 
     async def run(self) -> None:
         """Keep the annotation current until cancelled."""
-        published: str | None = ""  # An earlier agent may have left an annotation.
+        # Start with "" to force a first write, which removes any annotation that an earlier agent has left.
+        published: str | None = ""
         while True:
             await asyncio.sleep(until_tick(REPORT_SECONDS))
             if (text := self._annotation_value()) == published:

@@ -3,7 +3,8 @@
     agent/pods/UID/image-volumes/VOLUME    a file with the id of the volume's image
     agent/image-volumes/DIGEST/            exists while the store keeps the image's files
 
-The pod's file is written first, and is removed with the pod's directory. So both stay correct across a crash or reboot.
+The pod's file is written before the image is unpacked, and is removed with the pod's directory. So the file and the
+image's directory stay correct across a crash or reboot.
 """
 
 from __future__ import annotations
@@ -54,7 +55,8 @@ class UnpackedImages:
         self._slots = slots(2)
 
     async def acquire(self, image_id: str) -> MountSource:
-        """Unpack an image that a pod's file names, unless that has been done. Raises AgentError, OSError."""
+        """Unpack an image unless it is unpacked already. A pod's file must contain the image's id before this call.
+        Raises AgentError, OSError."""
         directory = self._directory / _digest(image_id)
         async with self._slots.hold(), self._locked_store(directory) as store:
             await asyncio.to_thread(make_directory, directory)
@@ -67,7 +69,7 @@ class UnpackedImages:
         for directory in directories:
             if directory.name not in map(_digest, used) and directory not in self._locks:
                 async with self._locked_store(directory) as store:
-                    # Read again: a pod may have mounted it while another image was released.
+                    # Check again: a pod may have mounted this image while another image was being released.
                     if not await asyncio.to_thread(self._may_be_mounted, directory):
                         await _release(store, directory)
         return used

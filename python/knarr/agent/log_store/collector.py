@@ -58,7 +58,8 @@ class _TrackedPod:
 
 
 class LogCollector:
-    """Feeds container logs to the store. Store failures never stop a pod; without a store, this only removes files."""
+    """Feeds container logs to the store. A failure of the store never stops a pod. If there is no store, the collector
+    only removes files."""
 
     def __init__(self, config: AgentConfig) -> None:
         self._config = config
@@ -157,7 +158,8 @@ class LogCollector:
     # Containers
 
     async def expect(self, pod: v1.Pod, name: str, attempt: int) -> None:
-        """Register a log before its container starts, so that it is found even after a crash and a deletion."""
+        """Register a log before its container starts. The store then finds the log even if the agent crashes and the
+        pod is deleted before the agent is back."""
         if (tracking := self._track(pod, name, attempt, running=True)) is not None:
             await asyncio.shield(asyncio.wrap_future(tracking))
 

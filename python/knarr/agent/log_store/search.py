@@ -60,7 +60,7 @@ class LogSearches:
     async def _respond_without_store(self) -> AsyncIterator[bytes]:
         if self._collector.is_enabled:
             yield self._encode_notice("Unavailable", f"the log store is not open: {self._collector.problem}")
-            return  # without the end record, the result is partial
+            return  # Omit the end record, to mark the result as partial.
         if self._collector.is_configured:
             yield self._encode_notice("Disabled", "this node does not collect logs")
         yield b'{"end":true}\n'

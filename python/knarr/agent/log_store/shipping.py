@@ -178,7 +178,7 @@ class Shipper:
         return rejected
 
     async def _deliver_by_namespace(self, export: LogExport, ends: list[int]) -> int:
-        """Send each namespace's lines separately, so that its bad lines cannot get another namespace's dropped."""
+        """Send each namespace's lines separately, so that bad lines in one namespace cause no losses in another."""
         rejected = 0
         for start, stop in pairwise(ends):
             self._splits_left = _SPLITS_MAX

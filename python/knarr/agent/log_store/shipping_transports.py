@@ -42,7 +42,7 @@ class RejectedError(DeliveryError):
 
 class Transport(Protocol):
     async def send(self, body: bytes, batch_id: str) -> int:
-        """Returns how many lines the receiver has discarded. Raises DeliveryError, CredentialsError."""
+        """Send a batch. Returns how many lines the receiver has discarded. Raises DeliveryError, CredentialsError."""
 
     async def close(self) -> None:
         """Close the connection. The next `send` reloads the credentials and reconnects."""

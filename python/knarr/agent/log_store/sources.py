@@ -37,7 +37,7 @@ class LogSource:
 
 
 class PodSources:
-    """The sources of a pod's containers. What they share is computed once for each version of the pod."""
+    """The LogSources of a pod's containers. Their common fields are computed once for each version of the pod."""
 
     def __init__(self) -> None:
         self._pod: Mapping[str, Any] | None = None

@@ -29,7 +29,7 @@ class NodeAddresses:
         self.listeners: list[Callable[[], None]] = []
 
     def refresh(self, pod_cidrs: Sequence[str], node: Object) -> None:
-        """Read the host's addresses again. An IPv6 address counts only once its Node has an IPv6 range."""
+        """Read the host's addresses again. The IPv6 address is used only once the Node has an IPv6 pod range."""
         config = self._config
         try:
             if config.real:
@@ -63,9 +63,10 @@ class NodeAddresses:
 
 
 def addresses_patch(old: Sequence[Mapping[str, Any]], new: Sequence[Mapping[str, Any]]) -> list[Mapping[str, Any]]:
-    """The list for a strategic merge patch.
+    """Build the list of addresses for a strategic merge patch.
 
-    Such a patch merges addresses by their type, so it would join two InternalIPs.
+    Such a patch merges addresses by their type, which would join two InternalIPs. So if a type occurs twice, the patch
+    replaces the whole list.
     """
     repeats_type = any(len({each.get("type") for each in listed}) < len(listed) for listed in (old, new))
     return [*new, {"$patch": "replace"}] if repeats_type else list(new)

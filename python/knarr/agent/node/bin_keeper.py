@@ -60,7 +60,8 @@ class BinKeeper:
             report_healthy()
 
     async def purge(self, entry: BinEntry, why: str, kind: str = "Warning") -> bool:
-        """Delete an entry with an Event, unless a task uses it. Returns whether it was deleted. Raises OSError."""
+        """Delete an entry and record an Event, unless a task uses the entry. Returns whether the entry was deleted.
+        Raises OSError."""
         is_deleted = await in_disk_thread(partial(self._volumes.purge, entry.id))
         if is_deleted and entry.reason != "purging":
             log.info("deleted from the bin", extra={"entry": entry.id, "claim": entry.claim, "why": why})

@@ -110,7 +110,8 @@ class BinReclaimer:
         return any(not task.done() for task in self._deletions.values())
 
     def measure(self, directory: Path) -> Disk:
-        """The limits by which entries on this directory's file system are deleted. Blocks, and raises OSError."""
+        """Measure this directory's file system, with the free-space limits below which entries are deleted. Blocks.
+        Raises OSError."""
         device = os.stat(directory).st_dev
         thresholds = {
             signal: threshold
@@ -126,7 +127,7 @@ class BinReclaimer:
         """Watch the disks that have entries. Raises OSError."""
         while True:
             directories = {entry.path.parent for entry in await in_disk_thread(self._volumes.bin.entries)}
-            relist_at = time.monotonic() + EMPTY_POLL_SECONDS  # A disk may be mounted later.
+            relist_at = time.monotonic() + EMPTY_POLL_SECONDS  # Relist regularly: a disk may be mounted later.
             while time.monotonic() < relist_at:
                 await self.check(directories)
                 report_healthy()
@@ -143,7 +144,8 @@ class BinReclaimer:
     async def make_room(self, signals: Iterable[str], thresholds: Mapping[str, str]) -> list[str]:
         """Delete entries for these disk signals. Returns the signals for which pods must be evicted.
 
-        Those are still below their thresholds, and their disk has no entry that can be deleted or is being deleted.
+        A signal is returned if it is still below its threshold, no deletion is running on its disk, and no entry there
+        can be deleted.
         """
         unrelieved = []
         for signal in signals:

@@ -77,7 +77,8 @@ class DiskAccounting:
         return {signal: each for signal, each in seen.items() if each.capacity}
 
     def record_users(self, workers: Iterable[PodWorker]) -> None:
-        """Record which namespaces use each image. They are charged until the image is removed, even without pods."""
+        """Record which namespaces use each image. A namespace is charged for an image until the image is removed,
+        even after the namespace's pods are gone."""
         for worker in workers:
             for image_id in worker.image_ids():
                 users = self._image_users[image_id]

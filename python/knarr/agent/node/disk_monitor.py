@@ -65,7 +65,7 @@ class DiskMonitor:
             usages = await self.disk.usage_by_signal(short, self.workers(), stats)
             for signal, disk in short.items():
                 shares.shortages[signal].record_scan(usages[signal], disk, self._threshold(signal, disk), now)
-            # A claim may have been deleted during the scan.
+            # Free space in the bin again before evicting, because a claim may have been deleted during the scan.
             for signal in await self.bin.make_room(short, self.thresholds):
                 self._evict_victims(signal, short[signal], usages[signal], now)
             await self._shorten_grace_periods(short)
@@ -97,7 +97,7 @@ class DiskMonitor:
         return pressure.threshold_value(self.thresholds[signal], disk.capacity)
 
     def _is_nearing_floor(self, signal: str, disk: Observation, seconds: float) -> bool:
-        """Whether the free amount is falling, and will be below the floor after this time."""
+        """Whether the free amount is falling, and will be below the floor in `seconds`."""
         soon = self._forecasts[signal].available_in(seconds)
         return signal in self.thresholds and soon < min(disk.available, self._threshold(signal, disk) * FLOOR_FRACTION)
 

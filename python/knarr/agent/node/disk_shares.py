@@ -57,7 +57,8 @@ def namespaces_beyond_share(usage: NamespaceUsage, capacity: int) -> set[str]:
 
 def largest_claims(usage: NamespaceUsage, disk: Observation, before: Mapping[str, int]) -> Mapping[str, int]:
     """Return the claims that fill a disk, each with its percentage. Returns `before` if little has changed."""
-    # On a disk that the host has nearly filled, a claim of less than 1% can take the rest.
+    # List a claim if it uses at least 1%, or more than is left. If the host's own files have nearly filled the disk,
+    # even a smaller claim can use up the remaining space.
     least = min(disk.capacity / 100, disk.available + 1)
     percents = {claim: used * 100 // disk.capacity for claim, used in usage.claims.most_common() if used >= least}
     largest = dict(islice(percents.items(), CLAIMS_NAMED_MAX))
@@ -97,7 +98,7 @@ class Shortage:
     scanned_at: float = -math.inf
     _available: float = math.inf  # the free amount at the last scan
     _rescan_at: float = 0.0
-    _baselines: dict[str, int] = field(default_factory=dict)  # each pod's usage when its limit began, by uid
+    _baselines: dict[str, int] = field(default_factory=dict)  # by uid: a pod's usage when it was first limited
     _growth: dict[str, dict[str, int]] = field(default_factory=dict)  # by namespace and uid; ended pods still count
 
     @property
@@ -139,10 +140,11 @@ class Shortage:
         if largest := max(pods, key=lambda uid: pods[uid].ephemeral_excess, default=None):
             fraction = pods[largest].ephemeral_excess / capacity
             if pods[largest].is_critical:
-                # Spare a critical pod that an earlier release has tolerated, unless it grows.
+                # If the shortage is older than this agent, an earlier release may have tolerated this critical pod.
+                # Then evict the pod only if it grows.
                 is_victim = fraction >= HOG_FRACTION and not self.predates_agent
             else:
-                # Under DiskPressure, the housekeeper chooses among the ordinary pods.
+                # Under DiskPressure, leave the choice among non-critical pods to the housekeeper.
                 is_victim = fraction >= NEGLIGIBLE_FRACTION and not has_pressure
             if is_victim:
                 victims.add(largest)

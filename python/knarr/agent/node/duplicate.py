@@ -1,7 +1,7 @@
 """Notices another host that runs as this node, such as the original of a cloned disk.
 
-A Node with another host's address can also mean that this host has moved. Only the Lease tells the two apart: while
-this agent does not renew it, nobody else should.
+A Node with another host's address can also mean that this host has moved. Only the Lease tells the two cases apart.
+If the Lease is renewed while this agent is not renewing it, another host runs as this node.
 """
 
 from __future__ import annotations
@@ -44,7 +44,8 @@ def foreign_address(node: Mapping[str, Any], own: str) -> str:
 async def is_lease_being_renewed(client: Client, name: str, joined_at: str = "") -> bool:
     """Whether somebody else renews the node's Lease within its interval. This does not depend on synchronized clocks.
 
-    joined_at: this host's address, while its agent starts. If the Lease names it, the host has just joined.
+    joined_at: this host's address, while its agent starts. If the Lease names that address, this host has just joined
+    and owns the Lease, so the result is False.
     """
 
     async def read_spec() -> Mapping[str, Any]:

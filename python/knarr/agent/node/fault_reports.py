@@ -26,14 +26,14 @@ class FaultReports:
         self._inherited_until = time.monotonic() + INHERITED_SECONDS
 
     def report(self, fault: FaultType, instances: Sequence[Fields]) -> None:
-        """Set all instances of a fault, each by its fields. With none, the fault has ended."""
+        """Replace a fault's instances, each of which is given as its fields. An empty list ends the fault."""
         if self._set(fault, instances):
             self._on_change()
 
     def describe_conditions(
         self, has_pressure: bool, namespaces: Collection[str], claims: str, images: str, tasks: Sequence[str]
     ) -> None:
-        """Set the facts of the conditions that are about to be written."""
+        """Update the fault reports that give the details of the Node conditions about to be written."""
         facts = {"namespaces": ", ".join(namespaces), "largestClaims": claims, "unusedImages": images}
         disk = [known] if (known := {name: value for name, value in facts.items() if value}) else []
         self._set(node_faults.DISK_PRESSURE, disk if has_pressure else [])
@@ -41,7 +41,7 @@ class FaultReports:
         self._set(node_faults.TASKS_FAILING, [{"tasks": " ".join(tasks)}] if tasks else [])
 
     def _set(self, fault: FaultType, instances: Sequence[Fields]) -> bool:
-        """Returns whether the reports have changed."""
+        """Replace a fault's reports. Returns whether they have changed."""
         before = self._reports.get(fault.code)
         if before is None:
             before = [each for each in self._inherited or () if each.code == fault.code]

@@ -26,6 +26,6 @@ def runtime_handlers(info: RuntimeInfo) -> list[dict[str, Any]]:
 
 
 def without_features(status: Mapping[str, Any]) -> dict[str, Any]:
-    """Remove the fields that masters drop until all of them are upgraded."""
+    """Remove the feature fields from a status. The masters drop these fields until every master is upgraded."""
     info = {key: value for key, value in status["nodeInfo"].items() if key != "runningInUserNamespace"}
     return {key: value for key, value in status.items() if key != "declaredFeatures"} | {"nodeInfo": info}

@@ -197,7 +197,7 @@ class Housekeeper:
             victims = pressure.select_victims(pressure.rank_for_eviction(signal, usages), namespaces, capacity)
             self._state_without_victims = None if victims else state
             if victims and not await self._bin.make_room([signal], self._thresholds):
-                return  # A claim was deleted during the scans.
+                return  # Evict nothing: a claim was deleted during the scans, so emptying the bin frees space.
         elif signal == pressure.MEMORY:
             usages = [self._memory_and_pid_usage(worker, stats) for worker in running]
             for_pods = unreserved_resources(self._node.machine, self._config)["memory"]
@@ -227,7 +227,8 @@ class Housekeeper:
         return Usage(worker.pod, memory, processes=processes)
 
     async def _remove_unused_images(self, disk: Observation | None) -> bool:
-        """Remove unused images until this disk has room, or all of them. Returns whether any was removed."""
+        """Remove unused images until `disk` has room. If `disk` is None, remove all unused images. Returns whether any
+        image was removed."""
         wanted = math.inf if disk is None else garbage_collection.bytes_to_free(disk)
         now = time.monotonic()
         images = await self._runtime.images()

@@ -21,7 +21,7 @@ MORE_IMAGES_ANNOTATION: Final = "knarr.dev/more-loaded-images"
 def listed_images(images: Iterable[Image], loaded: Mapping[str, str]) -> list[dict[str, Any]]:
     """The images for the Node's status.
 
-    Loaded images come first, then the largest. loaded: the names with digests by tag, newest first.
+    Loaded images come first, then the largest. loaded: maps each tag to its name with digest, newest first.
     """
     ranks = {tag: rank for rank, tag in enumerate(loaded)}
 
@@ -39,7 +39,7 @@ def listed_images(images: Iterable[Image], loaded: Mapping[str, str]) -> list[di
 
 
 def more_loaded_images(listed: Iterable[Mapping[str, Any]], loaded: Mapping[str, str]) -> str:
-    """The value of the annotation."""
+    """The value of the annotation: a short hash for each loaded image that is not in `listed`."""
     shown = {name for image in listed for name in image["names"]}
     if not shown:  # The runtime is down.
         return ""

@@ -1,7 +1,7 @@
 """The node's heartbeat. It has its own thread, so that a busy agent does not count as a dead one.
 
 An agent whose event loop has stopped runs no pods either. So the heartbeat pauses when the loop has made no progress
-for the grace period, or longer on an overloaded host. The cluster then treats the node as lost.
+for the grace period. An overloaded host gets more time. Without heartbeats, the cluster treats the node as lost.
 knarr.conventions.node_leases has the rule for the interval.
 """
 
@@ -105,7 +105,7 @@ class Heartbeat:
             except ApiError as error:
                 log.warning("could not renew the lease", extra={"error": error})
                 if isinstance(error, ConnectionFailed):
-                    await client.close()  # After a timeout, the connection may be dead without knowing it.
+                    await client.close()  # After a timeout, the connection may be dead but still look open.
                 if self._forwarder:
                     self._forwarder.request_probe()
                 self._steady_interval = 0

@@ -40,7 +40,7 @@ class LogFiles:
             await asyncio.sleep(ROTATE_SECONDS)
 
     async def run_rotation(self) -> None:
-        """Rotate full logs, in one task per namespace, so that compressing its logs does not delay the others."""
+        """Rotate full logs. Each namespace has its own task, so that compressing its logs delays no other namespace."""
         rounds: dict[str, asyncio.Task[None]] = {}
         async with asyncio.TaskGroup() as group:
             while True:

@@ -1,7 +1,7 @@
 """Removes the pods of a node whose data directory was deleted. No runtime knows their sandboxes any more.
 
-They are found by what is still running: shims by the socket in their command line, the pods' processes by their
-cgroup, and the pods' network namespaces by the bridge that they are attached to.
+So this module looks at what is still running. It finds shims by the socket in their command line, the pods' processes
+by their cgroup, and the pods' network namespaces by the bridge that they are attached to.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ LINK_REMOVAL_SECONDS_MAX = 5.0
 def remove_lost_node(config: AgentConfig, node: str) -> None:
     """Remove the node's processes, cgroups, network and directories. Blocks. Raises OSError.
 
-    node: the id of the node. Its name is lost with the data, so the id cannot be computed from it.
+    node: the id of the node. The id cannot be computed here, because the node's name was lost with the data.
     """
     own = Containerd(config)
     for process in find_by_arguments(b"--config", os.fsencode(own.config_file)):

@@ -90,8 +90,8 @@ def capacity(machine: Machine, max_pods: int) -> dict[str, str]:
 
 
 def extended_resources_patch(status: Mapping[str, Any]) -> dict[str, str | None]:
-    """Return the patch that makes a Node's allocatable match the extended resources that an administrator has put
-    into its capacity. None removes a resource."""
+    """An administrator can add extended resources to a Node's capacity. Return the patch that makes the Node's
+    allocatable match them. A value of None removes a resource."""
     total, offered = status.get("capacity") or {}, status.get("allocatable") or {}
     extended = (name for name in {*total, *offered} if "/" in name and "kubernetes.io/" not in name)
     return {name: total.get(name) for name in extended if total.get(name) != offered.get(name)}

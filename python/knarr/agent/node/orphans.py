@@ -70,7 +70,7 @@ class OrphanRemover:
         await self._remove_cgroup(uid)
 
     async def sweep_cgroups(self) -> None:
-        """Remove the cgroups of deleted pods. The runtime recreates them if it continues a cancelled start."""
+        """Remove the cgroups of deleted pods. Such a cgroup can reappear if the runtime continues a cancelled start."""
         if self.cgroups is None:
             return
         facts = self.facts()

@@ -136,7 +136,7 @@ class PodCidrs:
         self._addresses.check_if_changed(partial(self._find_rival_link, self.configured), self.configured)
         if not config.builtin_network:
             remaining = self._retire_bridge()
-            # Until an add-on is here, only our routes lead to the pods that remain on other nodes.
+            # Keep our routes until an add-on is installed here. Nothing else leads to the pods on other nodes yet.
             if not remaining and not self._routes_removed and cni_files.list_files(directory):
                 routing.remove()
                 self._routes_removed = True

@@ -144,7 +144,7 @@ def memory_hogs(pods: Sequence[Usage], capacity: int) -> dict[str, int]:
 
 def select_memory_victims(pods: Sequence[Usage], capacity: int) -> list[Usage]:
     """Return the eviction candidates. Among the pods above their requests, those of the largest hog come first. No
-    namespace is spared, because the kernel's OOM killer would act instead."""
+    namespace is spared, because without an eviction the kernel's OOM killer would choose the victim."""
     hogs = memory_hogs(pods, capacity)
     victims = (usage for usage in rank_for_eviction(MEMORY, pods) if not is_critical(usage.pod))
     return sorted(victims, key=lambda usage: -hogs.get(usage.namespace, 0) if usage.beyond_request(MEMORY) > 0 else 0)
@@ -164,13 +164,13 @@ class NamespaceUsage:
     """Amounts of one resource, by namespace."""
 
     used: Counter[str] = field(default_factory=Counter)
-    requested: Counter[str] = field(default_factory=Counter)  # The part that requests and claims cover.
+    requested: Counter[str] = field(default_factory=Counter)  # The usage covered by requests and claims.
     persistent: Counter[str] = field(default_factory=Counter)  # The part in volumes, which eviction cannot free.
     claims: Counter[str] = field(default_factory=Counter)  # The usage of each local volume, by NAMESPACE/CLAIM.
     pods: dict[str, PodDiskUsage] = field(default_factory=dict)  # the started pods, by uid
 
     def excess(self, capacity: int) -> dict[str, int]:
-        """The usage beyond requests. A tenant chooses its own requests, so they cover at most half of the resource."""
+        """The usage beyond requests. Requests count up to half of the capacity, because tenants choose them freely."""
         return {name: used - min(self.requested[name], capacity // 2) for name, used in self.used.items()}
 
     def hogs(self, capacity: int) -> set[str]:
@@ -247,7 +247,8 @@ def _storage_limits(pod: v1.Pod, with_sidecars: bool = True) -> dict[str, str]:
 
 
 class Pressures:
-    """The pressure conditions of the node. Each outlasts its shortage by five minutes, unless a hog caused it."""
+    """The pressure conditions of the node. A condition stays set for five minutes after its shortage has ended. If a
+    namespace caused the shortage by hogging the resource, the condition is cleared at once."""
 
     def __init__(self) -> None:
         self._seen: dict[str, float] = {}

@@ -60,7 +60,8 @@ class QosGroups:
             qos_class_path(instance, "Burstable", driver): _weight_of(current, "Burstable"),
             qos_class_path(instance, "BestEffort", driver): (Limits(cpu_shares=SHARES_MIN), None),
         }
-        # Legacy groups compete with `kubepods` as a whole. Weight it by its pods' requests, or it would outweigh them.
+        # The legacy groups compete for CPU with `kubepods` as a whole. So give `kubepods` only the weight of its own
+        # pods' requests. Otherwise it would outweigh the legacy groups.
         if legacy:
             settings[qos_class_path(instance, "Guaranteed", driver)] = _weight_of(current, "Guaranteed", "Burstable")
             settings[legacy_burstable_path(instance)] = _weight_of(legacy, "Burstable")

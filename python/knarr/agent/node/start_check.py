@@ -1,7 +1,8 @@
 """Makes the node NotReady while it cannot start pods.
 
-A failed start, a changed program or a read-only directory only triggers a check. The check starts a trial pod, on which
-users have no influence. Without a trigger, no trial pod is started. A trial that times out is inconclusive.
+A failed start, a changed program or a read-only directory does not make the node NotReady by itself. It triggers a
+check, which starts a trial pod that users cannot influence. Without a trigger, no trial pod is started. A trial that
+times out is inconclusive.
 """
 
 from __future__ import annotations
@@ -80,7 +81,8 @@ class StartCheck:
         stamps = await asyncio.to_thread(self._read_stamps)
         before = self._stamps, self._failure
         is_due = (self._failure or self.has_failed_start) and self._clock() >= self._due
-        if is_due or self._stamps not in (None, stamps):  # The host checks cover a node's first start.
+        # A node's first start has no earlier stamps. It needs no trial pod, because the host checks cover it.
+        if is_due or self._stamps not in (None, stamps):
             try:
                 failure = await self._try()
                 if failure and not is_inconclusive(failure) and not self._is_broken:
@@ -99,7 +101,7 @@ class StartCheck:
             self.has_failed_start = False
         self._stamps = stamps
         if before != (stamps, self._failure):
-            with suppress(OSError):  # A read-only disk is one of the faults.
+            with suppress(OSError):  # Saving can fail: the fault may be that the disk is read-only.
                 saved: _Saved = {"stamps": stamps, "failure": self._failure}
                 write_atomic(self._record, json.dumps(saved).encode(), durable=False)
 
@@ -137,7 +139,8 @@ class StartCheck:
             await ensure_sandbox_image(self._config, self._runtime)
 
     def _has_plain_network(self) -> bool:
-        """Whether the pod network has only knarr's plugins. Others may look for the pod in the API."""
+        """Whether the pod network has only knarr's plugins. Other plugins may look for the trial pod in the API, where
+        it does not exist."""
         if not (self._config.own_network and self._config.builtin_network):
             return False
         try:

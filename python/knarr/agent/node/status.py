@@ -158,7 +158,8 @@ def tasks_condition(failures: Mapping[str, TaskFailure]) -> dict[str, str]:
 def with_timestamps(
     fresh: list[dict[str, str]], old: list[dict[str, Any]], now: str, heartbeat: bool
 ) -> list[dict[str, Any]]:
-    """Add times to the conditions. The transition time changes with the status, and the heartbeat when it is due."""
+    """Add times to the conditions. lastTransitionTime is updated if the status has changed. lastHeartbeatTime is
+    updated if a heartbeat is due or the condition has changed."""
     before = {c["type"]: c for c in old}
     made = []
     for condition in fresh:
@@ -271,7 +272,7 @@ class NodeStatus:
             self._deleted = False
 
     async def _patch_status(self, body: dict[str, Any]) -> dict[str, Any]:
-        """Patch the status, and return the Node. It is also kept, unless a newer revision arrived in the meantime."""
+        """Patch the status, and return the Node. Also cache that Node, unless a newer revision arrived meanwhile."""
         before = self.node
         response = await self._client.patch(NODES, self._config.node_name, body, type="strategic", subresource="status")
         if self.node is before or resource_version_of(response) >= resource_version_of(self.node):
@@ -531,7 +532,7 @@ class NodeStatus:
         more_images = more_loaded_images(status["images"], self._loaded)
         if more_images != self._annotations.get(MORE_IMAGES_ANNOTATION, ""):
             metadata.setdefault("annotations", {})[MORE_IMAGES_ANNOTATION] = more_images or None
-        # Keep the last run's link until it has been read, because other nodes' routes depend on it.
+        # Keep the previous agent's annotation until the link has been read, because other nodes' routes depend on it.
         is_link_known = self._link is not None or not self._config.own_network
         if is_link_known and self._link != self._annotations.get(node_link.ANNOTATION):
             metadata.setdefault("annotations", {})[node_link.ANNOTATION] = self._link

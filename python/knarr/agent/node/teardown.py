@@ -37,7 +37,7 @@ async def drain_and_remove(config: AgentConfig) -> None:
     """Remove this agent's sandboxes, volumes, cgroups, bridge and sockets, and stop its containerd.
 
     Blocks until everything is gone; repeating it is harmless. The data (images, the agent's folder) stays in the data
-    directory. Raises AgentError if its containerd cannot be started to stop the remaining pods.
+    directory. Raises AgentError if containerd cannot be started to stop the remaining pods.
     """
     if config.real:
         remove_pods = _remove_docker_pods if config.runtime == "docker" else _remove_cri_pods

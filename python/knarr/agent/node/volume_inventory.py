@@ -1,4 +1,4 @@
-"""What a node has on its disks of volumes: `GET /volumes`, which `knarr volume` reads."""
+"""Lists a node's local volumes and its bin for `GET /volumes`, which `knarr volume` reads."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class VolumeInventory:
                 item["disk"] = disk_of(Path(item["path"]).parent)
                 item["is_disk_low"] = is_low(disks[item["disk"]], Amount())
         with suppress(OSError):
-            if not local.is_disk_absent():  # The default directory is created with the first volume.
+            if not local.is_disk_absent():  # Use the parent until the first volume creates the default directory.
                 report["new_disk"] = disk_of(local.directory if exists(local.directory) else local.directory.parent)
         return report
 

@@ -1,5 +1,5 @@
-"""Compares each local volume's size with its claim's request: as metrics, and with an Event when it exceeds the
-request.
+"""Compares each local volume's size with its claim's request. Reports the result as metrics, and records an Event when
+a volume exceeds its request.
 """
 
 from __future__ import annotations
@@ -45,7 +45,8 @@ class _Reading(NamedTuple):
 class VolumeMeter:
     """Measures the local volumes.
 
-    is_in_use(NAMESPACE/NAME): whether a pod of this node has the claim. Only then may the node read its volume.
+    is_in_use(NAMESPACE/NAME): whether a pod of this node has the claim. Only then may the node read the claim's
+    PersistentVolume from the API.
     """
 
     def __init__(
@@ -61,7 +62,7 @@ class VolumeMeter:
         self._volumes, self._sizes, self._is_in_use = volumes, sizes, is_in_use
         self._readings: dict[str, _Reading] = {}  # by volume
         self._requested_at: dict[str, float] = {}
-        self._warned: dict[str, str] = {}  # This overrides `Record.exceeded`, which a full disk may fail to save.
+        self._warned: dict[str, str] = {}  # Overrides `Record.exceeded`, which cannot be saved if the disk is full.
 
     async def run(self) -> None:
         while True:

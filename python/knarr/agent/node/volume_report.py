@@ -1,9 +1,9 @@
 """Lists the node's `local-path` volumes, and counts the entries of its bin, in annotations of its Node.
 
 A node may not write PersistentVolumes. The provisioner reads the list, and records on each volume that its directory
-exists. That mark survives even if the node loses its own records. The list also shows the node which of its volumes a
-restored cluster has forgotten; see conventions/volume_reports.py. `knarr volume list` asks only the nodes that have a
-list or a count.
+exists. That mark survives even if the node loses its own records. After the cluster is restored from a snapshot, the
+list also tells the node which volumes the cluster has forgotten; see conventions/volume_reports.py.
+`knarr volume list` asks only the nodes that have a list or a count.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def plan_annotations(present: Mapping[str, str], records: Mapping[str, Record], 
         if not listed.issuperset(own) and unconfirmed_volumes("", mark):
             if name not in marked and len(marked) >= UNCONFIRMED_MAX:
                 items += [item for item in own if item in listed]
-                continue  # Too many volumes are marked. This one is listed and marked after another mark is removed.
+                continue  # Too many volumes are marked unconfirmed. List and mark this one once a mark is removed.
             marked.add(name)
             wanted |= mark
         items += own
@@ -108,7 +108,8 @@ class VolumeReport:
         records, bin_count = await in_disk_thread(self._read_disk)
         if not plan_annotations(self._seen, records, bin_count):
             return
-        # The watch may still show the Node from before a restore. Overwriting the restored list would hide its gaps.
+        # Read the Node again, because the watch may still show it as it was before a cluster restore. Overwriting the
+        # restored list would hide which volumes are missing from it.
         node = await self._client.get(NODES, self._node_name)
         if changes := plan_annotations(_own_annotations(node), records, bin_count):
             annotations = {key: value or None for key, value in changes.items()}

@@ -75,8 +75,8 @@ class VolumeSizes:
     def due(self, volumes: Collection[Path], entries: Iterable[Path]) -> list[Path]:
         """The directories that need a periodic scan, the quickest first.
 
-        An entry of the bin needs only one scan, because it does not change. The results for all other directories are
-        dropped.
+        An entry of the bin needs only one scan, because it does not change. The results for directories that are in
+        neither `volumes` nor `entries` are dropped.
         """
         keys = {path: key for path in (*volumes, *entries) if (key := _identity(path)) is not None}
         for key in self._sizes.keys() - set(keys.values()):

@@ -47,7 +47,7 @@ class _Directory(NamedTuple):
     path: Path
     claim: str
     inode_number: int = 0
-    since: float = math.inf  # A container that started before this time has another directory.
+    since: float = math.inf  # A container that started before this time has mounted an earlier directory.
 
 
 class VolumeWatch:
@@ -82,13 +82,14 @@ class VolumeWatch:
         while True:
             await self.check()
             report_healthy()
-            if DIRECTORIES_ANNOTATION in annotations_of(self._node()):  # A restore must end the volume's alarm at once.
+            # While a volume is reported, also wake up on changes, so that a restore clears the report at once.
+            if DIRECTORIES_ANNOTATION in annotations_of(self._node()):
                 await self._changed.wait(until_tick(CHECK_SECONDS))
             else:
                 await asyncio.sleep(until_tick(CHECK_SECONDS))
 
     async def check(self) -> None:
-        """Raises ApiError, OSError."""
+        """Check the directories once, and update the Node's annotation. Raises ApiError, OSError."""
         node = self._node()
         listed = {name for name in listed_volumes(annotations_of(node)) if "@" not in name}
         if self._unrecorded is None:
@@ -177,7 +178,7 @@ class VolumeWatch:
 def _is_unchanged(directory: _Directory) -> bool:
     """Whether the path still leads to the same directory.
 
-    An inode's number is not reused while a container has it mounted.
+    Comparing inode numbers is enough, because a directory's number is not reused while a container has it mounted.
     """
     try:
         return os.stat(directory.path).st_ino == directory.inode_number
@@ -186,7 +187,7 @@ def _is_unchanged(directory: _Directory) -> bool:
 
 
 def _first_start(pod: Object, claim: str) -> float:
-    """When the oldest running container that mounts the claim NAMESPACE/NAME started; infinity if there is none."""
+    """The earliest start time of the running containers that mount the claim NAMESPACE/NAME, or infinity if none do."""
     spec = pod["spec"]
     volumes = {
         volume["name"]

@@ -164,7 +164,7 @@ class PodActions(PodState):
         return str(found["handler"])
 
     async def _adopt_untracked_sandbox(self, attempt: int) -> None:
-        """Track a sandbox whose creation response was lost. It blocks its name until it is removed."""
+        """Track a sandbox whose creation response was lost. Its name cannot be reused until the sandbox is removed."""
         with suppress(RuntimeCallError):
             for sandbox in await self._shared.runtime.sandboxes({"io.kubernetes.pod.uid": self.uid}):
                 if sandbox.attempt == attempt:
@@ -256,7 +256,7 @@ class PodActions(PodState):
                 await self._give_up_sandbox(sandbox)
             # On a restart, wait to see whether the sandbox died together with the container.
             if await self._sandbox_died(sandbox, EXIT_POLL_DELAYS if restarts else ()):
-                # This is not the container's fault: it is restarted immediately in the next sandbox.
+                # The failure is not the container's fault, so the container restarts at once in the next sandbox.
                 return
             retry_at = failed.retry_at or shared.clock() + steps.CRASH_BACKOFF_FIRST
             history.failure = Failure(failed.reason, failed.message, retry_at)

@@ -68,8 +68,8 @@ class SandboxUnusable(StartFailed):
 
 
 class _PullNeeded(Exception):
-    """Raised when a start that skipped the pull finds that the container's configuration has become valid. The start
-    is then repeated with a pull, so that the container gets the current image."""
+    """A start skipped the pull, but then found that the container's configuration has become valid. The start is
+    repeated with a pull, so that the container gets the current image."""
 
 
 class ContainerStarter:
@@ -91,7 +91,7 @@ class ContainerStarter:
         self._holding_env_files = asyncio.Lock()  # Only one container's files are in memory at a time.
         self._runtime, self._images, self._volumes = runtime, images, volumes
         self._sandbox_request: SandboxSpec | None = None
-        self._last_pulls: dict[str, LastPull] = {}  # by the name of a container that has not been created since
+        self._last_pulls: dict[str, LastPull] = {}  # by container name; removed once the container is created
         self._misconfigured: set[str] = set()  # the names of containers whose last request could not be built
 
     def sandbox_request(self, pod: v1.Pod, facts: NodeFacts, attempt: int) -> SandboxSpec:

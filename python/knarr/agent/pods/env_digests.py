@@ -1,4 +1,5 @@
-"""Digests of what a container's variables were read from, so that `knarr why` can tell when they are out of date."""
+"""Digests of the ConfigMaps and Secrets that a container's variables came from. `knarr why` uses the digests to tell
+when the variables are out of date."""
 
 from __future__ import annotations
 
@@ -29,7 +30,8 @@ def env_annotation(container: v1.Container, sources: Sources) -> dict[str, str]:
 
 
 def changed_sources(container: v1.Container, annotations: Mapping[str, str], lookup: Lookup) -> dict[str, bool]:
-    """Whether the used keys of each `Kind/name` have changed since the start. Omits those that cannot be compared."""
+    """Map each source, as `Kind/name`, to whether the keys that the container uses have changed since it started.
+    Sources that cannot be compared are omitted."""
     before = json.loads(annotations.get(_ANNOTATION) or "{}")
     now = _digests(container, lookup) if before else {}
     return {source: digest != before[source] for source, digest in now.items() if source in before}

@@ -1,7 +1,8 @@
 """Records on disk which containers were interrupted.
 
-Two records survive a reboot: the containers that the host's shutdown stopped, and the containers that a restart of
-their whole pod superseded. A third survives a restart of the agent: the containers whose postStart hook is unfinished.
+Two records survive a reboot. One lists the containers stopped by the host's shutdown. The other lists the containers
+superseded by a restart of their whole pod. A third record survives a restart of the agent, and lists the containers
+whose postStart hook is unfinished.
 
 Many programs exit with 0 on SIGTERM. Without the shutdown record, a Job that was interrupted would count as complete.
 """
@@ -50,7 +51,7 @@ def hook_file(directory: Path, name: str) -> Path:
 
 
 def with_unfinished_hooks(directory: Path, containers: Iterable[Container]) -> set[str]:
-    """The ids of the containers that may run, and whose hooks an earlier agent has not seen succeed."""
+    """The ids of the containers whose postStart hook an earlier agent left unfinished. Skips exited containers."""
     alive = (each for each in containers if each.state is not ContainerState.EXITED)
     return {each.id for each in alive if str(each.attempt) in read(hook_file(directory, each.name))}
 

@@ -1,8 +1,9 @@
 """Features that only some nodes support: AppArmor, SELinux, recursive read-only mounts, strict supplemental groups
 and CDI.
 
-Runtimes ignore what they do not know, so the agent checks first, and the container waits with the reason. Source:
-pkg/security/apparmor, resolveRecursiveReadOnly in pkg/kubelet/kubelet_pods.go.
+Runtimes ignore settings that they do not know, so the agent checks for support first. If a feature is missing, the
+container stays in Waiting, and its status gives the reason.
+Source: pkg/security/apparmor, resolveRecursiveReadOnly in pkg/kubelet/kubelet_pods.go.
 """
 
 from __future__ import annotations

@@ -51,7 +51,7 @@ class PodSize:
         )
         beyond = (f"the pod has {count} {what}; the limit is {limit}" for what, count, limit in counts if count > limit)
         self.excess = next(beyond, "")
-        if self.excess:  # No ephemeral container starts, so their objects are not needed.
+        if self.excess:  # Ephemeral containers will not start, so skip the objects that they refer to.
             self.references = object_references({**pod, "spec": {**pod["spec"], "ephemeralContainers": []}})
         self._containers = len(containers)
         self._host_mounts = len(volumes) + sum("subPath" in mount or "subPathExpr" in mount for mount in mounts)
@@ -69,7 +69,8 @@ class PodSize:
         return ""
 
     def adopt(self, pools: Pools) -> None:
-        """Count a started pod even beyond the share. An oversized pod is skipped: it would block its namespace."""
+        """Count a started pod against its namespace's shares, even if it exceeds them. A pod over the node's size
+        limits is not counted, because it would keep all other pods of its namespace from starting."""
         if not self.excess:
             pools.containers.set(*self._holder, self._containers)
             pools.mounts.set(*self._holder, self._host_mounts)

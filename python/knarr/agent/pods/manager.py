@@ -1,7 +1,7 @@
 """Admits the pods that are bound to this node, and runs a worker for each.
 
-A tenant can bind any number of pods to a node, so their copies count against its share of the agent's memory. A pod
-that does not fit is parked: only its name is kept, and it is read from the API again when it is needed.
+A tenant can bind any number of pods to a node, so the cached Pods count against the tenant's share of the agent's
+memory. A pod that does not fit is parked: only its name is kept, and the Pod is read from the API again when needed.
 
     new ----fits----> worker ----finished, and beyond the share for finished pods----> parked
      +----> parked and waiting ----fits now, or is being deleted----> worker
@@ -261,7 +261,8 @@ class PodManager:
             return  # Wait until the watch has caught up, because a worker must get revisions in order.
         self.unclaimed_records[uid] = records
         self._dispatch(pod, force=True)
-        if entry.is_deleting and uid in self._worker_tasks:  # Only one pod at a time may exceed the share.
+        # A pod that is being deleted may exceed the share. Wait for its worker, so that only one pod at a time does so.
+        if entry.is_deleting and uid in self._worker_tasks:
             await asyncio.wait((self._worker_tasks[uid],))
 
     async def load_parked(self, namespace: str, name: str) -> PodWorker | None:

@@ -67,12 +67,12 @@ class ObservedState:
     volumes_ready: bool = True  # All volumes are mounted.
     volumes_failed: bool = False
     beyond_limit: bool = False  # No ephemeral container may start.
-    cleaned: bool = False  # Only records and logs are left.
+    cleaned: bool = False  # The pod has been cleaned up: only records and logs are left.
     holds_claims: bool = False  # The pod's ResourceClaims may still be prepared for it.
     gone: bool = False  # The object is no longer in the API.
     restarting: frozenset[str] = frozenset()  # names of containers that restart whatever their exit code is
     hooks: frozenset[str] = frozenset()  # ids of containers whose postStart hook is running
-    resources: Mapping[str, v1.ResourceRequirements] = field(default_factory=dict)  # applied, by container id
+    resources: Mapping[str, v1.ResourceRequirements] = field(default_factory=dict)  # in effect, by container id
     resize: tuple[v1.PodCondition, ...] = ()  # the conditions of an unfinished resize
     dead: frozenset[str] = frozenset()  # ids of unready sandboxes that may still hold an address and host ports
     shutdown_grace: int | None = None  # the longest grace period, if the host shuts down
@@ -114,7 +114,7 @@ def _rfc3339(second: int) -> str:
 
 
 def as_pod(decoded: dict[str, Any]) -> v1.Pod:
-    """Give a type to a Pod that has come from the API server, which has validated it."""
+    """Cast a decoded Pod to its static type. No check is needed, because the API server has validated the Pod."""
     return cast("v1.Pod", decoded)
 
 

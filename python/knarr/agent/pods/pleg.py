@@ -57,7 +57,7 @@ class PodRecords:
 
 
 class Pleg:
-    """The pod lifecycle event generator, as kubelet calls it. Each list calls `orphan` for pods without a worker."""
+    """The pod lifecycle event generator, as kubelet calls it. Each relist calls `orphan` for pods without a worker."""
 
     def __init__(
         self,
@@ -121,7 +121,8 @@ class Pleg:
             await asyncio.sleep(backoff.next())
 
     async def _handle_container_events(self, container_id: str) -> None:
-        """Handle one container's events. It needs its own task: it polls for seconds after a child's OOM kill."""
+        """Handle one container's events. Run this in its own task, because it polls for several seconds after one of
+        the container's child processes is OOM-killed."""
         try:
             while self._checking[container_id]:
                 self._checking[container_id] = False

@@ -102,7 +102,7 @@ def container_hash(container: v1.Container) -> str:
     return _hash_name_and_image(container["name"], container.get("image", ""))
 
 
-@lru_cache(maxsize=1024)  # Every sync of a pod needs it.
+@lru_cache(maxsize=1024)  # Every sync of a pod needs this hash.
 def _hash_name_and_image(name: str, image: str) -> str:
     return hashlib.sha256(json.dumps([name, image]).encode()).hexdigest()[:8]
 
@@ -125,8 +125,8 @@ def hosts_path(node: NodeFacts, pod: v1.Pod) -> Path:
 
 
 def sidecar_limits_marker(node: NodeFacts, pod: v1.Pod) -> Path:
-    """The marker file that turns on storage limits for a pod's sidecars. Release 0.3 ignored these limits, and the pods
-    that it started must keep running."""
+    """The marker file that turns on storage limits for a pod's sidecars. Release 0.3 ignored these limits. Pods that it
+    started have no marker, so they keep running."""
     return pod_dir(node, pod) / "sidecar-limits"
 
 
@@ -402,7 +402,7 @@ def subpath(mount: v1.VolumeMount, container_variables: Callable[[], Mapping[str
     if expression := mount.get("subPathExpr"):
         variables = container_variables()
         path = expand(expression, variables)
-        # An empty variable must not select the whole volume.
+        # Reject empty variables. Otherwise the path could expand to nothing, which would mount the whole volume.
         names = {found[1] for found in find_variable_references(expression) if found.lastindex}
         if missing := sorted(name for name in names if not variables.get(name)):
             raise ConfigError(f"missing value for {', '.join(missing)}")

@@ -1,7 +1,7 @@
 """Caches the ConfigMaps, Secrets, RuntimeClasses and tokens that this node's pods use.
 
-Node authorization allows a node to read only single objects that its pods use. So there is one watch per object,
-which all of its pods share, and which ends with the last of them.
+Node authorization allows a node to read only single objects that its pods use. So there is one watch per object. All
+pods that use the object share that watch, and the watch ends when the last of these pods is gone.
 """
 
 from __future__ import annotations
@@ -272,7 +272,7 @@ class TokenCache:
         return {_account_uid(cached.token.value) for key, cached in self._tokens.items() if key[0] == uid} - {""}
 
     def expire_unless_signed_by(self, key_id: str) -> set[str]:
-        """Make the tokens that another key has signed due for renewal. Returns the uids of their pods."""
+        """Mark all tokens not signed by the key `key_id` as due for renewal. Returns the uids of their pods."""
         stale = {key: cached for key, cached in self._tokens.items() if key_id_of_token(cached.token.value) != key_id}
         self._tokens |= {
             key: _CachedToken(Token(cached.token.value, 0.0), cached.expires) for key, cached in stale.items()
@@ -356,7 +356,8 @@ async def volume_of(client: Client, pod: v1.Pod, name: str) -> Mapping[str, Any]
 
 
 async def check_node_affinity(client: Client, volume: Mapping[str, Any], node: str) -> None:
-    """Raises VolumeError if a PersistentVolume is not for this node. Its path may exist here too, with other data."""
+    """Raises VolumeError if a PersistentVolume is not for this node. The check matters because the volume's path may
+    exist on this node too, with other data."""
     required = (volume["spec"].get("nodeAffinity") or {}).get("required")
     if not required:
         return

@@ -78,7 +78,7 @@ class ReleaseActions(PodActions):
         self._hold = _hold(HoldReason.NOT_TRIED, self._checks[0]) if self._checks else None
 
     def _sync_gate(self) -> None:
-        """Call this after the status has been computed."""
+        """Start or cancel the gate's checks, depending on ContainersReady. Call this after computing the status."""
         if self._hold is None:
             return
         if is_condition_true(self.pod, "ContainersReady") and not is_terminating(self.pod):
@@ -121,7 +121,7 @@ class ReleaseActions(PodActions):
             return _hold(HoldReason.NOT_TRIED, check)
         if (hold := await try_check(address, check)) is None or hold.reason is not HoldReason.NOT_LISTENING:
             return hold
-        if self.pod["spec"].get("hostNetwork"):  # The sockets may belong to any program of the host.
+        if self.pod["spec"].get("hostNetwork"):  # List no sockets, because they may belong to any program of the host.
             return hold
         listeners = await read_network(self._shared, self.pod, self.sandboxes.values(), read_listeners)
         return with_listeners(hold, listeners or ())
@@ -132,7 +132,7 @@ class ReleaseActions(PodActions):
         if self._is_drained or not is_terminating(pod) or DRAIN not in (pod["metadata"].get("annotations") or {}):
             return False
         is_hurried = grace_seconds(pod) < pod["spec"].get("terminationGracePeriodSeconds", 0)
-        # Hollow nodes mount nothing, and get no requests.
+        # `mounts` is false on hollow nodes. Their pods get no requests, so they need no drain.
         return self._shared.mounts and self.is_running() and not is_hurried and self._rejection is None
 
     async def _drain(self) -> None:

@@ -45,7 +45,7 @@ class ResizeCondition(NamedTuple):
 
 
 class DeferredResize(NamedTuple):
-    """A pod with the resources that it asks for, and the Unix time since when it waits for them."""
+    """A resize that waits for room. pod: has the requested resources. since: the Unix time when the wait began."""
 
     pod: v1.Pod
     since: float
@@ -69,7 +69,7 @@ def effective_resources(pod: v1.Pod, container: v1.Container | v1.ContainerStatu
 
 
 def status_totals(pod: v1.Pod) -> v1.PodStatus:
-    """The fields `resources` and `allocatedResources` of a pod that has what its spec says. They include overhead."""
+    """Compute the status fields `resources` and `allocatedResources` from a pod's spec. They include overhead."""
     totals: v1.ResourceRequirements = {}
     for part in PARTS:
         if total := _total(pod["spec"], part):
@@ -126,7 +126,7 @@ def _allocated_pod_level(
 ) -> v1.ResourceRequirements:
     """The allocated resources of the pod as a whole.
 
-    own, shown: the containers' resources, without and with the inherited limits that their statuses show.
+    own: the containers' own resources. shown: the resources in their statuses, which include inherited limits.
     """
     wanted: v1.ResourceRequirements = pod["spec"].get("resources") or {}
     status = pod.get("status") or {}
@@ -170,7 +170,7 @@ def check_in_turn(
     held: Mapping[str, PodRequirements],
     deferred: Iterable[DeferredResize],
 ) -> Rejection | None:
-    """Check whether a resize fits, after reserving room for the deferred resizes that fit and rank before it.
+    """Check whether a resize fits. Room is first reserved for each deferred resize that has precedence and fits.
     held: the demands of all pods, by uid."""
     reserved = dict(held)
 

@@ -1,4 +1,4 @@
-"""Claims as values: whether a pod may use one, and which of its devices a container gets. Pure."""
+"""Data types for ResourceClaims. Decides whether a pod may use a claim, and which devices a container gets. Pure."""
 
 from __future__ import annotations
 

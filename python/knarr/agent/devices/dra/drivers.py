@@ -79,7 +79,7 @@ class Drivers:
             self._instances.remove(instance)
 
     def expect(self, driver: str) -> None:
-        """Wipe the slices that a driver published before the agent started, unless it connects soon."""
+        """Wipe the slices that a driver published before the agent started, unless the driver connects soon."""
         self._update_wipe(driver, at_start=True)
 
     def _update_wipe(self, driver: str, at_start: bool = False) -> None:

@@ -56,7 +56,8 @@ class DriverInstance:
         return self._connection is not None
 
     async def stay_connected(self, changed: Callable[[], None]) -> None:
-        """Run until cancelled. A driver with two sockets may start late, or restart, without registering again."""
+        """Connect and reconnect until cancelled. If a driver has separate sockets for registration and for its service,
+        the service may start late or restart without a new registration."""
         while True:
             # Open the directory for each attempt, because the driver may have replaced it.
             with suppress(OSError), short_socket_path(self._endpoint) as address:
@@ -93,7 +94,7 @@ class DriverInstance:
             await asyncio.sleep(HEALTH_RETRY_SECONDS)
 
     async def prepare(self, claim: Claim) -> list[PreparedDevice]:
-        """Raises ClaimError."""
+        """Ask the driver to prepare a claim, and return the devices. Raises ClaimError."""
         return [
             PreparedDevice(
                 driver=self.driver,
@@ -107,7 +108,7 @@ class DriverInstance:
         ]
 
     async def unprepare(self, claim: Claim) -> None:
-        """Raises ClaimError."""
+        """Ask the driver to unprepare a claim. Raises ClaimError."""
         await self._call("NodeUnprepareResources", claim)
 
     async def _call(self, method: str, claim: Claim) -> Any:

@@ -41,13 +41,13 @@ RETRY_SECONDS_FIRST, RETRY_SECONDS_LAST = 0.5, 10.0
 
 @dataclass
 class _Held:
-    """A claim with the state that a new agent does not inherit."""
+    """A claim and its in-memory state. That state is lost when the agent restarts."""
 
     claim: Claim
     lock: asyncio.Lock = field(default_factory=asyncio.Lock)
     saved: bytes = b""
-    # The drivers that have prepared the claim for this agent. Earlier work may have been undone, for example by a
-    # reboot.
+    # The drivers that have prepared the claim since this agent started. Earlier preparations do not count, because they
+    # may have been undone, for example by a reboot.
     confirmed: set[str] = field(default_factory=set)
     leaving_pods: set[str] = field(default_factory=set)
     is_unpreparing: bool = False
@@ -92,7 +92,7 @@ class ClaimManager:
         """Prepare all claims of a pod, also those that no container uses. Raises ClaimError."""
         fetched = [await self._fetch(pod, reference) for reference in pod_claims(pod)]
         wanted = {(claim.namespace, claim.name): claim for claim in fetched}
-        # Check everything first: a pod that holds nothing can be deleted without any driver.
+        # Check all claims before holding any. If a check fails, the pod can then be deleted without calling a driver.
         for claim in wanted.values():
             self._check(claim)
         operations = []
@@ -171,7 +171,7 @@ class ClaimManager:
         async with held.lock:
             if claim.pods != {uid}:
                 claim.pods.discard(uid)
-                with suppress(OSError):  # A new agent releases the pods that have ended in any case.
+                with suppress(OSError):  # If the save fails, the next agent releases the ended pod anyway.
                     await self._save(held)
                 return
             held.is_unpreparing = True
@@ -184,7 +184,7 @@ class ClaimManager:
     async def cdi_devices(self, pod: v1.Pod, container: v1.Container) -> list[str]:
         """The CDI devices of a container that is about to start. Raises ClaimError."""
         if any(self._find(pod, use) is None for use in claim_uses(pod, container)):
-            await self.prepare_pod(pod)  # The record was lost.
+            await self.prepare_pod(pod)  # The record of a claim was lost, so prepare the claims again.
         devices = (device for use, claim in self.of_container(pod, container) for device in claim.devices(use.request))
         return [name for device in devices for name in device.cdi_devices]
 

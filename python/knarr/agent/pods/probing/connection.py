@@ -1,4 +1,4 @@
-"""The connection of an HTTP probe: it reads a bounded number of bytes, and keeps them if the server resets it."""
+"""The connection of an HTTP probe. It reads a bounded number of bytes, and keeps them even after a connection reset."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""One GET request in HTTP/1.1. It accepts the same responses as Go's client, which general parsers do not.
+"""One GET request in HTTP/1.1. Unlike general-purpose parsers, this accepts the same responses as Go's client.
 
 Source: Go 1.26, net/http (ReadResponse, readTransfer) and net/textproto.
 """

@@ -1,4 +1,4 @@
-"""One GET request in HTTP/2, which a kubelet's HTTPS probes offer, and which is all that some servers speak.
+"""One GET request in HTTP/2. A kubelet's HTTPS probes offer HTTP/2, and some servers speak no other protocol.
 
 Only the status and the location are decoded, and the server is told to use no dynamic table. The initial window of
 64 KiB is more than a probe reads, so there is no flow control. Source: RFC 9113 and RFC 7541.
@@ -24,7 +24,8 @@ FRAME_BYTES_MAX = 16 << 10
 _CONNECTION_HEADERS = ("Connection", "Keep-Alive", "Proxy-Connection", "Upgrade")
 _STATIC_STATUSES = dict(enumerate((b"200", b"204", b"206", b"304", b"400", b"404", b"500"), start=8))
 _STATIC_NAMES = {**dict.fromkeys(_STATIC_STATUSES, b":status"), 46: b"location"}
-#: HPACK's Huffman code is canonical, so the lengths determine it. Longer codes are not printable ASCII.
+#: HPACK's Huffman code is canonical, so the codes can be derived from their lengths. Longer codes are omitted, because
+#: their symbols are not printable ASCII.
 _SYMBOLS_BY_CODE_LENGTH = {
     5: b"012aceiost",
     6: b" %-./3456789=A_bdfghlmnpru",

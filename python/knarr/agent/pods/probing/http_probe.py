@@ -45,8 +45,11 @@ async def http_get(
     agent: str,
     charge: Callable[[int], None] = lambda _: None,
 ) -> ProbeResult:
-    """Send a GET, and succeed on status 200 to 399 if the beginning of the body arrives too. Redirects are followed on
-    the same host; any other status from 300 on gives a warning. `charge` is called with extra costs, in probes."""
+    """Send a GET. It succeeds if the status is 200 to 399 and the beginning of the body arrives.
+
+    Redirects to the same host are followed. Any other 3xx response gives a warning.
+    charge: called with any extra cost for the probe rate limit, as a number of probes.
+    """
     if not re.fullmatch(r"[\w.:-]+", host, re.ASCII):
         return ProbeResult(False, f"invalid host {host!r}")
     scheme = (action.get("scheme") or "HTTP").lower()
@@ -71,8 +74,8 @@ async def http_get(
 
 
 async def http_status(url: str, virtual_host: str, headers: Headers, seconds: float) -> tuple[int, str] | str:
-    """Send one GET, and follow no redirect. Returns the status and where it redirects to; or why there is no status,
-    without the server's own text."""
+    """Send one GET, and follow no redirect. Returns the status and the redirect's location. If there is no status,
+    returns the reason instead. The reason never quotes the server."""
     try:
         async with probe_timeout(seconds), _Request(url, lambda _: None).send(virtual_host, headers) as response:
             return response.status, _location_of(response)
@@ -167,7 +170,7 @@ def _canonical(name: str) -> str:
 
 
 def _first_target(path: str) -> str:
-    """Return the path and query for an action's `path`. If it is no valid URL, all of it is the path."""
+    """Return the path and query for an action's `path`. If that is not a valid URL, all of it counts as the path."""
     try:
         target = _target_of(_parse_url(path))
     except ValueError:
@@ -181,7 +184,7 @@ def _location_of(response: Response) -> str:
 
 
 def _parse_url(text: str) -> SplitResult:
-    """Raises ValueError for what Go rejects."""
+    """Parse a URL. Raises ValueError if Go would reject it."""
     url = urlsplit(text)
     has_bad_escape = re.search("%(?![0-9a-fA-F]{2})", f"{url.path}#{url.fragment}")
     has_bad_host = re.search(r" |:[^:\]@]*[^\d:\]@][^:\]@]*$", url.netloc)

@@ -1,4 +1,4 @@
-"""What the requests of probes and lifecycle hooks share, and the simple ones: TCP connect and gRPC health."""
+"""Shared code for the requests of probes and lifecycle hooks, and the two simple probes: TCP and gRPC health."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def describe_os_error(error: OSError) -> str:
 async def connect[P: asyncio.Protocol](
     protocol: Callable[[], P], host: str, port: int, tls: ssl.SSLContext | None = None
 ) -> tuple[asyncio.Transport, P]:
-    """Connect to the first address of a host that accepts it. Raises OSError, ValueError."""
+    """Try a host's addresses in order, and return the first connection. Raises OSError, ValueError."""
 
     async def connect_to(address: str) -> tuple[asyncio.Transport, P]:
         loop = asyncio.get_running_loop()
@@ -131,7 +131,7 @@ async def grpc_health(host: str, port: int, service: str, seconds: float) -> Pro
     ]
     late = f'timeout: failed to connect service "{address}" within {seconds:g}s: context deadline exceeded'
     async with grpc.aio.insecure_channel(address, options=options) as channel:
-        # The two wrappers are encoded like HealthCheckRequest and HealthCheckResponse.
+        # StringValue and Int32Value have the same wire format as HealthCheckRequest and HealthCheckResponse.
         check: Any = channel.unary_unary(
             "/grpc.health.v1.Health/Check", StringValue.SerializeToString, Int32Value.FromString
         )

@@ -225,8 +225,10 @@ class ContainerProbes:
 async def run_probe(
     runtime: Runtime, spec: v1.Probe, target: Target, charge: Callable[[int], None] = lambda _: None
 ) -> ProbeResult:
-    """Run a probe once. `charge` is called with extra costs, in probes. Raises RuntimeCallError, or ValueError if the
-    port, address or command is unusable."""
+    """Run a probe once. Raises RuntimeCallError, or ValueError if the port, address or command is unusable.
+
+    charge: called with any extra cost for the probe rate limit, as a number of probes.
+    """
     timeout = float(spec.get("timeoutSeconds") or 1)
     container = target.container
     if action := spec.get("exec"):

@@ -1,4 +1,4 @@
-"""The timeout of a probe, which does not run while the agent itself is stalled."""
+"""The timeout of a probe. It does not count the time during which the agent itself is stalled."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ LATE_STEPS_MAX = 40
 
 @asynccontextmanager
 async def probe_timeout(seconds: float) -> AsyncIterator[None]:
-    """Like `asyncio.timeout`, but the time passes in steps, and a step that the event loop ends late is repeated.
-    So a response that has arrived during a stall is still read."""
+    """Like `asyncio.timeout`, but the time is counted in steps. If a stalled event loop makes a step end late, that
+    step is repeated. So a response that has arrived during a stall is still read."""
     loop, step = asyncio.get_running_loop(), seconds / STEPS
     steps_left, repeats_left = STEPS, LATE_STEPS_MAX
     timer: asyncio.TimerHandle
