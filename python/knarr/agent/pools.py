@@ -1,6 +1,6 @@
-"""What the pods of a node share, and how much of it one namespace gets. Most pools have room for four shares.
+"""The resource pools that the pods of a node share, and each namespace's share. Most pools have room for four shares.
 
-A pod's worker names its namespace as the tenant of all its tasks (knarr.kits.shares).
+All tasks of a pod's worker are charged to the pod's namespace, which knarr.kits.shares calls the tenant.
 """
 
 from __future__ import annotations

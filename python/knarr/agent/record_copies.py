@@ -1,6 +1,6 @@
-"""Copies of the records of volumes outside the data directory, so that their claims are known after `knarr reset`.
+"""Keeps a copy of each volume's record outside the data directory, so that its claim is known after `knarr reset`.
 
-    VOLUMES-DIR/.records/NAME.json    the record, and as `original` the path of its file in the data directory
+    VOLUMES-DIR/.records/NAME.json    the record; its extra key `original` is the record's path in the data directory
 
 Everything here blocks.
 """
@@ -42,7 +42,7 @@ def has_original(volume: Path) -> bool:
 
 
 def remove(volume: Path) -> None:
-    with suppress(OSError):  # A copy without its volume is never read.
+    with suppress(OSError):  # A leftover copy is harmless: it is never read once its volume is gone.
         _file(volume).unlink()
 
 

@@ -1,9 +1,9 @@
 """The bin: the directories of deleted and replaced volumes, which stay on their disk for some days.
 
     VOLUMES/.bin/NAMESPACE_CLAIM_TIME_REASON_ID    an entry: the volume's directory under a new name
-    VOLUMES/.bin/ID.json                           the volume's last record, and its name as `volume`
+    VOLUMES/.bin/ID.json                           the volume's last record; the key `volume` has the volume's name
 
-An entry changes its state by a rename, so it needs no free space and is never half there. A restore or a move also
+An entry changes its state by a rename, so the change is atomic and needs no free space. A restore or a move also
 builds its copy here, so an abandoned copy expires like any other entry. Everything here blocks.
 """
 
@@ -30,7 +30,7 @@ BIN_DIRECTORY: Final = ".bin"
 CLAIM_CHARACTERS_MAX: Final = 200  # A file name has at most 255 bytes.
 _TIME_FORMAT: Final = "%Y%m%dT%H%M%SZ"
 _NAME: Final = re.compile(r"([^_]*)_([^_]*)_(\d{8}T\d{6}Z)_([a-z]+)_([0-9a-f]{8})")
-_RECORD_NAME: Final = re.compile(r"\.?([0-9a-f]{8})\.json(\..+)?")  # a record, or the temporary file of its write
+_RECORD_NAME: Final = re.compile(r"\.?([0-9a-f]{8})\.json(\..+)?")  # a record, or its temporary file
 
 BinKey = Literal["claim", "volume"]
 Reason = Literal["deleted", "replaced", "moved", "discarded", "copy", "purging"]
@@ -101,7 +101,7 @@ class Bin:
         self._on_change()
 
     def condemn(self, entry: BinEntry) -> BinEntry:
-        """Mark an entry as no longer whole, before its files are deleted. Raises OSError."""
+        """Mark an entry as incomplete, before its files are deleted. Raises OSError."""
         path = entry.path.with_name(_entry_name(entry.claim, entry.time, "purging", entry.id))
         entry.path.rename(path)
         sync_directory(path.parent)
@@ -129,13 +129,13 @@ class Bin:
         directory = ensure_bin(parent)
         try:
             write_atomic(_record_file(directory, entry_id), json.dumps(record).encode(), 0o600)
-        except OSError as error:  # The entry's name has the most important facts.
+        except OSError as error:  # Go on without a record: the entry's name has the most important facts.
             log.warning("could not record an entry of the bin", extra={"entry": entry_id, "error": error})
         return directory / _entry_name(record.get("claim", ""), time.time(), reason, entry_id)
 
 
 def ensure_bin(parent: Path) -> Path:
-    """Create the bin in a directory of volumes. Call it early: a full disk has no room for it. Raises OSError."""
+    """Create the bin in a directory of volumes. Call this early, because it fails on a full disk. Raises OSError."""
     directory = parent / BIN_DIRECTORY
     directory.mkdir(0o700, exist_ok=True)
     return directory

@@ -1,7 +1,8 @@
-"""Holds keep containers from starting with a volume, and keep entries in the bin, while a task works on them.
+"""A hold protects a volume or a bin entry while a task works on it.
 
-A hold exists only in memory and lapses unless it is renewed, so a task that has died never blocks a pod for long. A
-task that relies on a hold must therefore check that it was never interrupted: a new hold has a new token.
+No container starts with a held volume, and a held entry stays in the bin. A hold exists only in memory and expires
+unless it is renewed, so a task that has died never blocks a pod for long. A task that relies on a hold must therefore
+check that the hold never expired. The token shows this, because a new hold has a new token.
 """
 
 from __future__ import annotations

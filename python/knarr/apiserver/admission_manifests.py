@@ -33,7 +33,7 @@ class AdmissionManifests:
         self._machinery = machinery
         self._directories = directories(settings)
         self._objects: dict[str, list[Object]] = {}  # By plural.
-        # The following four are by plugin.
+        # The next four dicts are keyed by plugin.
         self._filled_files: dict[str, list[str]] = {}
         self._loaded_digests: dict[str, str] = {}
         self._polled_digests: dict[str, str] = {}
@@ -96,8 +96,8 @@ class AdmissionManifests:
         """Load changed files once two polls agree, because a half-written file could be valid and disable a policy."""
         files = read_directory(self._directories[plugin])
         previous, self._polled_digests[plugin] = self._polled_digests.get(plugin), digest(files)
-        # Check that no other user can replace the files, even if they are unchanged. `start` loads them without this
-        # check, so that an upgrade does not stop a cluster.
+        # Check that no other user can replace the files. This runs even for unchanged files, because `start` loads them
+        # without the check. A failed check at the start could stop a cluster after an upgrade.
         for name in ("", *(Path(path).name for path in files)):
             if exposure := find_exposure(Path(self._directories[plugin]), name):
                 raise ValueError(exposure)
@@ -134,7 +134,10 @@ class AdmissionManifests:
         log.info("loaded admission manifests", extra={"plugin": plugin, "hash": self._loaded_digests[plugin]})
 
     def _validate(self, given: Any, plurals: Mapping[str, str]) -> tuple[str, Object]:
-        """A manifest's name, and the manifest with defaults and no other metadata. Raises ValueError."""
+        """Validate a manifest. Returns its name, and the defaulted manifest with only the name as metadata.
+
+        Raises ValueError.
+        """
         is_of_group = isinstance(given, dict) and given.get("apiVersion") == f"{_GROUP}/v1"
         if not is_of_group or str(given.get("kind")) not in plurals:
             raise ValueError(f"expected a {' or '.join(plurals)} of {_GROUP}/v1")

@@ -1,4 +1,4 @@
-"""Warns any client that deletes a volume's data if the bin cannot keep that data because the node's disk is full.
+"""Warns a client when it deletes a volume's data, and the node's disk is too full to keep that data in the bin.
 
 The hook asks the nodes, as `knarr delete` does. All hooks share one thread, so this hook waits only briefly. If a node
 does not answer in time, the warning says that the state of its disk is not known.
@@ -87,7 +87,7 @@ class BinWarnings:
             return ""
         host = host_of(volume)
         problem = problem_in_inventory(name, host, self._inventory(host, deadline))
-        # Do not warn if the node has no bin, because somebody has switched it off on purpose.
+        # Do not warn if the node has no bin: somebody has switched the bin off on purpose.
         return loss_warning(claim, problem) if problem and problem.cause != "no-bin" else ""
 
     def _inventory(self, host: str, deadline: float) -> Object:

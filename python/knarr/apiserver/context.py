@@ -56,7 +56,7 @@ class RouteContext:
         self.settings = options.settings
         self.shares = options.shares
         self.logs = options.logs
-        self.log_nodes: NodeList | None = None  # Read for the first search in an external store.
+        self.log_nodes: NodeList | None = None  # Loaded at the first search in an external log store.
         self.security = options.security
         self.security_fingerprints = options.security_fingerprints
         self.admission_manifests = AdmissionManifests(registry.machinery, options.admission)

@@ -25,7 +25,10 @@ class Page(NamedTuple):
     lines: Mapping[str, str]
 
     def render(self, component: str, accept: str) -> tuple[str, str | Object] | None:
-        """The first media type of an Accept header that is available, with the text or the object; else None."""
+        """Render the page in the first supported media type of an Accept header.
+
+        Returns the media type and the body, as text or as an object. Returns None if no type is supported.
+        """
         for clause in accept.split(","):
             media_type, *parameters = (part.strip() for part in clause.split(";"))
             given = dict(each.split("=", 1) for each in parameters if "=" in each)
@@ -40,7 +43,7 @@ class Page(NamedTuple):
 
 
 def statusz(started_at: float, paths: Iterable[str]) -> Page:
-    """`started_at` is in seconds since the epoch. `paths` are the component's other pages."""
+    """Build /statusz. `started_at` is in seconds since the epoch. `paths` are the component's other pages."""
     started, seconds = format_time(datetime.fromtimestamp(started_at, UTC)), max(0, int(time.time() - started_at))
     listed = sorted(paths)
     versions = {"goVersion": "", "binaryVersion": KUBERNETES, "emulationVersion": API_LEVEL}

@@ -68,7 +68,7 @@ _CUSTOM_PRIORITY: Final = Priority(1000, 100)
 
 
 class ApiServiceIndex(NamedTuple):
-    """The additions of APIServices to discovery. `remote` has each server's resources, or None if it is down."""
+    """What APIServices add to discovery. `remote` has each server's resources, or None if the server is down."""
 
     priorities: Mapping[GroupVersion, Priority] = MappingProxyType({})
     remote: Mapping[GroupVersion, list[Object] | None] = MappingProxyType({})

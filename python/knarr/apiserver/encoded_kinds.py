@@ -25,7 +25,7 @@ class EncodedKind(NamedTuple):
 
 
 def dump(plugins: Sequence[Plugin], ranges: Mapping[str, Any]) -> bytes:
-    """Each kind's document, and the names of its hooks, which must be functions of a module."""
+    """Serialize each kind's document and the names of its hooks. The hooks must be module-level functions."""
     from knarr.api import all_kinds
 
     return marshal.dumps([(kind.encode(plugins, ranges), _names_of(kind.hooks), kind.kind) for kind in all_kinds()])

@@ -17,8 +17,8 @@ from knarr import _core
 Step = Literal["kinds", "aggregator", "leading", "definitions"]
 
 HOOKS: Final[dict[Step, tuple[str, ...]]] = {
-    # Kinds are compiled with their admission plugins. A Service's addresses are allocated in the transaction that
-    # stores it, so the repair hooks have nothing to do.
+    # Compiling the kinds also sets up their admission plugins, so the admission hook belongs to this step. The repair
+    # hooks have nothing to do, because a Service's addresses are allocated in the transaction that stores the Service.
     "kinds": (
         "poststarthook/start-apiserver-admission-initializer",
         "poststarthook/generic-apiserver-start-informers",

@@ -1,4 +1,4 @@
-"""Resizes one pod: requests resources from the node and applies them. `resize` has the decisions."""
+"""Resizes one pod: requests resources from the node and applies them. The module `resize` makes the decisions."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class Resizer:
         return resize.with_allocated_resources(pod, self._allocated)
 
     def allocate(self, pod: v1.Pod, now: float) -> v1.Pod:
-        """Allocate the requested resources and return the pod with them. If the node has no room, return `pod`."""
+        """Allocate the requested resources and return the updated pod. Without room on the node, return `pod` as is."""
         wanted, generation = self._wanted, _generation(self._wanted)
         if resize.with_allocated_resources(wanted, self._allocated) is wanted:
             self.pending = self.deferred = None

@@ -44,7 +44,7 @@ def init_and_main_containers(pod: v1.Pod) -> list[v1.Container]:
 
 
 def pod_total(spec: v1.PodSpec, which: Part) -> dict[str, int]:
-    """Sum the pod's "requests" or "limits". Resources that the node does not manage are skipped; there may be many."""
+    """Sum the pod's "requests" or "limits". Skips unmanaged resources, because a pod may list many of them."""
 
     def managed(amounts: Mapping[str, str]) -> dict[str, str]:
         pages = (name for name, value in amounts.items() if name.startswith(HUGE_PAGES_PREFIX) and value != "0")
@@ -69,7 +69,10 @@ def pod_huge_pages(pod: v1.Pod) -> dict[int, int]:
 
 
 def page_size(name: str) -> int:
-    """The bytes in a page of the resource `hugepages-2Mi` or the medium `HugePages-2Mi`. Raises ValueError."""
+    """Parse the page size in bytes from a resource name (`hugepages-2Mi`) or a volume medium (`HugePages-2Mi`).
+
+    Raises ValueError.
+    """
     return whole_value(quantity(name.partition("-")[2]))
 
 
@@ -109,7 +112,10 @@ def _amount(owner: v1.Container | v1.PodSpec, part: Part, name: str) -> Fraction
 def container_limits(
     pod: v1.Pod, container: v1.Container, memory_capacity: int, unified: Mapping[str, str] | None = None
 ) -> Limits:
-    """Return the container's cgroup values. `memory_capacity` is the node's, and `unified` has cgroup v2 files."""
+    """Return the container's cgroup values.
+
+    memory_capacity: the node's memory. unified: the contents of cgroup v2 files, by file name.
+    """
     requests = (container.get("resources") or {}).get("requests") or {}
     # Fall back to the pod-level limits, because programs such as the JVM read only their container's cgroup.
     cpu_limit = milli_value(_amount(container, "limits", "cpu") or _amount(pod["spec"], "limits", "cpu"))
@@ -184,7 +190,7 @@ def oom_score(pod: v1.Pod, container: v1.Container, memory_capacity: int) -> int
 
 
 def _unclaimed_memory_per_container(spec: v1.PodSpec) -> int:
-    """Return each container's equal share of the pod-level memory request that no container claims, in bytes."""
+    """Divide the unclaimed part of the pod-level memory request equally among the containers. Returns bytes."""
     request = whole_value(_amount(spec, "requests", "memory"))
     if not request:
         return 0

@@ -57,7 +57,7 @@ def should_restart(pod: v1.Pod, container: v1.Container, current: Container | No
 
 
 def runs_once(pod: v1.Pod) -> bool:
-    """Whether nothing in the spec allows a main container to run a second time."""
+    """Whether the spec lets each main container run at most once."""
     return (
         pod["spec"].get("restartPolicy") == "Never"
         and all(
@@ -106,7 +106,7 @@ def can_restart_all(pod: v1.Pod) -> bool:
 
 
 def must_restart_all(pod: v1.Pod, observed: ObservedState) -> bool:
-    """Whether an exit asks for a restart of the pod that has not begun yet."""
+    """Whether a container's exit requires a restart of the whole pod, and that restart has not begun yet."""
     with_rules = (each for each in init_and_main_containers(pod) if each.get("restartPolicyRules"))
     exits = ((each, _own_exit_code(each["name"], observed)) for each in with_rules)
     if not any(code is not None and _rule_action(each, code) == RESTART_ALL for each, code in exits):

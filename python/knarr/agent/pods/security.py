@@ -46,8 +46,10 @@ def namespaces(pod: v1.Pod) -> Namespaces:
 
 
 def sysctls(pod: v1.Pod) -> dict[str, str]:
-    """Return the sysctls by their dotted names. If a name's first separator is a slash, slashes and dots are swapped,
-    because its dots belong to a part such as `eth0.100`."""
+    """Return the sysctls by their dotted names.
+
+    If a name's first separator is a slash, its dots are literal, as in `eth0.100`. So its slashes and dots are swapped.
+    """
     values = {}
     for sysctl in (pod["spec"].get("securityContext") or {}).get("sysctls") or ():
         name = sysctl["name"]
@@ -64,7 +66,10 @@ def seccomp(profile: v1.SeccompProfile | None) -> str:
 
 
 def apparmor(pod: v1.Pod, container: v1.Container) -> str:
-    """Return the AppArmor profile of the container, its annotation or the pod, in this order; "" for the default."""
+    """Return the container's AppArmor profile, or "" for the default.
+
+    The container's own field has priority, then the pod's annotation for this container, then the pod's field.
+    """
     annotation = (pod["metadata"].get("annotations") or {}).get(APPARMOR_ANNOTATION + container["name"], "")
     if annotation.startswith("localhost/"):
         annotated = f"Localhost:{annotation.removeprefix('localhost/')}"
@@ -118,7 +123,10 @@ def _own_or_shared[T](own: T | None, shared: T | None) -> T | None:
 
 
 def container_security(pod: v1.Pod, container: v1.Container, image: Image | None) -> Security:
-    """Merge the pod's and container's security contexts and the image's user. Raises ConfigError for runAsNonRoot."""
+    """Merge the pod's and container's security contexts and the image's user.
+
+    Raises ConfigError if the runAsNonRoot check fails.
+    """
     shared = pod["spec"].get("securityContext") or {}
     own = container.get("securityContext") or {}
     run_as_user = _own_or_shared(own.get("runAsUser"), shared.get("runAsUser"))
@@ -129,7 +137,7 @@ def container_security(pod: v1.Pod, container: v1.Container, image: Image | None
     username = ""
     if user is None and image is not None:
         username = image.username if image.uid is None else ""
-        # An image without a user runs as root. The CRI does not accept a group without a user.
+        # An image without a user runs as root. Set uid 0 explicitly, because the CRI rejects a group without a user.
         user = None if username else image.uid or 0
     check_non_root(
         pod, container, _own_or_shared(own.get("runAsNonRoot"), shared.get("runAsNonRoot")), run_as_user, image

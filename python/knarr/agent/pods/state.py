@@ -52,7 +52,7 @@ class ContainerRun:
 class PodState:
     """A pod on this node, with its records in the runtime and its tasks.
 
-    The latch is set whenever any of them changes.
+    The latch is set whenever the pod, a record or a task changes.
     """
 
     def __init__(
@@ -198,8 +198,8 @@ class PodState:
     def on_relist(self, sandboxes: Mapping[str, Sandbox], containers: Mapping[str, Container]) -> None:
         """Replace the pod's sandboxes and containers by the runtime's complete records."""
         if ("sandbox", "") in self._running_actions:
-            # Ignore new sandboxes while one is being created; that action adds it itself. Docker lists a sandbox before
-            # it has an address, so it would look unusable.
+            # Ignore new sandboxes while the creation runs, because that action adds its own sandbox. Docker lists a
+            # sandbox before it has an address, so the listed sandbox would look unusable.
             sandboxes = {key: s for key, s in sandboxes.items() if key in self.sandboxes}
         # Keep the known IPs: lists omit them, and containers that outlive their sandbox still use them.
         known = {key: sandbox.ips for key, sandbox in self.sandboxes.items()}

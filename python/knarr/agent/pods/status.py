@@ -44,7 +44,7 @@ STATUS_LISTS: tuple[StatusList, ...] = ("initContainerStatuses", "containerStatu
 
 @dataclass(frozen=True)
 class Host:
-    """The node's values in pod statuses."""
+    """The facts about the node that appear in pod statuses."""
 
     ips: tuple[str, ...]
     runtime: str = "containerd"  # the prefix of container ids
@@ -59,7 +59,7 @@ def next_restart_count(pod: v1.Pod, name: str) -> int:
     """Continue the restart count from the pod's status, for a container that the runtime has no record of."""
     entry = next((each for each in reported_statuses(pod.get("status") or {}) if each["name"] == name), None) or {}
     last = (entry.get("lastState") or {}).get("terminated") or {}
-    # Do not count the restart of a lost container twice: the status that reported the loss includes it.
+    # The status that reported a lost container has already counted its restart, so do not count that restart again.
     uncounted = _is_running_or_terminated(entry) or (
         bool(last) and last.get("reason") not in (STATUS_UNKNOWN, RESTARTING_ALL["reason"])
     )
@@ -181,7 +181,7 @@ def container_status(
     has_failed = init and "terminated" in status["state"] and has_init_failed(pod, name, observed)
     if has_failed and not is_terminating(pod):
         restarts = restarts_after(pod, container, status["state"]["terminated"]["exitCode"], failed=True)
-    # Show a container that restarts despite its policy as waiting: the API would not let it leave `terminated`.
+    # If a container restarts despite its policy, show it as waiting. The API would not let it leave `terminated`.
     is_replaced = (
         not restarts and "terminated" in status["state"] and (is_in_post_start or _is_restarting(pod, name, observed))
     )
@@ -310,7 +310,7 @@ def _format_names(names: Sequence[str]) -> str:
 
 def _sandbox_problem(pod: v1.Pod, pod_phase: str, observed: ObservedState) -> str:
     has_ended = pod_phase in FINAL_PHASES and not observed.any_running()
-    # The condition of a pod that has ended stays the same when its sandbox is removed.
+    # Once a pod has ended, removing its sandbox must not change the condition's message.
     if not observed.sandboxes and not (has_ended and (pod.get("status") or {}).get("podIP")):
         return "no pod sandbox exists"
     if has_ended or not observed.sandboxes[0].ready:
@@ -402,7 +402,7 @@ def is_node_owned(condition: v1.PodCondition) -> bool:
 def merge_conditions(
     old: Sequence[v1.PodCondition], new: Sequence[v1.PodCondition], now: str, generation: int | None
 ) -> list[v1.PodCondition]:
-    """Merge the node's conditions with other writers'. A transition time changes only when the status does."""
+    """Merge the node's conditions with those of other writers. A transition time changes only when the status does."""
     before = {c["type"]: c for c in old}
     merged = []
     for condition in new:
@@ -512,8 +512,8 @@ def pod_status(pod: v1.Pod, observed: ObservedState, host: Host, now: float) -> 
     hands_over_files = is_terminating(pod) and HAND_OVER in annotations_of(pod) and not observed.cleaned
     uses_resources = observed.any_running() or observed.holds_claims or hands_over_files
     if pod_phase in FINAL_PHASES and old.get("phase") not in FINAL_PHASES and uses_resources:
-        # A final phase frees the pod's resources, so it waits until no container runs and no claim is prepared.
-        # It also lets a successor start, which must find the files that this pod hands over.
+        # A final phase frees the pod's resources, so delay it until no container runs and no claim is prepared.
+        # A final phase also lets a successor pod start, so delay it until this pod has handed over its files.
         pod_phase, rejection = old.get("phase") or "Pending", None
     status = _fields_of_others(old)
     status["phase"] = pod_phase

@@ -49,7 +49,7 @@ def status_patch(old: v1.PodStatus, new: v1.PodStatus) -> dict[str, Any]:
                 before, after = ([c for c in each.get("conditions") or () if is_node_owned(c)] for each in (old, new))
             entries = _keyed_list_patch(_MERGE_KEYS[name], before or (), after or ())
             if entries and name != "conditions":
-                # Name all addresses. A new one would be merged in before the others, but IPv4 must stay first.
+                # List all addresses, so that IPv4 stays first. Otherwise the merge would put a new address first.
                 entries = [*_keyed_list_patch("ip", (), after or ()), *(each for each in entries if "$patch" in each)]
             if entries:
                 patch[name] = entries
@@ -101,7 +101,8 @@ def is_urgent(old: v1.PodStatus, new: v1.PodStatus) -> bool:
 class Reporter:
     """Sends one pod's status, and reverts changes that others make to its `owned_fields`.
 
-    A new status is compared with the last one sent. The server's copy is normalized, which would cause endless patches.
+    A new status is compared with the last one sent. The server normalizes its copy, so comparing with that copy would
+    cause endless patches.
     """
 
     def __init__(self, client: Client, pod: v1.Pod) -> None:
@@ -161,7 +162,7 @@ class Reporter:
         await self._idle.wait()
 
     def _delay_seconds(self) -> float:
-        """Return the seconds until the next write. A status that is not urgent waits longer, for a newer one."""
+        """Return the seconds until the next write. A non-urgent status waits longer, in case a newer one follows."""
         if self._flushing:
             return 0.0
         until = self._written_at + INTERVAL_SECONDS
@@ -171,7 +172,7 @@ class Reporter:
 
     async def run(self) -> None:
         backoff = Backoff(0.1, 10.0)
-        if self._pending_patch:  # A failed run has left a patch.
+        if self._pending_patch:  # An earlier call of `run` failed before it had sent the patch.
             self._latch.set()
         while not self._pod_is_gone:
             is_retry = not await self._latch.wait(TOTALS_RETRY_SECONDS if self._totals_were_dropped else None)

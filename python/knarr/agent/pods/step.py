@@ -362,7 +362,7 @@ def _plan_start(pod: v1.Pod, container: v1.Container, observed: ObservedState, n
         plan.actions.append(StartContainer(name, next_restart_count(pod, name)))
         return True
     held = observed.backoffs.get(name)
-    # A container whose start was interrupted never finishes, so its delay counts from that start.
+    # If its start was interrupted, a container has no finish time. Its back-off then counts from that start.
     last_start = now if held is None else held.updated
     finished = newest.finished_at / 1e9 if newest.finished_at else last_start
     if held is None or finished - held.updated > CRASH_BACKOFF_RESET:

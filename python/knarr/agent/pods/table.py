@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True, slots=True)
 class ParkedPod:
-    """A pod that the agent keeps no copy of, because its namespace has used up its share of memory."""
+    """A placeholder for a pod. The agent does not keep the full pod, because the namespace's memory share is full."""
 
     name: str
     memory_bytes: int
@@ -60,7 +60,7 @@ class PodTable:
         return (port for worker in self.workers.values() if not worker.ended for port in worker.demands.ports)
 
     def cgroups(self, facts: NodeFacts) -> dict[str, str]:
-        """Map the cgroup of each pod that may have processes to its namespace."""
+        """Map pod cgroups to Kubernetes namespaces, for all pods that may have processes."""
         return {cgroup(w.pod, facts): w.namespace for w in self.workers.values() if not w.is_finished_and_idle}
 
     def annotations(self, uid: str) -> Mapping[str, str] | None:

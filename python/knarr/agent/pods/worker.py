@@ -153,7 +153,7 @@ class PodWorker(ReleaseActions):
         self._latch.set()
 
     def evict(self, signal: str, message: str, disruption: bool = False) -> None:
-        """Terminate the pod at once, unless it is critical. `signal` names the resource that it used too much of."""
+        """Terminate the pod at once, unless it is critical. `signal` names the resource that the pod overused."""
         if not is_critical(self.pod):
             self.evict_gracefully(signal, message, disruption)
             self.end_grace_period()
@@ -173,7 +173,7 @@ class PodWorker(ReleaseActions):
     async def shut_down(self, grace_max: int) -> None:
         """Stop the pod for the host's shutdown, and wait until it has stopped. Its volumes and records stay."""
         running = {c.id for c in self.containers.values() if c.state is ContainerState.RUNNING}
-        # restartPolicy Always needs no record, because it ignores exit codes.
+        # Record which containers the shutdown interrupts. Not needed with restartPolicy Always: it ignores exit codes.
         if running and any(restart_policy(self.pod, each) != "Always" for each in every_container(self.pod)):
             self._interrupted |= running
             await asyncio.to_thread(interrupted.write, self._directory / interrupted.SHUTDOWN_FILE, self._interrupted)
@@ -253,7 +253,7 @@ class PodWorker(ReleaseActions):
             self._spawn_once("messages", "", self._read_messages)
             return math.inf
         if ("supersede", "") in self._running_actions:
-            return math.inf  # The restart must be on disk before the first container is killed.
+            return math.inf  # The pod's restart must be recorded on disk before the first container is killed.
         wake = min(self._sync_limits(now), self._sync_resize(now), self._sync_volumes(now))
         self._read_gate()
         self._resume_post_start_hooks()
@@ -407,13 +407,15 @@ class PodWorker(ReleaseActions):
         return math.inf
 
     def names_claim(self, claim: str) -> bool:
-        """Whether the pod's spec has the claim NAMESPACE/NAME."""
+        """Whether the pod's spec refers to `claim`, which has the form NAMESPACE/NAME."""
         namespace, _, name = claim.partition("/")
         return namespace == self.namespace and name in claim_names(self.pod)
 
     def uses_volume(self, volume: str, claim: str) -> bool:
-        """Whether a container has this local volume, or could be starting with it. A new agent knows only the claims
-        of its running pods, until it has set up their volumes again."""
+        """Whether a container uses this local volume, or could be starting with it.
+
+        A restarted agent does not know a running pod's volumes until it sets them up again, so it checks `claim`.
+        """
         is_running = any(each.state is ContainerState.RUNNING for each in self.containers.values())
         if self._volumes.has_set_up(volume):
             return is_running or not (self._cleaned or self.ended)

@@ -5,7 +5,7 @@ decides what to start and when. Implementations: `cri` (any CRI endpoint), `dock
 containers). All of them must pass `tests/cluster/agent/test_runtime.py`.
 
 Times are integers, nanoseconds since the epoch, and 0 means "not yet", as in the CRI.
-The order of released fields is public, so add new fields after a `KW_ONLY` marker.
+The order of the fields in a release is part of the public API, so add new fields after a `KW_ONLY` marker.
 """
 
 from __future__ import annotations
@@ -117,7 +117,7 @@ class Namespaces:
     share_process: bool = False  # The pod's containers have one PID namespace.
     target: str = ""  # the id of the container whose PID namespace this one joins
     _: KW_ONLY
-    host_ids: range | None = None  # the host's user and group ids behind the pod's user namespace, if it has one
+    host_ids: range | None = None  # the host uids and gids that the pod's user namespace maps to, if it has one
 
 
 @dataclass(frozen=True)
@@ -138,7 +138,8 @@ class Limits:
     memory: int = 0  # bytes
     oom_score_adj: int = 0
     unified: Mapping[str, str] = field(default_factory=dict)
-    huge_pages: Mapping[int, int] = field(default_factory=dict, kw_only=True)  # bytes by page size; here 0 allows none
+    # The limit in bytes, by page size. In this field, 0 forbids pages of that size.
+    huge_pages: Mapping[int, int] = field(default_factory=dict, kw_only=True)
 
 
 @dataclass(frozen=True)
@@ -355,7 +356,7 @@ class Runtime(Protocol):
     async def create_container(self, sandbox_id: str, spec: ContainerSpec, sandbox: SandboxSpec) -> str: ...
     async def start_container(self, container_id: str) -> None: ...
     async def update_container(self, container_id: str, limits: Limits) -> None:
-        """Change the limits of a running container. A value of 0 is left unchanged."""
+        """Change the limits of a running container. A value of 0 leaves that limit unchanged."""
 
     async def stop_container(self, container_id: str, grace_seconds: int) -> None: ...
     async def remove_container(self, container_id: str) -> None: ...

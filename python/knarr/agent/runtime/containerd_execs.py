@@ -107,15 +107,15 @@ class ExecTimeouts:
     async def _refuse_background_processes(self, response: asyncio.Task[ExecResult], call: _Call, until: float) -> None:
         """Wait for the response until shortly before `until`.
 
-        Raises RuntimeCallError if the command has ended but its children keep the output open, because a child may
-        still be writing a dump. The children are not killed, because they may be meant to keep running.
+        Raises RuntimeCallError if the command has ended but its children keep the output open. That is not a success,
+        because a child may still be writing a dump. The children are not killed: they may be meant to keep running.
         """
         while time.monotonic() + DRAIN_SECONDS < until:
             if (await asyncio.wait([response], timeout=DRAIN_SECONDS))[0]:
                 return
             unfinished = [each for each in list(call.commands.values()) if await self._is_unfinished(each)]
             cutoff_ns = time.time_ns() - DRAIN_SECONDS * 1e9
-            # The call's own command is one of these, so all of them must have ended.
+            # Any of the unfinished commands may be the call's own, so require that all of them have ended.
             have_ended = all(each.exit_code is not None and each.exited_ns < cutoff_ns for each in unfinished)
             if unfinished and have_ended and not response.done():
                 raise RuntimeCallError(
@@ -124,7 +124,10 @@ class ExecTimeouts:
                 )
 
     async def _await_overdue(self, response: asyncio.Task[ExecResult], call: _Call, seconds: int) -> None:
-        """Wait for the response, and kill the children that hold it back. Raises the timeout if that does not help."""
+        """Wait for the response, and kill the child processes that delay it.
+
+        Raises a `timed_out` RuntimeCallError if the response still does not arrive.
+        """
         overdue_polls = 0
         cleaned: set[str] = set()
         while (await asyncio.wait([response], timeout=POLL_SECONDS))[1]:
@@ -151,7 +154,7 @@ class ExecTimeouts:
     async def _is_unfinished(self, command: _Command) -> bool:
         """Whether a command's output is still open.
 
-        containerd forgets a command once its output is closed. The call waits while containerd is stalled.
+        containerd forgets a command once its output is closed. This method blocks while containerd is stalled.
         """
         request = tasks_pb2.GetRequest(container_id=command.container_id, exec_id=command.id)
         try:
@@ -165,7 +168,7 @@ class ExecTimeouts:
     async def _confirm_timeout(self, call: _Call) -> bool:
         """Whether containerd had to kill a command.
 
-        After a stall, it also reports a timeout for a command that has ended.
+        A reported timeout is no proof: after a stall, containerd also reports one for a command that ended by itself.
         """
         for _ in range(GRACE_POLLS):
             if killed := call.killed():

@@ -22,7 +22,7 @@ SOURCE_LABEL, CHILD_LABEL = "containerd.io/distribution.source.", "containerd.io
 
 
 class PullProgress:
-    """Observes the pull of `reference`, which begins now."""
+    """Observes the pull of `reference`. Create this object when the pull begins."""
 
     def __init__(self, channel: grpc.aio.Channel, reference: str) -> None:
         self._channel = channel
@@ -46,7 +46,7 @@ class PullProgress:
         offsets = {each.ref.rpartition("-")[2]: each.offset for each in listed.statuses}
         own = {digest: offset for digest, offset in offsets.items() if digest not in foreign}
         others = {digest: offset for digest, offset in offsets.items() if digest in foreign}
-        # containerd makes a layer's snapshot before it waits for the download, so only its growth proves unpacking.
+        # containerd creates a layer's snapshot before the download ends, so only a growing snapshot proves unpacking.
         sizes, has_new_snapshot = await self._unpacked_sizes(image_directory.partition(SNAPSHOTTER_PREFIX)[2])
         return Progress((own, sizes), others, has_new_snapshot and not offsets)
 

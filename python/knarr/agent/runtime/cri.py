@@ -276,7 +276,8 @@ class CriRuntime:
         return [_image_from_cri(i) for i in answer.images]
 
     async def pull_image(self, reference: str, auth: Mapping[str, str] | None, sandbox: SandboxSpec) -> str:
-        if auth:  # Without an address, containerd gives the login to any mirror or redirect's target that asks.
+        # Bind the login to its registry. Otherwise containerd sends it to any mirror or redirect target that asks.
+        if auth:
             auth = {"server_address": server_url(full_name(reference).partition("/")[0]), **auth}
         request = pb.PullImageRequest(
             image=pb.ImageSpec(image=reference),
@@ -350,7 +351,7 @@ class CriRuntime:
 
 
 def _may_be_other_name(image_ref: str, requested: str) -> bool:
-    """Whether the runtime names a container's image with another repository or digest than the pod."""
+    """Whether the runtime's name for an image differs in repository or digest from the name that the pod requested."""
     if "@" not in image_ref:
         return False
     wanted_digest = requested.partition("@")[2]

@@ -1,8 +1,8 @@
 """The CRI's ExecSync, with bounded memory.
 
-A response has up to 16 MiB, with the exit code at its end. So the call is made as a stream, which gRPC reads only on
-request. Commands run concurrently, but their responses are read one at a time; flow control leaves the others in the
-runtime.
+A response has up to 16 MiB, and must be read completely because the exit code is at its end. So the call is made as a
+stream, which gRPC reads only on request. Commands run concurrently, but their responses are read one at a time. Flow
+control keeps the waiting responses in the runtime.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ def read_state(path: Path) -> Any:
 
 
 def flush_images(directory: str) -> None:
-    """Write the filesystem with a runtime's images to disk. Blocks; a failure is logged.
+    """Sync the filesystem that holds a runtime's images. Blocks; a failure is logged.
 
     Runtimes record an image as unpacked while its files are still in the page cache. After a power cut these files
     would be empty, and the image would never be unpacked again.

@@ -1,4 +1,4 @@
-"""Holds back the calls of a runtime while it restarts, and tells when a pod has failed to start."""
+"""Holds back calls to a runtime while the runtime restarts, and reports when a pod has failed to start."""
 
 from __future__ import annotations
 

@@ -42,7 +42,7 @@ class Progress:
 
 
 def is_stalled(progress: Progress, others_advance: bool, silent_seconds: Sequence[float], limit_seconds: float) -> bool:
-    """Judge a pull that has reported no progress for `limit_seconds`.
+    """Whether a pull has really stalled, given that it has reported no progress for `limit_seconds`.
 
     silent_seconds: how long each of the runtime's connections has been silent. They may belong to any pull.
     """

@@ -42,7 +42,7 @@ def is_slowness(failure: str) -> bool:
 
 
 def is_inconclusive(failure: str) -> bool:
-    """Whether a working node can fail like this: it is slow, or it lacks something that pods can use up."""
+    """Whether this failure can also occur on a working node: slowness, or a shortage that pods can cause."""
     return is_slowness(failure) or _SHORTAGE.search(failure) is not None
 
 
@@ -82,7 +82,8 @@ class TrialPod:
         return {AGENT_LABEL: self.instance, POD_UID: TRIAL_UID, _HANDLER_LABEL: self.handler or "-"}
 
     async def _start(self) -> None:
-        # Never reuse a name: an unfinished start, even by an earlier agent, reserves its name but appears in no list.
+        # Use a random attempt number, so that no name is reused. An unfinished start, even by an earlier agent,
+        # keeps its name reserved but appears in no list.
         attempt = secrets.randbits(31)
         namespaces, security = Namespaces(host_network=self.host_network), Security(seccomp="RuntimeDefault")
         spec = SandboxSpec(

@@ -1,8 +1,8 @@
 """Authentication and authorization of the node's server. Clients have a certificate of the cluster's CA or a token.
 
-The API server (`system:masters`) may request everything, other nodes only images. For all others this works like a
-kubelet in webhook mode: a TokenReview identifies the token, and a SubjectAccessReview decides whether the user may
-access the subresource of `nodes` that the path belongs to. Answers are cached as long as a kubelet caches them.
+The API server (`system:masters`) may request everything. Other nodes may request only images. All other clients are
+checked as by a kubelet in webhook mode. A TokenReview identifies the token. A SubjectAccessReview decides whether the
+user may access the path's subresource of `nodes`. Answers are cached as long as a kubelet caches them.
 
 Source: Kubernetes, pkg/kubelet/server/auth.go, server.go (InstallAuthFilter), pkg/kubelet/apis/config/v1beta1.
 """
@@ -81,8 +81,8 @@ class Access:
         self._caches_tokens_from = clock()
 
     def forget_tokens(self) -> None:
-        """Clear the cache after a key or host was removed. Caching pauses for a while, because a master may learn of
-        the removal later than this node."""
+        """Clear the token cache after a key or host was removed. Caching pauses for a while, because a master may
+        learn of the removal later than this node, and still accept a revoked token."""
         self._cache = {key: cached for key, cached in self._cache.items() if not isinstance(cached[1], UserInfo)}
         self._caches_tokens_from = self._clock() + TOKEN_SECONDS
 

@@ -24,7 +24,7 @@ _PROCESSES_MAX: Final = 32
 #: File systems whose permission bits show who may write. On others, a server or a daemon decides that.
 _LOCAL_TYPES: Final = frozenset({"ext2", "ext3", "ext4", "xfs", "btrfs", "f2fs", "zfs", "tmpfs", "overlay"})
 _DEAD_MOUNT: Final = (errno.ENOTCONN, errno.ESTALE)
-#: The container has ended or has changed its root, or the mount is a file.
+#: These errors mean that the container has ended or has changed its root, or that the mount is a file.
 _NOTHING_THERE: Final = (errno.ENOENT, errno.ESRCH, errno.ENOTDIR)
 # File systems behind a server or a daemon. These are name prefixes, so they also match nfs4 and fuse.sshfs.
 _SERVED_TYPES: Final = ("nfs", "cifs", "smb", "ceph", "fuse", "9p", "virtiofs")
@@ -62,7 +62,7 @@ class _Row(NamedTuple):
 def examine(container: RunningContainer, node_device: int) -> Iterator[Trouble]:
     """Examine a container's mounts.
 
-    node_device: the device of the data directory, whose space the node reports itself.
+    node_device: the device of the data directory. Its space is not checked here, because the node reports that itself.
     """
     try:
         table = _read_table(container.processes[0])
@@ -96,7 +96,7 @@ def _is_failure(error: OSError, container: RunningContainer) -> bool:
 def _judge_error(error: OSError, mount: VolumeMount, table: Sequence[_Row]) -> tuple[State, str]:
     """The state that an error on a mount stands for.
 
-    It is no fault if a file server denies access to root, as NFS does by default.
+    A file server may deny access to root, as NFS does by default. That is not a fault, so it has the state "denied".
     """
     above = [row for row in table if PurePosixPath(mount.path).is_relative_to(row.point)]
     if isinstance(error, PermissionError) and above and above[-1].kind.startswith(_SERVED_TYPES):
@@ -159,7 +159,7 @@ def judge_space(usage: os.statvfs_result) -> State | None:
 def _compare_with_host(mounted: os.stat_result, row: _Row, host_path: Path) -> State | None:
     """How the container's directory differs from the one at the host's path."""
     with suppress(FileNotFoundError, NotADirectoryError):
-        if os.path.samestat(mounted, os.stat(f"{host_path}/")):  # The slash wakes an automounter.
+        if os.path.samestat(mounted, os.stat(f"{host_path}/")):  # The trailing slash triggers an automount.
             return None
     if row.root.endswith("//deleted"):
         return "detached"

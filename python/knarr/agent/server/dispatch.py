@@ -57,7 +57,9 @@ class Bridge:
             response = handling.result()
             await self._send(call, response)
         except Exception:
-            if response is None:  # Respond, or the client would hang: the failed task still references the call.
+            # Respond explicitly. The failed task still references the call, so the call would stay open and the
+            # client would hang.
+            if response is None:
                 call.respond(500, _TEXT, b"Internal Server Error\n")
             raise
         finally:

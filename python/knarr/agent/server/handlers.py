@@ -115,7 +115,7 @@ class Jobs(Protocol):
 
 
 class Handlers:
-    """Routes requests. `own_metrics` renders /metrics without the volumes. `load_pod` loads a parked pod."""
+    """Routes requests. `own_metrics` renders /metrics without the volume metrics. `load_pod` loads a parked pod."""
 
     def __init__(
         self,
@@ -153,7 +153,8 @@ class Handlers:
         self._readers: WeakValueDictionary[str, Readers] = WeakValueDictionary()  # by namespace
         self.configz = configz or {}
         self.cgroups = cgroups
-        self.sandbox_image = sandbox_image or "sandbox"  # A runtime that knarr did not start chooses its own.
+        # "sandbox" is a placeholder: a runtime that knarr did not start chooses its own sandbox image.
+        self.sandbox_image = sandbox_image or "sandbox"
         self.read_node = read_node
         self._load_pod = load_pod
         self.search_logs = search_logs
@@ -315,7 +316,7 @@ class Handlers:
             terminated = (status.get("lastState") or {}).get("terminated") or {}
             last = terminated.get("containerID") or ""
             candidates = [c for c in view.containers.values() if last.endswith(f"://{c.id}")]
-            if terminated.get("reason") == RESTARTING_ALL["reason"]:  # This state has no id.
+            if terminated.get("reason") == RESTARTING_ALL["reason"]:  # This state has no container id.
                 runs = (c for c in view.containers.values() if c.name == name)
                 candidates = [c for c in runs if restart_count(c) == status["restartCount"] - 1]
             if not candidates:

@@ -1,4 +1,4 @@
-"""Judges the processes that the kernel has killed for memory in a container that lives on.
+"""Diagnoses OOM kills of single processes in a container that keeps running.
 
 No status shows such a kill. The container's cgroup counts it, and the kernel's log has its time and its victim.
 """
@@ -21,7 +21,7 @@ REPLACEMENT_SECONDS: Final = 30.0  # A supervisor has this long to start the pro
 REPEATED_KILLS: Final = 3
 REPEATED_SECONDS: Final = 600.0
 _VICTIMS_MAX: Final = 200  # the most victims that are remembered for a container
-_EPISODE_SECONDS: Final = 5.0  # One shortage often costs several processes.
+_EPISODE_SECONDS: Final = 5.0  # Kills within this time count as one: a memory shortage often causes several.
 _KILL: Final = re.compile(r"oom-kill:.*?,task_memcg=([^,]*),task=(.*),pid=\d+,uid=\d+")
 _START_FIELD: Final = 19  # the index of the start time in /proc/PID/stat, counted after the name
 
@@ -55,7 +55,10 @@ def _seen_victims(_container_id: str) -> list[Process]:
 
 @lru_cache(maxsize=256)
 def _clock_offset_after(_victim: Process) -> float:
-    """The clock offset after a kill. Measuring it costs a line in the kernel's log, so it is done once per kill."""
+    """The offset from the kernel log's clock to the monotonic clock, measured after a kill.
+
+    Each measurement writes a line to the kernel's log, so the result is cached per kill.
+    """
     return clock_offset("knarr: a process of a running container was killed for memory")
 
 

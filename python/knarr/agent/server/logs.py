@@ -192,7 +192,7 @@ async def read(
 ) -> AsyncIterator[bytes]:
     """Stream a log. `running` tells whether its container may still write. Raises FileNotFoundError.
 
-    Unlike kubelet, it reads rotated files too if `since` reaches back into them, so that a client can resume there.
+    Unlike kubelet, this also reads rotated files if `since` reaches back into them, so that a client can resume there.
     """
     lines = _LineFilter(options)
     readers = readers or Readers()
@@ -231,7 +231,7 @@ async def read(
                     file = current
                     lines.rest = b""
                     rotated = _rotated_before(path, file)
-                    # The first of the newly rotated files has just been read. A slow reader has others to catch up on.
+                    # Skip the first newly rotated file: it has just been read. A slow reader has missed the later ones.
                     unread = [each for each in rotated if each not in known][1:]
                     known = rotated
                 idle = 0
@@ -260,7 +260,7 @@ async def _read_rotated(paths: list[Path], since: str, lines: _LineFilter, disk:
 
 
 def _rotated_before(path: Path, file: BinaryIO) -> list[Path]:
-    """The rotated files that are older than `file`, the oldest first, under their names without `.gz`."""
+    """The rotated files that are older than `file`, oldest first. The returned paths have no `.gz` suffix."""
     found = set()
     for each in glob(path.parent, f"{path.name}.*"):
         with suppress(FileNotFoundError):  # The file has just been compressed.

@@ -8,8 +8,8 @@ The result maps each pod's uid to:
 | `stalledPorts` | [port, connections, seconds] of each port whose server lets connections wait; absent without any |
 | `redirects` | whether the pod may forward ports by packet rules, for which it needs no socket |
 | `oldImages` | the names of its images that now stand for another image on this node |
-| `sources` | for each `Secret/NAME` and `ConfigMap/NAME` of its variables, whether they have changed |
-| `missing` | [kind, name, key] of what a new pod would lack; the key is "" if the whole object is gone |
+| `sources` | for each `Secret/NAME` and `ConfigMap/NAME` that its variables use, whether the values have changed |
+| `missing` | [kind, name, key] of each object or key that it uses and that is gone; the key is "" for a whole object |
 | `lostImages` | the names of its loaded images that were removed from the cluster |
 | `troubles` | what is wrong inside it, as in conventions/container_troubles.py; absent if nothing is |
 | `tokenAccounts` | the uids of the ServiceAccounts for which its mounted tokens were issued; absent without any |
@@ -46,13 +46,13 @@ from .pod_troubles import PodTroubles, Subject
 if TYPE_CHECKING:
     from ..pods import v1
 
-DEADLINE_SECONDS: Final = 8.0  # for a request. The API server waits longer.
+DEADLINE_SECONDS: Final = 8.0  # the time limit of one request; the API server waits longer
 _PODS_AT_ONCE: Final = 8  # Each pod may take one of the agent's shared threads.
 _LATE: Final[dict[str, Any]] = {"late": True, "listeners": None, "redirects": True, "oldImages": [], "sources": {}}
 
 
 class _Images:
-    """Asks the runtime once for each image, for one request."""
+    """An image cache for one request, so that the runtime is asked only once about each image."""
 
     def __init__(self, runtime: Runtime) -> None:
         self._runtime = runtime
@@ -82,7 +82,7 @@ class PodFacts:
         self._locks: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
 
     async def read(self, namespace: str) -> dict[str, Any]:
-        """The facts of a namespace's pods, or of all for "". A namespace's requests are served one at a time."""
+        """The facts of the pods in `namespace`; "" means all. A namespace's requests are served one at a time."""
         deadline = time.monotonic() + DEADLINE_SECONDS
         async with self._locks.setdefault(namespace, asyncio.Lock()):
             views = [each for each in self._pods() if namespace in ("", each.pod["metadata"]["namespace"])]
@@ -97,7 +97,7 @@ class PodFacts:
     async def _of_pods(self, views: Sequence[PodView], deadline: float) -> dict[str, Any]:
         """Gather the facts of several pods at once.
 
-        On a busy host, each call of the runtime or of a thread waits for a processor. This way, the pods wait together.
+        On a busy host, each call to the runtime or to a thread waits for a CPU. Concurrency lets these waits overlap.
         """
         images = _Images(self._shared.runtime)
         slots = asyncio.Semaphore(_PODS_AT_ONCE)
@@ -181,7 +181,10 @@ class PodFacts:
         return missing
 
     async def _has_lost_image(self, container: Container, spec: Mapping[str, Any], images: _Images) -> bool:
-        """Whether the image's name is gone from the node, and no pull is known to bring it back."""
+        """Whether the image's name is gone from the node, and a pull is not expected to restore it.
+
+        That is the case with imagePullPolicy Never, and for a loaded image that was removed from the cluster.
+        """
         if not container.image_ref or await images.get(spec["image"]) is not None:
             return False
         own = await images.get(container.image_ref)

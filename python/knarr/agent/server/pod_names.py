@@ -1,4 +1,4 @@
-"""Tries the DNS settings of a running pod. Queries go only to the cluster's DNS server and to those of the host.
+"""Tests the DNS settings of a running pod. Queries go only to the cluster's DNS server and to those of the host.
 All functions block."""
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ class SearchDomains:
         response = _resolve(server, f"{OUTSIDE_NAME}.{domain}")
         if response and response.code == NOERROR:
             state = "wildcard-search" if response.records else "empty-wildcard-search"
-        elif response and response.code != SERVFAIL:  # A server that fails says nothing new.
+        elif response and response.code != SERVFAIL:  # SERVFAIL proves nothing, so it keeps the last state.
             state = None
         with self._lock:
             if len(self._states) >= _DOMAINS_MAX:
@@ -87,10 +87,9 @@ class SearchDomains:
 
 
 def find_unresolved_service(pod: v1.Pod, node: NodeFacts, containers: Sequence[RunningContainer]) -> Trouble | None:
-    """Find a Service that the pod's arguments or variables name, but that the pod cannot resolve because it uses the
-    host's DNS servers.
+    """Find a Service that the pod cannot resolve because the pod uses the host's DNS servers.
 
-    The trouble's detail is NAME.NAMESPACE.
+    Only Services that appear in the pod's arguments or variables are checked. The trouble's detail is NAME.NAMESPACE.
     """
     spec = pod["spec"]
     if not node.cluster_dns or spec.get("dnsPolicy") == "None" or (spec.get("dnsConfig") or {}).get("nameservers"):
@@ -112,7 +111,7 @@ def find_unresolved_service(pod: v1.Pod, node: NodeFacts, containers: Sequence[R
 
 
 def hosts_in(words: Iterable[str]) -> list[str]:
-    """The host names in arguments and in variables, which have the form NAME=VALUE."""
+    """The host names in a process's arguments and variables. Each variable is a word of the form NAME=VALUE."""
     found = (match["host"] for word in words for pattern in _ADDRESSES for match in pattern.finditer(word))
     return list(dict.fromkeys(found))
 
@@ -136,7 +135,7 @@ def _has_address(server: str, names: Iterable[str]) -> bool:
 
 
 def _read_arguments(container: RunningContainer) -> list[str]:
-    """The arguments and variables of the first process. Unlike the spec, they have the values from other objects."""
+    """The first process's arguments and variables. Unlike the spec, they include values from Secrets and ConfigMaps."""
     words = []
     for name in ("cmdline", "environ"):
         with suppress(PermissionError), Path(container.processes[0], name).open("rb") as file:

@@ -35,7 +35,7 @@ if TYPE_CHECKING:
 API_PORT: Final = 443
 SETTLE_SECONDS: Final = 30.0  # A new pod's rules may still change.
 #: The number of connections and the seconds to wait, in each round. The second round tries several connections,
-#: because the Service may still send some to a dead master.
+#: because the `kubernetes` Service may still route some of them to a dead master.
 API_ROUNDS: Final = ((1, 0.2), (8, 1.0))
 RETRY_SECONDS: Final = 45
 """Attempts must be this far apart. A client that looks the name up again has the new address sooner."""
@@ -112,8 +112,10 @@ class PodNetworkChecks:
 
 
 def dead_addresses(attempts: Iterable[Attempt], service_ranges: Sequence[IPv4Network]) -> dict[str, str]:
-    """For each client that keeps connecting to an unused cluster IP, that address with its port. A connection to an
-    existing Service is redirected or rejected, so it is never among the attempts."""
+    """Find the clients that keep connecting to an unused cluster IP, and map each client to that IP:PORT.
+
+    A connection to an existing Service is redirected or rejected, so it is never among the attempts.
+    """
     times: dict[tuple[str, tuple[str, int]], list[int]] = {}
     for attempt in attempts:
         times.setdefault((attempt.client, attempt.server), []).append(attempt.seconds_left)

@@ -1,7 +1,7 @@
 """Looks inside running pods, on request; see conventions/container_troubles.py.
 
-A mount can hang for ever. So each pod is examined by a thread that nobody has to wait for, and by only one thread at a
-time.
+A mount can hang for ever. So each pod is examined in a thread that can be abandoned. Only one thread at a time examines
+a pod.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ _SHARED_MEMORY: Final = VolumeMount("/dev/shm", VolumeSource(has_own_space=True)
 
 
 class Subject(NamedTuple):
-    """A pod to examine. sources: by the volume's name."""
+    """A pod to examine. sources: the sources of its volumes, by volume name."""
 
     pod: v1.Pod
     cgroup: str
@@ -129,7 +129,7 @@ def find_troubles(
 
 
 def _unkept_paths(pod: v1.Pod, container: v1.Container) -> list[str]:
-    """Where the container may write to a volume that ends with the pod."""
+    """The paths of the container's writable mounts of volumes that are deleted with the pod."""
     unkept = {each["name"] for each in pod["spec"].get("volumes") or () if "emptyDir" in each or "ephemeral" in each}
     mounts = (each for each in container.get("volumeMounts") or () if each["name"] in unkept)
     return [os.path.normpath(f"/{each['mountPath'].lstrip('/')}") for each in mounts if not each.get("readOnly")][
@@ -144,7 +144,7 @@ def _writable_claims(container: v1.Container, sources: Mapping[str, VolumeSource
 
 
 def without_written_claims(subject: Subject, unwritable: Sequence[Trouble]) -> Iterator[Trouble]:
-    """Leave out the claims that another mount of the pod may write to."""
+    """Filter `unwritable`: drop a trouble if the pod can write to the same claim through another mount."""
     spec = subject.pod["spec"]
     failing = {(each.container, each.path) for each in unwritable}
     written = {

@@ -1,5 +1,7 @@
-"""Each namespace's share of the node's logs and sessions. The API server requests them for all users with one
-certificate, so the pod's namespace is the key."""
+"""Limits each namespace to a share of the node's log streams and sessions.
+
+The API server sends the requests of all users with one certificate, so shares are counted by the pod's namespace.
+"""
 
 from __future__ import annotations
 
@@ -30,7 +32,7 @@ def pod_namespace(path: str) -> str:
 
 
 def tenant_of(path: str, query: Iterable[tuple[str, str]]) -> str:
-    """Return the tenant that a request is charged to. All searches without a namespace count as one."""
+    """Return the tenant that a request is charged to. All log searches without a namespace share one tenant."""
     if path_segments(path) == ["logSearch"]:
         return dict(query).get("namespace") or "*"
     return pod_namespace(path)

@@ -1,8 +1,8 @@
-"""Finds data that a container writes outside its claims while they stay empty, and data that is lost with the pod.
+"""Finds data that a container writes outside its claims while the claims stay empty, and data that dies with the pod.
 
 What a container has written outside its volumes is in the upper directory of its overlay, or in the directories that
-the runtime makes for the image's VOLUMEs. Programs also keep caches and generated settings there, so a file counts as
-certain only if it is named like a database's. All functions block.
+the runtime makes for the image's VOLUMEs. Programs also keep caches and generated settings there, so a file is
+certainly data only if its name looks like that of a database file. All functions block.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from .container_mounts import RunningContainer, open_in_root
 
 ENTRIES_MAX: Final = 2000  # the most entries per directory tree
 DEPTH_MAX: Final = 12
-START_UP_SECONDS: Final = 30.0  # Files written this soon after a start can be written again at the next start.
+START_UP_SECONDS: Final = 30.0  # A file written this soon after a start can be recreated by the next start.
 _START_LAG_SECONDS: Final = 5.0  # The runtime records a start after the process has begun.
 LARGE_BYTES: Final = 1 << 20
 _OPEN: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
@@ -78,11 +78,11 @@ def _find(container: RunningContainer, claims: Sequence[tuple[str, str]]) -> Tro
 def find_unkept_data(container: RunningContainer, paths: Sequence[str], prepared: float) -> Iterator[Trouble]:
     """Find data in the volumes that end with the pod: the volumes at `paths`, and the image's VOLUMEs.
 
-    prepared: when the init containers had ended. Older files do not count, because the next pod gets them again.
+    prepared: when the init containers ended. Older files do not count, because a new pod would recreate them.
     """
     try:
         mounts = _read_mounts(container)
-    except OSError:  # Without a result, a reader assumes that there may be data.
+    except OSError:  # Reporting nothing is safe: the client then assumes that there may be data.
         return
     of_image = [each.point for each in mounts if _IMAGE_VOLUME.fullmatch(each.source)]
     since = dict.fromkeys(of_image, container.started - _START_LAG_SECONDS) | dict.fromkeys(paths, prepared)
@@ -100,7 +100,7 @@ def find_unkept_data(container: RunningContainer, paths: Sequence[str], prepared
 
 
 def _judge_files(entries: Sequence[File], since: float, started: float) -> tuple[State, str]:
-    """Returns the state, and a file that shows it."""
+    """Decide whether the files written after `since` are data. Returns the state, and a file as evidence (or "")."""
     suspect = ""
     for file, status in entries:
         if stat.S_ISREG(status.st_mode) and status.st_size and status.st_mtime > since:
@@ -116,7 +116,7 @@ def _read_mounts(container: RunningContainer) -> list[_Mount]:
 
 
 def _is_empty(root: Path, path: str, mount_points: Container[str]) -> bool:
-    """Whether a claim has nothing but directories, logs and the like. What is mounted below it is not in it."""
+    """Whether a claim has nothing but directories, logs and the like. Mounts below the claim are ignored."""
     try:
         with (
             open_in_root(root, path) as (directory, point),
@@ -138,7 +138,7 @@ def _written_files(root: Path, mounts: Sequence[_Mount]) -> Iterator[File]:
 
 
 def _list_files(parent: int | None, name: str, point: str) -> list[File]:
-    """The files with content among a tree's first entries. point: the tree's path in the container."""
+    """The non-empty files among a tree's first ENTRIES_MAX entries. point: the tree's path in the container."""
     with closing(_walk(parent, name, PurePosixPath(point), SYSTEM_DIRECTORY.fullmatch)) as entries:
         first = islice(entries, ENTRIES_MAX)
         return [(file, status) for file, status in first if stat.S_ISREG(status.st_mode) and status.st_size]

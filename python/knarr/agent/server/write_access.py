@@ -1,5 +1,5 @@
-"""Whether the processes of a container can write anything in a directory. It is computed from the permissions, so
-nothing is written. All functions block, and raise OSError."""
+"""Checks whether the processes of a container can write anything in a directory. The check reads the permissions, and
+writes nothing. All functions block, and raise OSError."""
 
 from __future__ import annotations
 
@@ -25,7 +25,9 @@ class User(NamedTuple):
 
     uid: int
     groups: frozenset[int]
-    overrides: bool = False  # whether the user has CAP_DAC_OVERRIDE, which applies only to owners in its user namespace
+    # Whether the user has CAP_DAC_OVERRIDE. The capability applies only to files whose owner is mapped in the
+    # process's user namespace.
+    overrides: bool = False
     mapped_uids: tuple[range, ...] = ()
     mapped_gids: tuple[range, ...] = ()
 

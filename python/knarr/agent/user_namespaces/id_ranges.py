@@ -20,7 +20,10 @@ POOL_USER = "kubelet"
 
 
 def read_host_ranges() -> tuple[list[range], list[range]]:
-    """Return the ranges for pods, and those that others own or use. Blocks. Raises RuntimeCallError."""
+    """Return two lists of id ranges: the pools for pods, and the ranges that other users own or use.
+
+    Blocks. Raises RuntimeCallError.
+    """
     users, groups = ([*_read_subordinate_ids(path)] for path in SUBORDINATE_FILES)
     pools = [ids for user, ids in users if user == POOL_USER]
     if set(pools) != {ids for user, ids in groups if user == POOL_USER}:
@@ -57,7 +60,7 @@ def _mapped_ids() -> Iterator[range]:
 
 
 def first_free(pools: Collection[range], taken: Collection[range]) -> range:
-    """Raises RuntimeCallError if no range is left."""
+    """Find the first free range of IDS_PER_POD ids in the pools. Raises RuntimeCallError if no range is left."""
     for pool in pools:
         first = max(pool.start, VALID_IDS.start)
         for ids in sorted(taken, key=lambda ids: ids.start):

@@ -1,7 +1,7 @@
 """Gives each pod with a user namespace a range of the host's ids.
 
-A label of the sandbox is the only record, so the range lasts exactly as long as something can use it. No file depends
-on the range, because volumes are idmapped mounts.
+The range is recorded only in a label of the sandbox, so it stays reserved exactly as long as something can use it. No
+file's owner depends on the range, because volumes are idmapped mounts.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ class UserNamespaces:
         self._choosing = asyncio.Lock()
 
     def restore(self, sandboxes: Iterable[Sandbox]) -> None:
-        """Find the ranges of earlier agents. A pod that has finished has no directory, and no range."""
+        """Recover the ranges that earlier agents assigned. Skips finished pods, which no longer have a directory."""
         if self._traversal:
             self._traversal.revoke_leftovers()
         for sandbox in sorted(sandboxes, key=lambda each: (each.ready, each.created_at), reverse=True):
@@ -49,7 +49,7 @@ class UserNamespaces:
         self._ranges.pop(uid, None)
 
     async def assign(self, spec: SandboxSpec) -> SandboxSpec:
-        """Add the pod's range to a request, and choose one if it has none. Raises RuntimeCallError."""
+        """Add the pod's id range to `spec`, choosing a range if the pod has none yet. Raises RuntimeCallError."""
         info, handler = await self._runtime.info(), spec.runtime_handler
         if not info.handler_features.get(handler, HandlerFeatures()).user_namespaces:
             subject = f'RuntimeClass handler "{handler}"' if handler else "runtime"

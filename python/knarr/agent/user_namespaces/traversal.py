@@ -1,7 +1,7 @@
 """Lets a pod's root user reach its root file system, which knarr's containerd mounts below the data directory.
 
-runc needs that only while it starts a container. For this time, an ACL gives that one user the right to pass through.
-First, all other entries along the path lose their permissions for others, so that the user can reach nothing else.
+runc needs this access only while it starts a container. During the start, an ACL lets that user traverse the path.
+Before that, all entries beside the path lose their world permissions, so that the user can reach nothing else.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class Traversal:
 
     @contextmanager
     def allowed_for(self, user: int) -> Iterator[None]:
-        """Raises RuntimeCallError."""
+        """Let `user` traverse the data directory while the context is open. Raises RuntimeCallError."""
         self._check_parents()
         self._users.append(user)
         try:
@@ -80,7 +80,7 @@ def _close_to_others(path: Path) -> None:
 
 
 def _allow_only(directory: Path, users: Collection[int]) -> None:
-    """Set mode 0700, plus the right to search for these users. Without users, the kernel removes the ACL."""
+    """Set mode 0700, and grant these users search (x) permission. Without users, the kernel removes the ACL."""
     entries = [(ACL_OWNER, 0o7, NO_ID), (ACL_GROUP, 0, NO_ID), (ACL_OTHER, 0, NO_ID)]
     if users:
         entries += [(ACL_MASK, os.X_OK, NO_ID), *((ACL_USER, os.X_OK, user) for user in users)]

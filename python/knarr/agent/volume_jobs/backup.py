@@ -81,14 +81,17 @@ class VolumeBackup:
         self._as_of = 0.0  # The last pass has every write before this time.
 
     async def run(self) -> messages.BackupOutcome:
-        """Returns the consistency, and the id of each volume's snapshot. Raises JobError, ResticError, OSError."""
+        """Run the backup. Returns its consistency, and the id of each volume's snapshot.
+
+        Raises JobError, ResticError, OSError.
+        """
         self._version = await restic.require_version(f"node {self._node.name}")
         self._sources = [await self._open(each) for each in self._job.request["volumes"]]
         users = self._users()
         limit = min(map(pod_options.freeze_limit, users), default=0.0)
         if hooked := list(filter(pod_options.has_hook, users)):
             self._job.report("running the hook")
-            self._as_of = time.time()  # A dump has the data as of its start.
+            self._as_of = time.time()  # A hook's dump has the data as of the time when the hook started.
             for worker in hooked:
                 await pod_options.run_hook(self._node.runtime, worker)
             return self._result("hook", (await self._read_live("hook"))[0])
@@ -123,7 +126,7 @@ class VolumeBackup:
         }
 
     async def _read_live(self, consistency: Consistency) -> tuple[dict[str, str], bool]:
-        """One pass beside running pods. Returns the snapshots, and whether anything has changed or is missing."""
+        """Read the volumes while the pods run. Returns the snapshots, and whether anything changed or was missed."""
         for source in self._sources:
             source.since = await in_disk_thread(partial(changes.sync, source.directory))
             source.before = await in_disk_thread(partial(changes.survey, source.directory))
@@ -153,7 +156,7 @@ class VolumeBackup:
                 self._node.release(source.name, source.claim)
 
     async def _read_frozen(self, limit: float) -> dict[str, str]:
-        """Start restic for all volumes, and freeze the pods only when each is about to read."""
+        """Start restic for all volumes, and freeze the pods only when every restic process is about to read."""
         if not limit:
             raise _NotFrozen("")  # The pod has asked not to be frozen.
         all_ready = asyncio.Barrier(len(self._sources) + 1)
@@ -248,7 +251,7 @@ class VolumeBackup:
         async with self._job.local_port(source.name, gate) as port:
             cache = self._node.restic_cache / source.name
             program = restic.Restic(port, request["token"], request["password"], cache, wrapper)
-            # Name the directory from its parent: `restic backup .` would lose its owner and mode.
+            # Pass the directory by name, from its parent: `restic backup .` would lose the directory's owner and mode.
             arguments += ["--", source.directory.name]
             ended = await program.run(arguments, on_line, source.directory.parent, unread.add)
         source.is_incomplete = ended.code == SOME_FILES_UNREAD and unread.count > 0

@@ -1,4 +1,4 @@
-"""Finds out whether a volume has changed while it was read, and makes sure that the next pass reads those files again.
+"""Finds out whether a volume has changed while it was read, and makes the next pass read the changed files again.
 
 restic and rsync skip a file whose times are as they last saw them. But a write through mmap changes the times only if
 its page was clean, and a write in the same clock tick as the previous write does not change them either. So a copy
@@ -30,12 +30,12 @@ class Survey(NamedTuple):
     digest: int = 0  # a hash of the change times of everything in the volume
     used: int = 0  # bytes on the disk
     files: int = 0
-    length: int = 0  # bytes with the holes of sparse files
+    length: int = 0  # bytes, including the holes of sparse files
     largest: int = 0  # the bytes that the largest file has on the disk
 
 
 def sync(directory: Path) -> int:
-    """Write the directory's file system to its disk. Returns a time in nanoseconds from before that."""
+    """Write the directory's file system to its disk. Returns a Unix time before the sync, in nanoseconds."""
     since = time.time_ns() - TIME_MARGIN_NS
     with tree.open_directory(directory) as descriptor:
         if _libc.syncfs(descriptor) != 0:
@@ -69,7 +69,7 @@ def mark_changed_files(directory: Path, before: Survey, since: int) -> bool:
 
 
 def backdated_times(directory: Path, since: int) -> set[int]:
-    """The modification times of the files that were changed since `sync`, but claim to be older, as after `cp -p`."""
+    """The mtimes of backdated files: those changed since `sync` whose mtime is older, as after `cp -p`."""
     files = (entry.status for entry in _walk(directory) if stat.S_ISREG(entry.status.st_mode))
     return {status.st_mtime_ns for status in files if status.st_mtime_ns < since <= status.st_ctime_ns}
 
@@ -99,5 +99,5 @@ def _set_access_time(entry: tree.Entry) -> None:
     times = (ctypes.c_long * 4)(0, _UTIME_NOW, 0, _UTIME_OMIT)
     with suppress(FileNotFoundError), tree.open_nofollow(entry.name, entry.parent) as descriptor:
         if stat.S_ISREG(os.fstat(descriptor).st_mode):
-            # The call fails only for a file that cannot be written either.
+            # Ignore the result: the call fails only if the file cannot be written, and then it cannot change.
             _libc.utimensat(_AT_FDCWD, tree.descriptor_path(descriptor).encode(), times, 0)

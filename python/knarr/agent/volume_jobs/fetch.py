@@ -32,7 +32,8 @@ async def fetch(node: Node, job: Job[messages.FetchRequest]) -> messages.NoResul
     version = await restic.require_version(f"node {node.name}")
     is_sparse = version >= SPARSE_SINCE
     scratch_id = request["scratch"]
-    for earlier in (request["entry"], scratch_id):  # restic would trust the half-written files of an earlier attempt.
+    # Purge what an earlier attempt has left, because restic would trust its half-written files.
+    for earlier in (request["entry"], scratch_id):
         volumes.holds.release(earlier)
         await in_disk_thread(partial(volumes.purge, earlier))
     try:
@@ -55,7 +56,7 @@ async def fetch(node: Node, job: Job[messages.FetchRequest]) -> messages.NoResul
 
 
 async def sparse(node: Node, _job: Job[object]) -> messages.SparseResult:
-    """Whether `fetch` needs no space for the holes of sparse files."""
+    """Whether `fetch` keeps sparse files sparse, so that their holes need no space."""
     return {"keeps_holes": await restic.require_version(f"node {node.name}") >= SPARSE_SINCE}
 
 
@@ -79,8 +80,8 @@ async def _run_restic(node: Node, job: Job[messages.FetchRequest], target: Path,
     try:
         async with job.local_port("repository") as port:
             program = restic.Restic(port, request["token"], request["password"], node.restic_cache)
-            # Without a lock, the restore also works from a full or read-only target. The cache could hide or keep
-            # damage.
+            # Take no lock, so that the restore also works from a full or read-only repository. Use no cache, because
+            # it could hide damage in the repository, or keep damaged data.
             arguments = ["restore", "--no-lock", "--no-cache", *(["--sparse"] if sparse else []), f"--target={target}"]
             ended = await program.run([*arguments, request["snapshot"]], on_error=on_error)
     finally:

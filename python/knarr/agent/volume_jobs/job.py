@@ -34,7 +34,10 @@ class JobError(Exception):
 
 
 class Job[Request]:
-    """channel_urls: where the node's server forwards the master's channels to, by their secret."""
+    """A running job, with its request and its messages for the master.
+
+    channel_urls: maps each channel's secret to the local URL to which the node's server forwards the channel.
+    """
 
     def __init__(self, request: Request, channel_urls: dict[str, str]) -> None:
         self.request: Final = request
@@ -62,7 +65,10 @@ class Job[Request]:
 
     @asynccontextmanager
     async def local_port(self, key: str, gate: Gate | None = None) -> AsyncIterator[int]:
-        """A port on loopback whose connections lead to `key`. The other side must check who connects."""
+        """Listen on a loopback port, and relay its connections to the master's endpoint `key`. Yields the port.
+
+        Any local process can connect to the port, so the endpoint must authenticate its clients.
+        """
         tasks = TaskSet("volume-channels")
 
         async def accept() -> None:
@@ -94,7 +100,7 @@ def _listen() -> Iterator[socket.socket]:
 
 
 async def _accept_upgrade(channel: socket.socket, secret: str) -> bool:
-    """Answer the request of the node's server. Any other connection is closed."""
+    """Accept the upgrade request of the node's server. Closes a connection without the secret, and returns False."""
     loop, head, is_accepted = asyncio.get_running_loop(), b"", False
     try:
         with suppress(ConnectionError):
@@ -112,7 +118,7 @@ async def _accept_upgrade(channel: socket.socket, secret: str) -> bool:
 
 async def _copy(source: socket.socket, target: socket.socket, gate: Gate | None) -> None:
     loop = asyncio.get_running_loop()
-    with suppress(OSError):  # The program notices the lost connection, and reports it.
+    with suppress(OSError):  # restic or rsync notices the lost connection, and reports it.
         while piece := await loop.sock_recv(source, RELAY_BYTES):
             if gate is not None:
                 await gate(piece)

@@ -1,6 +1,6 @@
 """Runs the jobs that a master asks for: `POST /volumeJobs/NAME`, with the job's arguments as JSON.
 
-A job ends when its master hangs up. A master that is only slow is waited for.
+A job ends when its master disconnects. If the master is only slow, the job waits.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ class VolumeJobs:
         self._long_jobs: dict[str, asyncio.Task[None]] = {}  # by the volume or entry that they work on
 
     def channel_url(self, secret: str) -> str:
-        """Raises LookupError."""
+        """The local URL at which a job waits for the channel with this secret. Raises LookupError."""
         if secret not in self._channel_urls:
             raise LookupError("no job waits for this channel")
         return self._channel_urls[secret]
@@ -111,9 +111,9 @@ class VolumeJobs:
 
 
 def _for_terminal(message: str) -> str:
-    """A message that is safe to print.
+    """Make a message safe to print, because it may contain a pod's output or file names.
 
-    A message may have a pod's output or file names. A long message loses its middle, because the reason is last.
+    A long message is cut in the middle, because the reason for a failure is at the end.
     """
     if len(message) > MESSAGE_CHARACTERS_MAX:
         message = f"{message[: MESSAGE_CHARACTERS_MAX // 2]} ... {message[-MESSAGE_CHARACTERS_MAX // 2 :]}"

@@ -1,6 +1,6 @@
 """What a master and an agent send each other about local volumes, as JSON.
 
-The two may run different releases, so no key may be renamed, and a new one must be optional. Only the type checker
+The two may run different releases, so no key may be renamed, and a new key must be optional. Only the type checker
 imports this module.
 """
 
@@ -63,7 +63,7 @@ class Message(TypedDict, total=False):
 
     progress: str
     connect: str  # the secret of a channel
-    key: str  # what that channel is to lead to
+    key: str  # the endpoint to which the master must connect that channel
     result: object
     error: str
     hint: str
@@ -90,7 +90,7 @@ class BackupOutcome(TypedDict):
     snapshots: dict[str, str]  # by volume
     frozen_seconds: float
     as_of: NotRequired[float]  # The snapshots have every write before this Unix time. Release 0.5 leaves it out.
-    problem: str  # why the backup is only `live`, unless the pod has asked for that
+    problem: str  # why the backup is only `live`; "" if the pod has asked not to be frozen
 
 
 class FetchRequest(TypedDict):
@@ -102,7 +102,7 @@ class FetchRequest(TypedDict):
     token: str
     password: str
     length: int
-    is_room_checked: NotRequired[bool]  # The master has checked which entries of the bin the copy would push out.
+    is_room_checked: NotRequired[bool]  # The master has checked which entries of the bin the copy would evict.
 
 
 class SparseResult(TypedDict):

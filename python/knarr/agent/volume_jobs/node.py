@@ -57,7 +57,7 @@ class Node:
     async def renewing(self, names: Iterable[str], purpose: str) -> AsyncIterator[None]:
         """Hold volumes or entries of the bin for as long as a job runs.
 
-        The holds then lapse, unless the job ends them.
+        Leaving the context only stops the renewal. The holds expire later, unless the job releases them.
         """
         held = list(names)
 
@@ -88,8 +88,8 @@ class Node:
     def require_room(self, directory: Path, needed: int, claim: str, is_checked: bool) -> None:
         """Raises JobError unless this many more bytes fit. Blocks.
 
-        is_checked: whether the master has checked which entries of the bin the copy would push out. A master of release
-        0.5 does not check, so its copy must not push out any entry, including the data that the copy replaces.
+        is_checked: whether the master has checked which entries of the bin the copy would evict. A master of release
+        0.5 does not check, so its copy must not evict any entry, including the data that the copy replaces.
         """
         disk = self.measure(directory)
         space = disk["space"]

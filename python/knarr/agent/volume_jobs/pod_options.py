@@ -1,4 +1,4 @@
-"""The annotations with which a pod says how its volumes are backed up, and its hook."""
+"""Reads the annotations that control the backup of a pod's volumes, and runs the pod's backup hook."""
 
 from __future__ import annotations
 

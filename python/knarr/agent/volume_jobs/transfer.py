@@ -84,7 +84,10 @@ async def send(node: Node, job: Job[messages.SendRequest]) -> messages.SendResul
 
 
 async def receive(node: Node, job: Job[messages.ReceiveRequest]) -> messages.NoResult:
-    """Update the copy `entry` of `claim`. Unless it is `final`, the source may be changing."""
+    """Run one rsync pass into the bin entry `entry`, which is a copy of `claim`.
+
+    The source may change during the pass, unless the request is `final`.
+    """
     _require_rsync(node)
     request = job.request
 

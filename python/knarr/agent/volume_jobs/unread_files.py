@@ -1,6 +1,6 @@
-"""Decides whether restic missed a file because a pod deleted it, or because it is unreadable.
+"""Decides why restic missed a file: either a pod deleted the file, or the file is unreadable.
 
-restic's errors are not enough for that: old versions report some of them without a cause.
+restic's error messages do not always tell, because old versions report some errors without a cause.
 """
 
 from __future__ import annotations
@@ -22,7 +22,10 @@ _libc = ctypes.CDLL(None)
 
 
 class UnreadFiles:
-    """The errors of one `restic backup --json`, which starts now in the parent of `directory`."""
+    """Collects the errors of one `restic backup --json` that runs in the parent of `directory`.
+
+    Create this object when restic starts.
+    """
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
@@ -44,7 +47,7 @@ class UnreadFiles:
             self._doubtful.append(line)
 
     def first_failure(self) -> str | None:
-        """The first error about a file that has been in the volume all the time. Blocks."""
+        """The first error about a file that existed during the whole backup. Blocks."""
         return next((line for line in self._doubtful if not self._is_gone_or_new(json.loads(line).get("item"))), None)
 
     def _is_gone_or_new(self, item: str | None) -> bool:

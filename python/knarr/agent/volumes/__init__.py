@@ -88,8 +88,10 @@ def create_volume(volume: Mapping[str, Any], context: Context) -> Volume:
 
 
 def unused_volumes(pod: v1.Pod) -> set[str]:
-    """The volumes that no container mounts, and whose sources therefore need not exist. Claims are always needed: the
-    scheduler requires them too."""
+    """The volumes that no container mounts. Their sources need not exist.
+
+    A claim never counts as unused, because the scheduler also requires every claim to exist.
+    """
     mounted = {mount["name"] for container in every_container(pod) for mount in container.get("volumeMounts") or ()}
     volumes = pod["spec"].get("volumes") or ()
     return {each["name"] for each in volumes if not each.keys() & {"persistentVolumeClaim", "ephemeral"}} - mounted
@@ -164,7 +166,7 @@ class PodVolumes:
         return self._context.pod["metadata"].get("namespace", ""), (self._context.pod_dir, name)
 
     def release(self) -> None:
-        """Return the size of the removed files to the namespace's share, and stop updating them."""
+        """Give the bytes of the pod's files back to the namespace's share, and stop updating the files."""
         for source in (self._context.trust_bundles, self._context.certificates):
             if source is not None:
                 source.forget(self._context.pod["metadata"]["uid"])
@@ -268,7 +270,7 @@ class PodVolumes:
                 await volume.mount(pull, self.disk)
 
     async def fill_from_image(self, container: v1.Container, image_id: str) -> None:
-        """Raises ConfigError."""
+        """Copy the image's files into the container's empty volumes, if the pod asks for that. Raises ConfigError."""
         ready = {name: self._volumes[name] for name in self._ready}
         await fill_volumes(self._context, ready, container, image_id, self.disk)
 

@@ -5,7 +5,7 @@
     VOLUME/key -> ..data/key                       what containers open
 
 This is Kubernetes' layout (pkg/volume/util/atomic_writer.go), because programs watch `..data`. Nothing that is found
-in the volume is trusted: a power cut may have left half of it, and a privileged container can write there.
+in the volume is trusted: a power cut may have left it half-written, and a privileged container can write there.
 """
 
 from __future__ import annotations
@@ -117,8 +117,8 @@ def _publish_version(folder: Path, files: Mapping[PurePosixPath, File], prepare:
 
 
 def _sync_links(folder: Path, files: Mapping[PurePosixPath, File]) -> None:
-    """Create the links that containers open, and remove all others. Directories and files stay, because other volumes
-    are mounted there."""
+    """Create the links that containers open, and remove all other links. Directories and regular files stay, because
+    they are the mount points of other volumes."""
     links = {_link_path(folder, path): file.uid for path, file in files.items()}
     targets = {link: "../" * (len(link.parts) - 1) + f"{DATA}/{link}" for link in links}
     desired = {(link.name, target) for link, target in targets.items()}

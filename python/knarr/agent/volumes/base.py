@@ -31,8 +31,11 @@ class File(NamedTuple):
 
 
 class Budget:
-    """Limits the files of a pod's API volumes. This is needed because items can repeat a key any number of times, and
-    files that the agent writes do not count against the pod's own limits."""
+    """Limits the number and size of the files in a pod's API volumes, such as configMap and secret.
+
+    This is needed because a volume's `items` can repeat a key any number of times, and files that the agent writes do
+    not count against the pod's own limits.
+    """
 
     BYTES_MAX = 256 << 20
     BYTES_PER_FILE = 1 << 10
@@ -93,7 +96,8 @@ class Context:
     sources: Callable[[], Sources]
     token: TokenSource
     volume_of: VolumeLookup = _no_volume
-    volumes_dir: Path | None = None  # a child of the data directory with the local volumes; `local` overrides it
+    # The directory of the local volumes, directly below the data directory. Ignored if `local` is set.
+    volumes_dir: Path | None = None
     mounts: bool = True  # whether this process may mount
     files: bool = True  # False on a hollow node, which writes no files
     warn: Callable[[str, str], None] = lambda _reason, _message: None

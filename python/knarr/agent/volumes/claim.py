@@ -44,7 +44,7 @@ are hints such as noatime, or options of a file system, which a bind mount ignor
 
 
 def _has_run_real_container(status: Mapping[str, Any]) -> bool:
-    """Whether the pod has had a real container, which it gets only after all of its claims are mounted."""
+    """Whether the pod has had a container that was not hollow. If so, all of its claims have been mounted before."""
     for each in (*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())):
         previous = (each.get("lastState") or {}).get("terminated") or {}
         container = each.get("containerID") or previous.get("containerID")
@@ -184,8 +184,8 @@ class Claim(Volume):
         self.read_only = self.read_only or "ro" in options
 
     def verify(self) -> None:
-        """Check the source before each container starts, or the runtime would create a missing directory. Blocks.
-        Raises VolumeError, OSError."""
+        """Check that the source still exists, before each container starts. The runtime would silently create a
+        missing directory. Blocks. Raises VolumeError, OSError."""
         if "local" in self.source and self.is_block:
             self._find_device()
         elif "local" in self.source:
@@ -208,7 +208,7 @@ class Claim(Volume):
         try:
             self.path = self._find_directory(was_created)
         except VolumeError, OSError:
-            if self._context.mounts:  # Release the disk, which may have been unmounted for a repair.
+            if self._context.mounts:  # The disk may have been unmounted for a repair, so do not keep it busy.
                 pod_paths.unbind(self._context.directory(LOCAL_PLUGIN, self.volume_name))
             raise
 

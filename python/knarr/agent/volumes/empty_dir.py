@@ -33,7 +33,7 @@ class EmptyDir(Volume):
 
     def setup(self) -> None:
         in_memory = (self._is_memory_backed or bool(self._page_sizes)) and self._context.mounts
-        # After a reboot or a failed mount, only the directory exists.
+        # For a volume in memory, check the mount: after a reboot or a failed mount, only the directory exists.
         exists = self.path.is_mount() if in_memory else is_dir(self.path)
         if exists and self._context.has_started():
             return
@@ -50,7 +50,7 @@ class EmptyDir(Volume):
         apply_fs_group(self.path, self._context.fs_group, read_only=False)
 
     def _huge_page_size(self) -> int:
-        """Return the size that the medium names, or else the pod's only one. Raises VolumeError, ValueError."""
+        """Return the medium's page size, or else the only page size of the pod. Raises VolumeError, ValueError."""
         medium = self._medium
         sizes = self._page_sizes & {page_size(medium)} if "-" in medium else self._page_sizes
         if len(sizes) > 1:
@@ -61,7 +61,10 @@ class EmptyDir(Volume):
         return min(sizes)
 
     def _tmpfs_size(self) -> int:
-        """Return the least of the sizeLimit and the pod's and the node's memory. 0 leaves the kernel's default."""
+        """Return the smallest of sizeLimit, the pod's memory limit and the node's allocatable memory.
+
+        0 selects the kernel's default.
+        """
         limits = [whole_value(resource_amount(self._context.sources().allocatable, "memory"))]
         limits.append(pod_limits(self._context.pod).memory)
         if self._spec.get("sizeLimit"):

@@ -50,7 +50,7 @@ class FilesVolume(Volume):
     def _ensure_directory(self) -> None:
         # Secrets are never written to a disk.
         in_memory = self._kind in ("secret", "projected") and self._context.mounts
-        # After a reboot or a failed mount, only the directory exists.
+        # For a volume in memory, check the mount: after a reboot or a failed mount, only the directory exists.
         exists = self.path.is_mount() if in_memory else is_dir(self.path)
         if exists and self.has_files():
             return

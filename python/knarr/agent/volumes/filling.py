@@ -1,8 +1,9 @@
 """Fills an empty volume with the files that an image has at its mount path, as Docker does.
 
-The files are copied into COPYING, which is renamed to COPIED once it is on disk, and then emptied into the volume. So
-no container starts on half of them, and a crash at any step is repaired by the next attempt. Another container may
-write to the volume meanwhile, so no link in it is followed, and nothing in it is overwritten. All functions block.
+The files are copied into the directory COPYING. Once they are on disk, that directory is renamed to COPIED, and its
+entries are moved up into the volume. So no container starts with a partial copy, and the next attempt repairs a crash
+at any step. Another container may write to the volume meanwhile, so no link in the volume is followed, and nothing is
+overwritten. All functions block.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _ATTRIBUTES: Final = ("user.", "security.capability", "system.posix_acl_")
 
 
 def needs_filling(volume: Path) -> bool:
-    """Raises OSError."""
+    """Whether the volume is empty, or an earlier attempt to fill it is unfinished. Raises OSError."""
     with os.scandir(volume) as entries:
         is_empty = all(entry.name in _NOT_DATA for entry in entries)
     return is_empty or os.path.lexists(volume / COPIED)
@@ -63,8 +64,8 @@ def fill(volume: Path, image: Path, mount_path: str) -> None:
 def move_in(volume: Path, directory: Path) -> None:
     """Give an empty volume the files of a directory.
 
-    They are moved if both share a file system, and otherwise copied. Without the directory, finish an earlier attempt.
-    Raises OSError.
+    The files are moved if the directory is on the volume's file system, and copied otherwise. If the directory is gone,
+    this finishes an interrupted move. Raises OSError.
     """
     if is_dir(directory) and not os.path.lexists(volume / COPIED):
         with suppress(OSError):  # If the rename fails, the directory is copied instead.
@@ -162,7 +163,7 @@ class _Copier:
 
 def _copy_metadata(source: int, target: int) -> None:
     status = os.fstat(source)
-    os.fchown(target, status.st_uid, status.st_gid)  # first, because it clears setuid and capabilities
+    os.fchown(target, status.st_uid, status.st_gid)  # chown comes first, because it clears setuid and capabilities
     os.fchmod(target, stat.S_IMODE(status.st_mode))
     with suppress(OSError):  # Not every file system has extended attributes.
         for name in os.listxattr(source):

@@ -1,9 +1,10 @@
 """Moves the files of an image's VOLUME from a terminating pod into the claim that its successor mounts at that path.
 
     agent/handovers/NAMESPACE/CLAIM-UID/files    the directory, from the end of one pod to the start of the next
-    agent/handovers/NAMESPACE/CLAIM-UID/         without `files`: they are in the volume, but maybe not yet in place
+    agent/handovers/NAMESPACE/CLAIM-UID/         without `files`: the move into the volume may be unfinished
 
-The container has stopped by then, so a database's files are consistent. The pod is not deleted before they are safe.
+The files are moved after the container has stopped, so a database's files are consistent. The pod is not deleted until
+the files are saved.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ if TYPE_CHECKING:
 log = logging.getLogger(__name__)
 
 FILES: Final = "files"
-#: No disk share counts these directories, so their number and their age are limited.
+#: Handover directories do not count against a namespace's disk share, so their number and their age are limited.
 NAMESPACE_ENTRIES_MAX: Final = 32
 KEPT_SECONDS: Final = 7 * 24 * 3600.0
 _UID: Final = re.compile(r"[-0-9a-f]{36}")
@@ -47,7 +48,7 @@ def handovers_directory(pods_dir: Path) -> Path:
 
 
 def wanted_claims(pod: v1.Pod) -> dict[str, str]:
-    """The uid of the claim for each path. Invalid entries are left out."""
+    """Read the pod's handover annotation: the uid of the receiving claim, by path. Invalid entries are left out."""
     with suppress(AttributeError, KeyError, TypeError, ValueError):
         return {path: uid for path, uid in json.loads(annotations_of(pod)[HAND_OVER]).items() if _UID.fullmatch(uid)}
     return {}

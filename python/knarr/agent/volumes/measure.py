@@ -41,7 +41,7 @@ def plugin_name(source: Mapping[str, Any], is_registered: Callable[[str], bool])
 
 @contextmanager
 def time_operation(name: str, plugins: Callable[[], Iterable[str]]) -> Iterator[None]:
-    """Time an operation on volumes. plugins() is called at its end, when the volumes of claims are known."""
+    """Time an operation on volumes. `plugins` is called at the end, because only then is a claim's plugin known."""
     began = time.monotonic()
 
     def record(status: str) -> None:

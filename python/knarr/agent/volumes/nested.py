@@ -43,8 +43,8 @@ def nested_mount_directories(pod: v1.Pod) -> dict[str, set[Parts]]:
 
 
 def reserve_directories(volume: Path, reserved: Iterable[Parts]) -> None:
-    """Create the directories for nested mounts before the volume's files. This keeps them out of the versioned
-    directories, whose removal would detach the mounts. Raises OSError."""
+    """Create the directories for nested mounts before the volume's files are written. Otherwise a mount point could lie
+    in a versioned directory, and removing that version would detach the mount. Raises OSError."""
     for parts in reserved:
         # For a container added later, the path may already be a key's symlink. `create_mount_point` handles that.
         with suppress(NotADirectoryError):

@@ -20,8 +20,8 @@ Guard = Callable[[], AbstractContextManager[object]]
 
 
 def apply_fs_group(path: Path, gid: int | None, read_only: bool, guard: Guard = nullcontext) -> None:
-    """Give the group access to all files, and make new files inherit it. The root changes last, so `has_fs_group`
-    is false after an interrupted run. Raises OSError."""
+    """Give the group access to all files, and make new files inherit the group. The root directory changes last, so
+    `has_fs_group` is false after an interrupted run. Raises OSError."""
     if gid is None:
         return
 
@@ -39,8 +39,11 @@ def apply_fs_group(path: Path, gid: int | None, read_only: bool, guard: Guard = 
 
 
 def apply_fs_group_once(root: Path, context: Context, is_shared: bool = False) -> None:
-    """Apply the fsGroup to a writable volume, unless checking its root directory is enough. Files that cannot be
-    changed, as on NFS with root_squash, are logged once. is_shared: whether another pod uses it. Raises OSError."""
+    """Apply the fsGroup to a writable volume, unless the volume can be assumed to have the group already.
+
+    Some files cannot be changed, as on NFS with root_squash. Only the first such error is logged.
+    is_shared: whether another pod uses the volume. Raises OSError.
+    """
     policy = (context.pod["spec"].get("securityContext") or {}).get("fsGroupChangePolicy")
     # A second pod or a restart of the agent must not change the modes that a running database has chosen.
     if is_shared and (context.has_started() or root.lstat().st_gid == context.fs_group):

@@ -1,4 +1,4 @@
-"""Shows a claim in its pod's directory, where backup tools such as Velero look for it.
+"""Exposes a claim's volume in its pod's directory, where backup tools such as Velero look for it.
 
     volumes/kubernetes.io~local-volume/VOLUME    a bind mount of a `local` directory
     volumeDevices/kubernetes.io~PLUGIN/VOLUME    a link to a block device
@@ -48,9 +48,11 @@ def _shows(target: Path, source: Path) -> bool:
 
 
 def _bind_privately(source: Path, target: Path, staging: Path, read_only: bool) -> None:
-    """Bind a source to a target. The mount must not be a peer of its source, or unmounting the pod would also unmount
-    the host's mounts in the volume. It is prepared at `staging`, because a later change would not reach its propagated
-    copies."""
+    """Bind-mount `source` at `target`, outside the source's peer group.
+
+    If the two were peers, unmounting the pod would also unmount the host's mounts in the volume. The mount gets its
+    flags at `staging` first, because changing them at `target` would not affect the copies that have propagated.
+    """
     staging.mkdir(DIRECTORY_MODE, parents=True, exist_ok=True)
     mounts.mount(str(source), str(staging), flags=mounts.MS_BIND)
     try:

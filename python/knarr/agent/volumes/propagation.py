@@ -1,7 +1,7 @@
 """Puts volumes with mountPropagation on a shared mount. Only under systemd are mounts shared by default.
 
-kubelet makes its whole directory a shared mount. Here only the volumes that need it get one, in the pod's directory, so
-that it ends with the pod.
+kubelet makes its whole directory a shared mount. Here only the volumes that need propagation get a shared mount. That
+mount is in the pod's directory, so it is removed with the pod.
 """
 
 from __future__ import annotations

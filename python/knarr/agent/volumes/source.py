@@ -9,7 +9,7 @@ from typing import NamedTuple
 class VolumeSource(NamedTuple):
     """A volume's source.
 
-    host_path: set for a directory that the administrator provides. The node already watches its own directories.
+    host_path: set only for a directory that the administrator provides, because the node already monitors its own.
     has_own_space: whether the volume can fill up while the node's disks are fine.
     """
 

@@ -91,8 +91,8 @@ def bind(volume: Path, path: str, mount_point: Path, create: bool = True) -> Pat
 
 
 def _bind_descriptor(descriptor: int, mount_point: Path) -> None:
-    """Bind-mount the open file at `mount_point`. An old mount stays only if it has the same file, because an update
-    of a ConfigMap or Secret replaces its files."""
+    """Bind-mount the open file at `mount_point`. An existing mount is replaced if it shows a different file. That
+    happens when a ConfigMap or Secret is updated."""
     source = os.fstat(descriptor)
     try:
         if mounts.is_mount_point(mount_point) and os.path.samestat(mount_point.stat(), source):

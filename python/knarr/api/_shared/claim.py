@@ -1,4 +1,4 @@
-"""PersistentVolumeClaimSpec, which claims, a StatefulSet's claim templates and a pod's ephemeral volumes share."""
+"""PersistentVolumeClaimSpec. It is used by claims, a StatefulSet's claim templates and a pod's ephemeral volumes."""
 
 from knarr.api._shared.shorthands import if_present
 from knarr.declare import TypeRules, set_to
@@ -54,7 +54,7 @@ CLAIM_SPEC = TypeRules(
         at("volumeMode", one_of_pointer("Block", "Filesystem")),
         if_present("dataSource", *_data_source_rules()),
         if_present("dataSourceRef", *_data_source_rules(at("namespace", text("dns1123Label")))),
-        # Kubernetes passes the field's path as the invalid value, which its messages print as {}.
+        # The value is {} to match Kubernetes, which passes the field's path as the invalid value and prints it as {}.
         when(
             all_of(_BOTH, is_set("dataSourceRef.namespace")),
             fail("invalid", "may not be specified when dataSourceRef.namespace is specified", value={}),

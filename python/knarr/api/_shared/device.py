@@ -35,7 +35,7 @@ _EFFECTS = ("NoExecute", "NoSchedule", "None")
 
 
 def within_limit(path: str, limit: int, *rules: Node) -> Node:
-    """Report a list or map with more than `limit` entries, and apply `rules` to any other."""
+    """Reject a list or map that has more than `limit` entries. Otherwise apply `rules` to it."""
     return at(path, when(entries(".", limit + 1), at_most(limit), otherwise=rules))
 
 

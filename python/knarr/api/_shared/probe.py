@@ -130,7 +130,7 @@ LIFECYCLE = TypeRules(
         if_present(
             "stopSignal",
             when(
-                # `$$$` is the PodSpec: it applies Container, which applies Lifecycle.
+                # `$$$` is the PodSpec, because the rules nest as PodSpec > Container > Lifecycle.
                 is_unset("$$$.os.name"),
                 fail("forbidden", "may not be set for containers with empty `spec.os.name`"),
             ),

@@ -102,7 +102,7 @@ SECURITY_CONTEXT = TypeRules(
         at("runAsGroup", between(0, MAX_ID)),
         at("procMount", one_of_pointer("Default", "Unmasked")),
         when(
-            # `$$$` is the PodSpec: it applies Container, which applies SecurityContext.
+            # `$$$` is the PodSpec, because the rules nest as PodSpec > Container > SecurityContext.
             all_of(
                 is_value("procMount", "Unmasked"),
                 any_of(is_unset("$$$.hostUsers", pointer=True), is_value("$$$.hostUsers", True)),

@@ -95,7 +95,7 @@ PROJECTION = TypeRules(
     rules=(
         if_present("secret", at("name", required()), at("items[*]", apply("KeyToPath"))),
         if_present("configMap", at("name", required()), at("items[*]", apply("KeyToPath"))),
-        # Kubernetes' errors name the projection here, not its item.
+        # As in Kubernetes, these errors have the field path of the projection, not that of the item.
         if_present("downwardAPI", native("downwardFiles")),
         if_present("serviceAccountToken", apply("ServiceAccountTokenProjection")),
         if_present("clusterTrustBundle", apply("ClusterTrustBundleProjection")),

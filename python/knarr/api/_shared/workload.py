@@ -47,7 +47,7 @@ def switch_warnings(kind: str) -> Nodes:
 SOURCE_WARNING = if_present(
     f"metadata.annotations[{rollouts.RESTART_ON_CHANGE}]", fail("invalid", rollouts.WRONG_OBJECT)
 )
-#: Warns about a workload's name if it is unsuitable for its pods.
+#: Warns if a workload's name is unsuitable as a part of pod names and hostnames.
 NAME_WARNING = on_create(native("nameWarning", becomes="Pod names and hostnames"))
 WORKLOAD_WARNINGS: Nodes = (NAME_WARNING, *template_warnings("spec"))
 

@@ -1,5 +1,5 @@
-"""Follows the APIServices in the store. Each one that names a Service gets a monitor, and the leader keeps the local
-ones in step with the served kinds."""
+"""Follows the APIServices in the store. Each APIService that names a Service gets a monitor. The other APIServices are
+local, and the leader keeps them in sync with the served kinds."""
 
 from __future__ import annotations
 
@@ -42,7 +42,7 @@ class AggregatedApis:
 
 
 class Aggregator:
-    """The APIServices of a server. `snapshot` is replaced when they, or the documents of their servers, change."""
+    """Tracks the APIServices. `snapshot` is replaced when an APIService or an aggregated server's documents change."""
 
     def __init__(self, server: Registry) -> None:
         """`server` may be a `Registry` or an `ApiServer`."""

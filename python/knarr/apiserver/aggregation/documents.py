@@ -71,8 +71,8 @@ def _fetch_resources(fetch: Fetch, version: GroupVersion) -> list[Object]:
 
 
 def convert_legacy_resources(resources: list[Object]) -> list[Object]:
-    """The entries of an APIResourceList in the form of aggregated discovery. A subresource may lack its parent, as the
-    metrics of custom.metrics.k8s.io do."""
+    """Convert the entries of an APIResourceList to the format of aggregated discovery. The list may have a subresource
+    without its parent resource, as for the metrics of custom.metrics.k8s.io."""
     found: dict[str, Object] = {}
     for each in resources:
         name, _, subresource = each["name"].partition("/")

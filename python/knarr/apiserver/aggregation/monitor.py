@@ -1,5 +1,8 @@
-"""Checks the server of one APIService. Every master does, because each needs the server's documents; the leader also
-writes the condition Available. Each APIService has its own thread, so that a server that hangs delays no other."""
+"""Checks the server of one APIService.
+
+Every master runs this check, because each master needs the server's documents. The leader also writes the condition
+Available. Each APIService has its own thread, so that a hanging server does not delay the checks of other servers.
+"""
 
 from __future__ import annotations
 
@@ -79,7 +82,7 @@ class ApiServiceMonitor(threading.Thread):
         inputs = api_service["metadata"]["uid"], api_service["spec"], service, slices
         if inputs != self._last_inputs or time.monotonic() >= self._next_check_at:
             self._availability = service_problem(reference, service, slices) or self._probe(api_service)
-            # Download before writing the status, so that a client that waits for it finds the API in discovery.
+            # Download before writing the status, so that the API is in discovery once a client sees Available.
             self.published = self._download(api_service) if self._availability.available else None
             self._on_change()
             works = self.published is not None

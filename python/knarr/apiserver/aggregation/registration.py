@@ -81,7 +81,7 @@ class LocalApiServiceWriter:
         self._thread = threading.Thread(target=self._run, name="knarr-apiservices")
 
     def start(self) -> None:
-        """Reconcile once, so that a single master has its APIServices on return, then start the thread."""
+        """Reconcile once, then start the thread. So with a single master, the APIServices exist when this returns."""
         self._reconcile()
         self._thread.start()
 

@@ -28,8 +28,10 @@ class LogFile:
         return str(self.path)
 
     def write(self, lines: bytes) -> int:
-        """Append the lines that fit, and return their size; 0 after a rotation. Raises OSError, and then leaves no part
-        of a line. The file is opened each time, so it may be moved or deleted."""
+        """Append the lines that fit, and return their size. If no line fits, rotate the file and return 0.
+
+        Raises OSError, after removing any partial line. Each call opens the file anew, so it is safe to move or delete.
+        """
         descriptor = self._open()
         try:
             size = os.fstat(descriptor).st_size
@@ -53,7 +55,7 @@ class LogFile:
 
     def _rotate(self) -> None:
         now, older = datetime.now(UTC), self._rotated_times()
-        # The names keep the order of the files, even within one millisecond or after the clock was set back.
+        # Keep the times in the names increasing, even within one millisecond or after the clock was set back.
         self.path.rename(self._rotated_name(max(now, older[0] + timedelta(milliseconds=1)) if older else now))
         expired = now - timedelta(days=self.days_max)
         for newer_count, time in enumerate(older, 1):
@@ -86,7 +88,7 @@ def _append(descriptor: int, size: int, lines: memoryview) -> int:
             written += os.write(descriptor, lines[written:])
     except OSError:
         if written:
-            with suppress(OSError):  # the next write ends the cut line
+            with suppress(OSError):  # If this fails, the next write terminates the partial line.
                 os.ftruncate(descriptor, size)
         raise
     return written

@@ -55,7 +55,7 @@ def _extend_default_range(local: Local, wanted: Ipv6Ranges) -> None:
 
 
 def _write_unchanged(local: Local, name: str) -> None:
-    """Send an empty patch for a Node, because its pod range is allocated when the Node is written."""
+    """Send an empty patch for a Node. Any write of a Node triggers the allocation of its pod range."""
     with suppress(NotFound):
         local.request("patch", *_NODES, name=name, body={}, content_type="application/merge-patch+json")
 

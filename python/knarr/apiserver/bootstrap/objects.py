@@ -63,7 +63,7 @@ def ensure_bare(local: Local, services: IPv4Network | IPv6Network, port: int) ->
 def kept_objects(
     services: IPv4Network | IPv6Network, port: int, disabled: Collection[str], is_bare: bool
 ) -> list[Object]:
-    """The objects that come back when they are deleted, in the order of their creation."""
+    """The objects that the leader recreates if they are deleted, in the order of their creation."""
     skipped = (optional.METRICS_ROLE,) if "metrics" in disabled else ()
     kept = [*_namespaces_and_classes(), *(_bare_policy() if is_bare else _full_policy(skipped))]
     kept += [service_range(services), kubernetes_service(str(services[1]), port), _client_ca_config_map()]
@@ -85,7 +85,7 @@ def _full_policy(skipped: Collection[str]) -> list[Object]:
 def _sync_dns_service(local: Local, wanted: Object, enabled: bool) -> None:
     """Create the Service kube-dns if DNS is enabled. Otherwise delete it, unless it belongs to a DNS add-on."""
     if enabled:
-        with contextlib.suppress(Invalid):  # A DNS add-on's Service has the address. The nodes report that.
+        with contextlib.suppress(Invalid):  # An add-on's Service already has this address. The nodes report the clash.
             create_missing(local, wanted)
     elif (found := local.get(wanted)) and not found["spec"].get("selector"):
         meta = found["metadata"]
@@ -187,7 +187,7 @@ def add_missing_entries(found: Object, wanted: Object) -> Object | None:
     missing = [each for each in wanted.get(field, []) if each not in (found.get(field) or [])]
     if not missing:
         return None
-    # Items of a list have no apiVersion and kind.
+    # `found` may come from a list, whose items have no apiVersion and kind.
     type_meta = {key: wanted[key] for key in ("apiVersion", "kind")}
     return found | type_meta | {field: [*(found.get(field) or []), *missing]}
 
@@ -237,7 +237,7 @@ def kubernetes_service(address: str, port: int) -> Object:
 
 def publish(local: Local, masters: list[str], port: int, members: Iterable[str] = ()) -> None:
     """Write the Endpoints and the EndpointSlice of Service default/kubernetes. `members` lists the ADDRESS:PORT of all
-    masters, even those that are down, so that hosts can forget removed ones."""
+    masters, even those that are down, so that hosts can tell which masters were removed."""
     if not masters or any(ip_address(each).is_loopback for each in masters):
         return  # Pods cannot reach a loopback address, and Kubernetes rejects such endpoints.
     ports = [{"name": "https", "port": port, "protocol": "TCP"}]

@@ -1,4 +1,4 @@
-"""The objects of the parts `local-path` and `metrics`, which exist only while their part is on."""
+"""The objects of the optional components `local-path` and `metrics`. They exist only while the component is enabled."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ def storage_class() -> Object:
 
 
 def ensure_storage_class(local: Local) -> None:
-    """Create the class if there is no other one, or if switching the part off has removed it."""
+    """Create the class `local-path` if no StorageClass exists, or restore it if disabling the component removed it."""
     classes, saved = local.list("storage.k8s.io", "v1", "storageclasses"), _saved_class(local)
     wanted = saved or storage_class()
     found = local.get(wanted)
@@ -44,7 +44,7 @@ def ensure_storage_class(local: Local) -> None:
 
 
 def remove_storage_class(local: Local) -> None:
-    """Delete the class `local-path`, because Rancher's provisioner uses that name too. Existing volumes work without
+    """Delete the class `local-path`, to free its name for Rancher's provisioner. Existing volumes work without
     their class."""
     default = storage_class()
     found = local.get(default)

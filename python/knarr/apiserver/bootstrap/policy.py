@@ -36,8 +36,8 @@ def objects() -> list[Object]:
 
 
 def controller_roles() -> list[Object]:
-    """The roles and bindings that are generated from the controllers' declared writes. They are renamed, so that
-    Kubernetes' own roles stay unchanged and its controller manager can run here."""
+    """The roles and bindings that are generated from the controllers' declared writes. They get the prefix
+    `knarr:controller:`, so that Kubernetes' own roles stay unchanged and kube-controller-manager can run with them."""
     text = package_file("controllers/roles.json").read_text()
     items: list[Object] = json.loads(text)["items"]
     for item in items:

@@ -39,7 +39,10 @@ class _Address(NamedTuple):
 
 
 class Repairer:
-    """Recreates missing `objects`, in their order. creators: for the plurals that need more than a plain create."""
+    """Recreates missing `objects`, in their order.
+
+    creators: functions by plural, for the resources that need more than a plain create request.
+    """
 
     def __init__(
         self, machinery: _core.Machinery, local: Local, objects: Iterable[Object], creators: Mapping[str, Create]
@@ -47,7 +50,7 @@ class Repairer:
         self._machinery = machinery
         self._local = local
         self._creators = creators
-        # As text, the hundreds of roles take a tenth of the memory.
+        # Store the objects as JSON text: the hundreds of roles would take ten times the memory as dicts.
         self._wanted = {_Address(*local.of(each), each["metadata"]["name"]): json.dumps(each) for each in objects}
         # Each missing object has the error of its last attempt, or None before the first attempt.
         self._missing: dict[_Address, str | None] = {}
@@ -105,11 +108,11 @@ class Repairer:
         """Finish the deletion of the default ServiceCIDR.
 
         A terminating range allocates no addresses, and its finalizer waits until its Services are deleted. The Service
-        `kubernetes` always stays, so this removes the finalizer.
+        `kubernetes` always stays, so the deletion would never finish. Therefore this removes the finalizer.
         """
         found = self._read(address)
         if found is not None and "deletionTimestamp" in found["metadata"]:
-            wanted["spec"]["cidrs"] += found["spec"]["cidrs"][1:]  # The IPv6 range comes back too.
+            wanted["spec"]["cidrs"] += found["spec"]["cidrs"][1:]  # Recreate the IPv6 range too.
             kept = [each for each in found["metadata"].get("finalizers", ()) if each != _RANGE_FINALIZER]
             body = {"metadata": {"finalizers": kept, "resourceVersion": found["metadata"]["resourceVersion"]}}
             self._local.request("patch", *address, body=body, content_type=_MERGE_PATCH)

@@ -1,5 +1,5 @@
-"""Custom kinds, as pure functions of CustomResourceDefinitions: the kinds that a definition declares, whether its names
-are free, and what its status says.
+"""Pure functions of CustomResourceDefinitions. They compute the kinds that a definition declares, whether its names are
+free, and its status.
 
 Source: apiextensions-apiserver `pkg/apiserver/customresource_handler.go`, `pkg/controller/{status,establish}`.
 """
@@ -164,7 +164,7 @@ def accepted_names(definition: Mapping[str, Any]) -> AcceptedNames:
 def with_condition(
     conditions: Iterable[Object], kind: str, state: bool, why: tuple[str, str], now: str
 ) -> list[Object]:
-    """Set one condition. `why` is its reason and message. The transition time changes only with its status."""
+    """Set one condition. `why` is its reason and message. The transition time changes only when the status does."""
     new = {"type": kind, "status": str(state), "lastTransitionTime": now, "reason": why[0], "message": why[1]}
     out = [dict(each) for each in conditions]
     for at, each in enumerate(out):

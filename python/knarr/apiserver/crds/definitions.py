@@ -1,6 +1,6 @@
 """Serves the kinds that CustomResourceDefinitions declare.
 
-Every master follows the definitions in its store, and serves a kind as soon as it is established. The leader
+Every master follows the definitions in its store, and serves each kind once the kind is established. The leader
 establishes a kind: it serves the kind first, and then updates the definition's status. The leader also deletes the
 objects of a deleted definition. `custom_kinds.py` decides which kinds a definition declares, and which names are free.
 The thread that follows the definitions also tells the aggregator to read changed APIServices.
@@ -56,7 +56,7 @@ class DefinitionController:
         self._registry = registry
         self._known: dict[str, _DefinitionState] = {}
         self._seen = 0
-        self._is_settled = False  # Whether only a changed CRD or APIService can bring new work.
+        self._is_settled = False  # True if there is nothing to do until a CRD or APIService changes.
         self._ended = threading.Event()
         self._thread = threading.Thread(target=self._run, name="knarr-definitions")
 
@@ -214,7 +214,7 @@ class DefinitionController:
 
 
 def schema_of(local: Local, kind: Any) -> Object:
-    """Read a custom kind's schema from its CRD. It is empty if the CRD is gone, and the kind about to be removed."""
+    """Read a custom kind's schema from its CRD. Returns {} if the CRD is gone; the kind is then about to be removed."""
     name = kind["definedBy"]["name"]
     try:
         definition = local.request("get", GROUP, "v1", PLURAL, name=name, query=ANY_REVISION)

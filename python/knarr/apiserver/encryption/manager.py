@@ -32,7 +32,8 @@ ENCRYPTION_FEATURE_LEVEL: Final = 5  # the feature level that allows encrypted v
 _BATCH_SIZE: Final = 64  # Secrets that are rewritten at once
 _BUSY_SECONDS: Final = 1.0  # The poll interval during a key change. New records end the wait early.
 _IDLE_SECONDS: Final = 10.0
-_GRACE_SECONDS: Final = 1.0  # The delay before a compaction, which lets requests and watches pass its revision.
+# The delay before a compaction. It gives requests and watches time to get past the revision that will be compacted.
+_GRACE_SECONDS: Final = 1.0
 _LEVEL_SECONDS_MAX: Final = 30.0
 # All masters have these files, so the first key is wrapped with keys derived from them.
 _SHARED_SECRETS: Final = ("ca.key", "sa.key")
@@ -144,7 +145,8 @@ class EncryptionManager:
             return False
         if self._store.standing()["level"] < ENCRYPTION_FEATURE_LEVEL:
             raise Conflict("encryption is held back until all masters are upgraded and `knarr upgrade finish` has run")
-        # During a rotation, a lagging master could neither unwrap the first key nor read the rotation's Secret.
+        # Refuse during `knarr keys rotate`. A lagging master could not unwrap the first encryption key, so it could not
+        # read that rotation's Secret either.
         if self._is_rotating_keys():
             raise Conflict("the cluster's keys are being replaced; finish `knarr keys rotate` first")
         return self._begin_key_change(state, self._first_key(), self._shared_keys(), KeyChange(was_plain=True))
@@ -253,7 +255,7 @@ class EncryptionManager:
 
     def _advance_key_change(self) -> tuple[bool, str]:
         """Take this master's next step. Returns whether work remains, and an error message or ""."""
-        for secret in self._shared_keys():  # Reload the keys, because a rotation can replace them at runtime.
+        for secret in self._shared_keys():  # Reload the keys: `knarr keys rotate` can replace them at runtime.
             self._core.add_key(secret)
         if not self._state().key:
             return False, ""
@@ -293,7 +295,8 @@ class EncryptionManager:
         if not state.change.was_plain or report.clean_since:
             self._store.purge(state.revision("rewritten"))
             return replace(report, purged=state.keyring)
-        # Wait for a running backup: it may have unencrypted values, yet would look newer than the purge.
+        # Delay the purge while a backup runs. The backup may have unencrypted values, but its file would be newer than
+        # the purge, so it would not be reported as an unencrypted copy.
         with _try_lock(self._data_dir / _BACKUP_SCRATCH) as is_free:
             if not is_free:
                 return report
@@ -314,7 +317,7 @@ class EncryptionManager:
         return sorted(path for pattern in patterns for path in glob(self._data_dir, pattern))
 
     def _step_as_leader(self, state: EncryptionState) -> None:
-        """Take the leader's next step in a key change. Its write wakes all masters for their own steps."""
+        """Take the leader's next step in a key change. Writing the record wakes all masters for their own steps."""
         while not state.rewritten and self._core.rewrite(state.key, _BATCH_SIZE):
             if self._stopped.is_set() or self._state().key != state.key:
                 return

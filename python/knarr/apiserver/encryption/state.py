@@ -8,8 +8,9 @@
     keyring changes -> each master saves the key -> the leader rewrites the Secrets and ends the handover
                     -> each master purges its files -> finished
 
-If a master is down, the others purge with the handover in place, and again after it has ended. Each step follows from
-the records alone, so it is simply repeated after a crash.
+The handover is the new key, wrapped with keys that the masters already have. If a master is down, the others purge
+twice: once while the handover exists, and again after the handover has ended. Each step follows from the records alone,
+so it is simply repeated after a crash.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
-"""The server's side of the history: who may read what of it, and keeping it complete on each master.
+"""The server's side of the change history: controls who may read it, and keeps it complete on each master.
 
-The core records the changes and reads them (`_core.History`). Start reading at `keeper.py`, which runs it. The other
-modules load with the first request.
+The core records the changes and reads them (`_core.History`). Start reading at `keeper.py`, which runs that part of the
+core. The other modules are imported at the first request.
 """

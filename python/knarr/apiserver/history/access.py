@@ -1,8 +1,9 @@
 """`Access`: which part of the history one user may read.
 
-Reading needs two rights: `get` on history.knarr.dev, and the right to read the object. If either comes only from a
-namespace, it reaches back only to the creation of that Namespace, because an earlier Namespace of the same name may
-have had another owner. In a tenant's namespace, it reaches back only to the hand-over.
+Reading needs two rights: `get` on history.knarr.dev, and the right to read the object. If either right is granted only
+in a namespace, the user sees only the history since that Namespace was created. The reason is that an earlier Namespace
+of the same name may have had another owner. In a tenant's namespace, the user sees only the history since the namespace
+was handed over to the tenant.
 """
 
 from __future__ import annotations
@@ -61,7 +62,7 @@ class Access:
         self.is_allowed = functools.cache(sources.is_allowed)
 
     def first_revision(self, home: str, *rights: Right) -> int | None:
-        """The oldest revision of a namespace's history that is open to these rights.
+        """The oldest revision of the namespace `home` that the user may read with these rights.
 
         None if the user lacks one of the rights.
         """
@@ -96,11 +97,11 @@ class Access:
         return self._reaches(change, Right("get", change["group"], change["plural"], change["name"]))
 
     def may_know_of(self, change: Object) -> bool:
-        """Whether the user may learn that there is such a change, without seeing it."""
+        """Whether the user may learn that this change exists, even without the right to see its content."""
         return self._reaches(change)
 
     def visible_gaps(self, gaps: Iterable[Object], home: str | None) -> list[Object]:
-        """The gaps that concern a namespace, or for None, all gaps that the user may read."""
+        """The gaps in the history that the user may see. Unless `home` is None, only those of that namespace."""
         visible = []
         for gap in gaps:
             if None not in (home, gap["namespace"]) and gap["namespace"] != home:

@@ -1,8 +1,8 @@
 """Converts the runtime's values to Docker's documents and back. Pure.
 
-A sandbox is a container with the pause program. The pod's other containers join its network, IPC and, if they share
-processes, PID namespace. Annotations and whatever else Docker has no field for are labels. Source: Docker Engine API
-1.41, ContainerCreate and ContainerInspect; Kubernetes 1.23, pkg/kubelet/dockershim.
+A sandbox is a container with the pause program. The pod's other containers join its network and IPC namespaces, and its
+PID namespace if they share processes. Values that Docker has no field for, such as annotations, are stored as labels.
+Source: Docker Engine API 1.41, ContainerCreate and ContainerInspect; Kubernetes 1.23, pkg/kubelet/dockershim.
 """
 
 from __future__ import annotations

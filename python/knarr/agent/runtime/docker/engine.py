@@ -32,7 +32,7 @@ STDOUT, STDERR = 1, 2
 
 
 class EngineTooOld(RuntimeCallError):
-    """The Engine does not have the oldest API version that knarr can use."""
+    """The Engine's API is older than the minimum version that knarr supports."""
 
 
 class Engine:
@@ -119,7 +119,7 @@ class Engine:
     async def complete(
         self, path: str, query: Mapping[str, Any], body: Any = None, headers: Mapping[str, str] | None = None
     ) -> None:
-        """Run a call with progress lines, such as a load, to its end."""
+        """Make a call that streams progress lines, such as an image load, and wait until it ends."""
         async for line in self.lines("POST", path, query, body, headers):
             raise_reported_error(line)
 
@@ -172,7 +172,7 @@ class Engine:
         return Connection(reader, writer)
 
     async def _version_prefix(self, path: str) -> str:
-        """Return the version prefix for a path. An Engine that is too old gets a clear error here."""
+        """Return the version prefix for a path. Raises EngineTooOld, with a clear message."""
         if path == "/version":
             return ""
         if not self._version:
@@ -181,7 +181,8 @@ class Engine:
                 raise EngineTooOld(f"Docker {reported['Version']} is too old: 20.10 or later is needed")
             oldest = _parse_version(reported.get("MinAPIVersion") or "1.12")
             self._version = "/v{}.{}".format(*max(API, oldest))
-        return "" if path == "/info" else self._version  # Only the newest versions of /info name containerd.
+        # Call /info without a version, because only the newest API versions report containerd there.
+        return "" if path == "/info" else self._version
 
 
 def image_directory(info: Mapping[str, Any]) -> str:

@@ -1,4 +1,7 @@
-"""The timeout of a command. Docker has no such timeout, and responds to a start before the command runs."""
+"""Enforces the timeout of an exec, because Docker has none.
+
+Docker responds to the start request before the command runs, so the timeout counts from when the command has a pid.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Runs the CNI plugins for a sandbox, because Docker, unlike a CRI runtime, does not.
 
 Source: CNI specification 0.4.0: a plugin is a program that gets its configuration on standard input, and its task in
-the environment. Each one gets the result of the one before.
+the environment. Each plugin gets the result of the previous plugin.
 """
 
 from __future__ import annotations
@@ -57,7 +57,10 @@ class Plugins:
         self._write(sandbox_id, record)
 
     async def remove(self, sandbox_id: str, namespace: str) -> None:
-        """Disconnect a sandbox, if it was connected. namespace: "" if it has ended. Raises RuntimeCallError."""
+        """Disconnect a sandbox, if it was connected. Raises RuntimeCallError.
+
+        namespace: the path of the sandbox's network namespace, or "" if the sandbox has ended.
+        """
         path = self.results_dir / f"{sandbox_id}.json"
         if not exists(path):
             return
@@ -145,7 +148,7 @@ async def _execute_plugin(program: str, stdin: bytes, environment: Mapping[str, 
 
 
 def capability_arguments(spec: SandboxSpec) -> dict[str, Any]:
-    """What plugins may ask for besides the host ports, as with containerd."""
+    """The values of the CNI capabilities that plugins may request, except host ports. They match containerd's."""
     bandwidth: dict[str, int] = {}
     for direction in ("ingress", "egress"):
         if text := spec.annotations.get(f"kubernetes.io/{direction}-bandwidth"):

@@ -67,7 +67,7 @@ class DockerRuntime:
     pause: the image of sandboxes, which must be present.
     folder: keeps the state that Docker has no field for.
     mirrors: returns a registry's mirrors with their logins.
-    mirrored_path: returns what mirrors are asked for, given an image's full name.
+    mirrored_path: converts an image's full name to its path on a mirror.
     """
 
     def __init__(
@@ -361,7 +361,7 @@ class DockerRuntime:
         return await self._streams.url(partial(forward_ports, connect=connect))
 
     async def reopen_log(self, container_id: str) -> None:
-        """Only check that the container exists, because Docker rotates its logs itself."""
+        """Check that the container exists. There is nothing to reopen, because Docker rotates its logs itself."""
         await self._inspect(container_id)
 
     async def probe_tcp(self, host: str, port: int, timeout_seconds: float) -> bool | None:
@@ -446,7 +446,7 @@ class DockerRuntime:
             return False
         for mirror, login in self._mirrors(name.partition("/")[0]):
             mirrored = f"{mirror}/{self._mirrored_path(name)}"
-            if mirrored == name:  # Such an entry only tells containerd to use plain HTTP.
+            if mirrored == name:  # A registry that is listed as its own mirror only tells containerd to use plain HTTP.
                 continue
             was_present = await self.image(mirrored) is not None
             try:

@@ -62,7 +62,7 @@ class Stream:
             self._received.put_nowait(b"")
 
     def discard(self) -> None:
-        """Drop all data from now on. Otherwise a stream without a reader would block the others of its session."""
+        """Drop all data from now on. Otherwise a stream without a reader would block the session's other streams."""
         self._has_ended = True
         while not self._received.empty():
             self._received.get_nowait()
@@ -234,7 +234,7 @@ async def _forward_resizes(source: Stream, resize: Callable[[int, int], Awaitabl
     """Apply the terminal sizes that the client sends as JSON lines."""
     while data := await source.read():
         for line in data.splitlines():
-            with contextlib.suppress(ValueError, KeyError, RuntimeCallError):  # A later size replaces this one.
+            with contextlib.suppress(ValueError, KeyError, RuntimeCallError):  # The next resize makes up for a failure.
                 size = json.loads(line)
                 await resize(size["Width"], size["Height"])
 

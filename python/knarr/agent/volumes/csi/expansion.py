@@ -109,7 +109,7 @@ def _needs_node_expansion(claim: Mapping[str, Any], size_bytes: int) -> bool:
         return _resize_status(claim) in ("NodeResizePending", "NodeResizeInProgress")
     if whole_value(resource_amount(status.get("capacity"), "storage")) < size_bytes:
         return not status.get("allocatedResources")
-    # Another node has finished first, but a shared volume is expanded on each of its nodes.
+    # Another node has already finished the expansion, but a shared volume must be expanded on each of its nodes.
     annotations = claim["metadata"].get("annotations") or {}
     return "ReadWriteMany" in claim["spec"]["accessModes"] and NOT_REQUIRED not in annotations
 

@@ -3,7 +3,8 @@
     in volumesInUse --> attached --> record --> NodeStageVolume --> NodePublishVolume
     NodeUnpublishVolume --> NodeUnstageVolume, after the last pod --> no record --> out of volumesInUse
 
-Every step is on disk before its call, and every call can be repeated. So the agent or the driver may die at any point.
+Every step is recorded on disk before the driver is called, and every call can be repeated. So it is safe if the agent
+or the driver dies at any point.
 Source: pkg/kubelet/volumemanager, pkg/volume/csi.
 """
 
@@ -175,8 +176,8 @@ class CsiManager:
                 raise result
 
     async def exclusively(self, record: Record, operation: Callable[[], Awaitable[object]]) -> None:
-        """Run an operation under the volume's lock. It continues if the caller is cancelled, or a later call could
-        overtake it in the driver."""
+        """Run an operation under the volume's lock. The operation continues even if the caller is cancelled.
+        Otherwise a later call could overtake it in the driver."""
         lock = self._locks.setdefault(record.volume, asyncio.Lock())
 
         async def run() -> Exception | None:

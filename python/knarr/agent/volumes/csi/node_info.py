@@ -33,7 +33,8 @@ async def announce(client: Client, name: str, drivers: Mapping[str, Driver]) -> 
                 f'but existing label is "{key}":"{labels[key]}"'
             )
         topology[key] = value
-    # The annotation is added first and removed last. After a restart, it shows that the CSINode may be stale.
+    # Add the annotation before writing the CSINode, and remove it only afterwards. So a restarted agent can tell from
+    # the annotation that the CSINode may list stale drivers.
     if drivers:
         ids = json.dumps({each: drivers[each].node_id for each in sorted(drivers)}, separators=(",", ":"))
         await client.patch(NODES, name, {"metadata": {"labels": topology, "annotations": {NODE_IDS: ids}}})
@@ -72,7 +73,7 @@ async def _write_csi_node(client: Client, node: Mapping[str, Any], entries: list
     with suppress(Invalid):
         await client.patch(CSI_NODES, name, body(entries))
         return
-    # Only an entry's volume limit is mutable, so an entry with other changes is removed first.
+    # Only an entry's volume limit is mutable, so an entry with other changes is removed and then added again.
     unchanged = [entry for entry in entries if entry in ({k: v for k, v in each.items() if v} for each in old)]
     if len(unchanged) < len(old):
         await client.patch(CSI_NODES, name, body(unchanged))

@@ -56,7 +56,7 @@ def sockets(directory: Path) -> set[Socket]:
 
 
 def plugin_endpoint(registration: Path, info: Mapping[str, Any]) -> Path:
-    """The socket of a plugin's service. A plugin that names none serves it on its registration socket."""
+    """The socket of a plugin's service. If the plugin names no endpoint, this is its registration socket."""
     return Path(info.get("endpoint", "").removeprefix("unix://") or registration)
 
 
@@ -85,7 +85,7 @@ class Registry:
 
     @property
     def drivers(self) -> dict[str, Driver]:
-        """Return the drivers by name. If one has two sockets, as during its update, the later registration wins."""
+        """Return the drivers by name. If a driver has two sockets, as in an update, the later registration wins."""
         return {driver.name: driver for driver in self._registered.values()}
 
     async def run(self, announced: bool) -> None:

@@ -34,7 +34,7 @@ KIND = Kind(
         ),
     ),
     update=(meta_update(), _REVISION, at("data", immutable())),
-    # Keep the stored data, because `immutable` ignores differences in notation (1000m for 1).
+    # `immutable` accepts equal data in another notation (1000m for 1), so keep the stored data in that case.
     prepare_update=(steps.keep("data", when=same("data", "old:data")),),
     columns=(
         NAME,

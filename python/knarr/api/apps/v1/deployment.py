@@ -1,4 +1,4 @@
-"""Deployment: runs pods from a template, and replaces them step by step when it changes."""
+"""Deployment: runs pods from a template, and replaces them step by step when the template changes."""
 
 from knarr.api._shared.pod_spec import LATE_DEFAULTS, POD_TEMPLATE
 from knarr.api._shared.workload import (

@@ -73,7 +73,7 @@ STATEFULSET_SPEC = TypeRules(
         on_create(at("serviceName", text("dns1123Label"))),
         at("selector", required(pointer=True), native("workloadSelector", of="statefulset", malformed="")),
         native("templateLabels"),
-        # Validate the template as the controller uses it: it sets each pod's hostname and adds claim volumes.
+        # The controller sets each pod's hostname and adds claim volumes, so validate the template in that form.
         altered(
             steps.clear("template.spec.hostname"),
             steps.clear("template.spec.subdomain"),

@@ -70,7 +70,7 @@ def _validate_start(request: Object, new: Object, old: Object | None) -> list[Ob
     start, stored = (((each or {}).get("status") or {}).get("notBefore") for each in (new, old))
     if stored or not start:
         return []
-    with suppress(ValueError):  # Python has no year 0.
+    with suppress(ValueError):  # Python cannot parse the year 0, which is out of range anyway.
         if abs(parse_time(start) - datetime.now(UTC)) < _CLOCK_SKEW_MAX:
             return []
     detail = "must be set to within 5 minutes of kube-apiserver's current time"

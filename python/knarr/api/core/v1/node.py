@@ -1,4 +1,4 @@
-"""Node: a machine that runs pods. Its kubelet writes the status, controllers the taints."""
+"""Node: a machine that runs pods. Its kubelet writes the status, and controllers write the taints."""
 
 from knarr.api._shared.scheduling import TAINT
 from knarr.api._shared.shorthands import if_present

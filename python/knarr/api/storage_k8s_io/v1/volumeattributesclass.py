@@ -1,4 +1,4 @@
-"""VolumeAttributesClass: settings of a driver's volumes that can change while they are in use."""
+"""VolumeAttributesClass: a driver's volume settings that can be changed while a volume is in use."""
 
 from knarr.declare import AGE, NAME, Column, Kind
 from knarr.declare.rules import at, immutable, meta_create, meta_update, native
