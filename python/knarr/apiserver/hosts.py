@@ -28,8 +28,10 @@ Data = dict[str, str]
 
 
 def register_host(local: Local, name: str, is_master: bool, replaces: bool) -> int:
-    """Give a name to a new host, and return the time for its certificates. replaces: whether the name has a Node.
-    Raises StatusError."""
+    """Give a name to a new host, and return the join time to put into the host's certificates.
+
+    replaces: whether a Node with this name exists. Raises StatusError.
+    """
     known = _read_secret(local, SECRET_PREFIX + name)
     valid_from = _next_valid_from(known)
     if known.get("role") or (replaces and not known):
@@ -42,11 +44,13 @@ def revoke_certificates(local: Local, name: str, is_master: bool) -> None:
     known = _read_secret(local, SECRET_PREFIX + name)
     valid_from = _next_valid_from(known) + 1
     _publish_removal(local, name, is_master or known.get("role") == "master", valid_from)
-    _write_record(local, name, valid_from, "")  # Write this last: it disconnects a host that removes itself.
+    # Write the record last, because a host that is removing itself loses its access with this write.
+    _write_record(local, name, valid_from, "")
 
 
 def _next_valid_from(known: Data) -> int:
-    """The current time, but later than the recorded one, because another master's clock may be ahead."""
+    """A new `valid-from`: the current time, but always after the recorded value. That value may be in the future,
+    because another master's clock may be ahead."""
     before = known.get("valid-from", "")
     return max(int(time.time()), int(before) + 1 if before.isdecimal() else 0)
 

@@ -74,7 +74,10 @@ class Request:
 
     @property
     def dry_run(self) -> bool:
-        """Raises StatusError (422) for a value other than `All`, so that a mistyped dry run changes nothing."""
+        """Whether the request is a dry run.
+
+        Raises StatusError (422) for a value other than `All`, so that a mistyped dry run changes nothing.
+        """
         values = [value for name, value in (*self.query_pairs, *self.query.items()) if name == "dryRun"]
         for value in values:
             if value != "All":
@@ -101,7 +104,7 @@ class Response:
 class StreamedResponse:
     """A response with code 200 that is sent while it is produced, in the event loop of streams.py."""
 
-    subject: str  # What a 429 message calls responses of this type.
+    subject: str  # The name for this type of response in the message of a 429.
     content_type: str
     chunks: AsyncIterator[bytes]
     weight: int  # How much this response counts towards the limits on concurrent streams.
@@ -150,7 +153,10 @@ def answer(request: Request, value: Object, code: int = 200, protobuf: bool = Tr
 
 
 def answer_list(request: Request, head: Object, key: str, items: Iterable[Object]) -> Response:
-    """Like `answer` without protobuf, for `head` with a list at `key`. It holds only one decoded item at a time."""
+    """Encode `head` with `items` as a list under `key`, like `answer` but never as protobuf.
+
+    Only one decoded item is in memory at a time.
+    """
     if _negotiate_encoding(request, protobuf=False) == _YAML:
         text = "".join(codec.yaml_dump([item]) for item in items) or "  []\n"
         return Response(200, f"{codec.yaml_dump(head)}{key}:\n{text}".encode(), _YAML)

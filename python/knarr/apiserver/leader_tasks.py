@@ -54,7 +54,7 @@ class LeaderTasks:
         self._published_at = 0.0
         # The writes that have not yet succeeded in this term, each with its last error.
         self._pending: dict[Callable[[Local, Options], None], str] = {}
-        self._repairer: Repairer | None = None  # For this term and these settings.
+        self._repairer: Repairer | None = None  # Reset when the term or the settings change.
         self._checked_at = time.monotonic()  # No repair check is needed right after the start.
         self._ipv6_obstacle = ""
         self._type_checker = TypeChecker(registry)
@@ -91,7 +91,7 @@ class LeaderTasks:
         self._write_pending(local, options)
         self._repair(local, options)
         masters = self._serving_masters(options)
-        # The member list must include masters that are down. etcd lists only live ones, so publish no list there.
+        # The member list must include masters that are down. etcd lists only live masters, so publish no list on etcd.
         members = [] if options.etcd else api_addresses(self._store.members()[1])
         if [*masters, *members] != self._published or time.monotonic() - self._published_at > _REPAIR_SECONDS:
             bootstrap.publish(local, masters, options.port, members)

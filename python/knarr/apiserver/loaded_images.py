@@ -1,8 +1,8 @@
-"""Gives a loaded image a second tag, which names its content.
+"""Pins a loaded image by giving it a second tag, which is derived from its content.
 
-No registry has such an image, so a digest is not enough: the nodes drop the image when its tag is loaded again. The
-second tag is an entry of the cluster's list like any other, so it stays while a workload or an earlier revision names
-it.
+A digest would not be enough: no registry has the image, and the nodes drop it when another image is loaded under its
+tag. The second tag is an ordinary entry in the cluster's list of loaded images. So it stays as long as a workload or
+an earlier revision refers to it.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Requests of the server to itself. They pass admission and validation, but skip the gateway, and so authorization."""
+"""The server's requests to itself. They go through admission and validation, but skip the gateway and authorization."""
 
 from __future__ import annotations
 

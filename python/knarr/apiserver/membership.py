@@ -1,5 +1,8 @@
-"""Checks that a membership change is safe. Each master is probed directly, because only the leader gets heartbeats from
-all of them, and it takes seconds to notice a failure."""
+"""Checks that a membership change is safe.
+
+Each master is probed directly. Heartbeats are not enough: only the leader gets them from all masters, and the leader
+needs seconds to notice a failure.
+"""
 
 from __future__ import annotations
 
@@ -12,7 +15,7 @@ from knarr.errors import Conflict
 from knarr.kits.objects import Object
 
 PROBE_SECONDS_MAX = 3.0
-# etcd lists only the masters that run, so each also records its port on its Node.
+# etcd lists only the running masters, so each master also records its API port in this annotation of its Node.
 PORT_ANNOTATION = "knarr.dev/api-port"
 
 

@@ -22,18 +22,20 @@ NODE_PORTS = (30000, 32767)
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class HostHooks:
-    """The server's calls to the program that runs it. The defaults suit a server that runs alone."""
+    """Callbacks into the program that runs the server. The defaults suit a standalone server."""
 
     metrics: Callable[[], str] = str  # Returns more text for /metrics.
-    is_rotating_keys: Callable[[], bool] = bool  # Whether other masters may have another CA key or token key.
+    # Returns whether other masters may have a different CA key or token key, because of a key rotation.
+    is_rotating_keys: Callable[[], bool] = bool
     group: Callable[[], Object] | None = None  # Returns this master's group: id, recoveries, founded.
     on_peer_group: Callable[[Any], None] | None = None  # Gets the group that another master announces.
     set_log_level: Callable[[str], None] = log_format.set_level
     compute: Callable[[Callable[[], bytes]], bytes] = operator.call  # May call the function in another process.
     verdict: Callable[[str], Object] | None = None  # Returns the faults of the scope `all` or `host`.
     notifier_state: Callable[[], bytes] = bytes  # Returns the JSON that this master's notifier has published, if any.
-    restrict_login: Callable[[bytes], bytes] = bytes  # Returns the configuration of `login` with the host's own rules.
-    # Gets the Namespace kube-system, and returns the pod ranges. No Service range may overlap them.
+    # Adds the host's own rules to the configuration in `Options.login`, and returns the result.
+    restrict_login: Callable[[bytes], bytes] = bytes
+    # Takes the Namespace kube-system, and returns the pod ranges. No Service range may overlap them.
     pod_ranges: Callable[[Object], Sequence[str]] | None = None
 
 
@@ -82,5 +84,6 @@ class Options(CheckedFields):
     schedules: bool = True  # Whether `start` starts the scheduler.
     listens: bool = True  # Whether `start` opens the port. Otherwise the caller uses `gateway.serve`.
     bare: bool = False  # Whether to create only the initial objects that kube-apiserver creates.
-    history: HistoryOptions | None = None  # Where changes are recorded. With None, they are not.
-    ipv6: Ipv6Ranges | None = None  # The IPv6 ranges to add if there are none: at most one pod and one Service range.
+    history: HistoryOptions | None = None  # Where changes are recorded. None turns recording off.
+    # The IPv6 ranges to add if the cluster has none: at most one pod range and one Service range.
+    ipv6: Ipv6Ranges | None = None

@@ -66,7 +66,8 @@ class SharedQuota:
             log.warning("could not publish the store's quota", extra={"error": str(error)})
 
     def _masters(self, published: Iterable[str]) -> set[str]:
-        """The masters whose quota counts. On etcd, a stopped master is no member, but counts while its Node exists."""
+        """The masters whose quota counts. On etcd, a stopped master is not listed as a member, but its quota counts as
+        long as its Node exists."""
         members = {each["name"] for each in self._store.members()[1]}
         absent = [name for name in published if name not in members]
         if absent and "log_bytes" not in self._store.stats():

@@ -70,7 +70,7 @@ class Registry:
             self._publish(held)
 
     def is_settled(self) -> bool:
-        """Whether neither another leader nor a higher feature level is to be expected."""
+        """Whether the leader and the feature level are final: this master is alone, and has the highest level."""
         standing = self._store.standing()
         return bool(standing["alone"] and standing["level"] >= _core.FEATURE_LEVEL and not self._held)
 

@@ -1,7 +1,7 @@
 """The few fields of running pods that their metrics need.
 
-A tenant decides how large a pod is, and a decoded one takes twenty times its size. So the core picks the fields from
-the text, a page at a time.
+A tenant can make a pod very large, and decoding a pod takes twenty times its size in memory. So the core extracts the
+fields from the JSON text, a page at a time.
 """
 
 from __future__ import annotations

@@ -149,8 +149,8 @@ class ApiServer:
     def _follow_login(self) -> None:
         """Configure the OIDC providers.
 
-        After an upgrade, the host's login rules apply only once the feature level has risen. So all masters decide
-        alike, and nobody is locked out before `knarr status` has warned of it.
+        After an upgrade, the host's login rules apply only once the feature level has risen. This way, all masters
+        accept the same tokens, and `knarr status` can warn before the rules lock anybody out.
         """
         options = self._options
         if options.login is None:
@@ -246,8 +246,9 @@ class ApiServer:
         """Create the initial objects, start the scheduler, and serve. Raises OpenError if the port cannot be opened, or
         the scheduler's configuration cannot be used.
 
-        A single master leads from the start, and listens once everything exists. One of several listens before anybody
-        leads, because they need each other to start. Until then, /readyz reports that it cannot serve.
+        A single master leads from the start, and listens once everything exists. With several masters, each listens
+        before there is a leader, because they need each other to start. Until there is a leader, /readyz reports that
+        the master cannot serve.
         """
         self._context.admission_manifests.start()
         self._health.start()
@@ -373,8 +374,8 @@ class ApiServer:
         self.gateway.remove_route(route.method, route.pattern)
 
     def handler_of(self, route: Route) -> Callable[[Any], CoreResponse]:
-        """A route in the form that the core calls. A StatusError becomes its Status; the core reports all other
-        exceptions."""
+        """Wrap a route's handler for the core to call. A StatusError becomes a Status response; the core reports all
+        other exceptions."""
         context = self._context if isinstance(route, BuiltInRoute) else self
 
         def handle(incoming: Any) -> CoreResponse:

@@ -19,7 +19,7 @@ from knarr.kits.objects import Object, name_of
 class OverlapCheck:
     """Validates the new ranges of ServiceCIDRs.
 
-    pod_ranges: gets the Namespace kube-system, and returns all ranges of pods.
+    pod_ranges: takes the Namespace kube-system, and returns all pod ranges.
     """
 
     local: Local | None = None  # Set once the server exists.
@@ -34,7 +34,7 @@ class OverlapCheck:
     def _validate(self, _request: Object, new: Object, old: Object | None) -> list[Object]:
         stored = old["spec"]["cidrs"] if old else ()
         added = [(index, text) for index, text in enumerate(new["spec"]["cidrs"]) if text not in stored]
-        # The default range is checked with the settings.
+        # Skip the default range, `kubernetes`, because it is checked when the settings are validated.
         if not added or self.local is None or name_of(new) == "kubernetes":
             return []
         return [
@@ -53,6 +53,6 @@ class OverlapCheck:
                 yield f"overlaps the pod range {pods}"
         for node in local.request("list", "", "v1", "nodes", query=ANY_REVISION)["items"]:
             for address in node_addresses(node):
-                with suppress(ValueError):  # A Node may list any text.
+                with suppress(ValueError):  # A Node's address need not be an IP address.
                     if ip_address(address) in network:
                         yield f"contains {address}, the address of node {name_of(node)}"

@@ -1,4 +1,4 @@
-"""Tells whether the store's disk is slow now. The core's histogram counts since the start, so it is sampled."""
+"""Tells whether the store's disk is slow now. The core's histogram is cumulative, so this module compares samples."""
 
 from __future__ import annotations
 
@@ -33,7 +33,8 @@ class SyncWatch:
             self._samples = [self._read(now), *self._samples[: int(3 * PERIOD_SECONDS / SAMPLE_SECONDS)]]
 
     def slow_seconds(self, now: float) -> float | None:
-        """The mean time of a sync, if most were slow in each of the last two minutes. A single stall is no fault."""
+        """The mean duration of a sync, if most syncs were slow in each of the last two minutes. Otherwise None, because
+        a single stall is not a fault."""
         samples, last = self._samples, self._read(now)
         middle = next((each for each in samples if each.at <= now - PERIOD_SECONDS), None)
         first = middle and next((each for each in samples if each.at <= middle.at - PERIOD_SECONDS), None)

@@ -1,7 +1,8 @@
 """An upgrade that is not finished: this build supports a higher feature level than the cluster uses.
 
-Until `finish` raises the level, nothing is stored that the previous release cannot read. The countdown after which the
-leader finishes by itself (cluster/roles/upgrade_countdown.py) is kept in a ConfigMap, which every release can read.
+Until `finish` raises the level, nothing is stored that the previous release cannot read. The leader finishes the
+upgrade by itself after a countdown (cluster/roles/upgrade_countdown.py). The countdown is kept in a ConfigMap, which
+every release can read.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ RESERVED_NAMES_LEVEL: Final = 7
 """From this level on, an OIDC provider cannot give names that begin with `system:`."""
 _NAMESPACE, _NAME, _KEY = "kube-system", "knarr-upgrade", "countdown"
 _ADDRESS: Final = ("", "v1", "configmaps", _NAMESPACE, _NAME)
-#: What users lack below each level. The other levels have changed only the store's formats.
+#: The features that each level gives users. The levels that are not listed changed only the store's formats.
 _FEATURES: Final = {
     5: ("the encryption of Secrets", "the rotation of keys", "the masters' own CA", "pods with hostUsers: false"),
     6: ("the kinds and fields of Kubernetes that knarr 0.4 has added",),
@@ -35,15 +36,15 @@ class Upgrade(TypedDict):
     heldBack: list[str]
     olderMasters: list[str]
     absentMasters: list[str]
-    secondsLeft: int  # The seconds pass only while both lists of masters are empty.
+    secondsLeft: int  # The countdown runs only while `olderMasters` and `absentMasters` are empty.
 
 
 @dataclass(slots=True)
 class Countdown:
     level: int  # the feature level that the countdown leads to
     seconds: int = 0  # how long all masters have supported that level
-    term: int = 0  # the term of the last leader that had that level
-    installations: dict[str, str] = field(default_factory=dict)  # by master; see GroupRecord
+    term: int = 0  # the last Raft term whose leader supported that level
+    installations: dict[str, str] = field(default_factory=dict)  # each master's `GroupRecord.installation`
 
 
 def is_held(store: _core.Store) -> bool:

@@ -45,7 +45,8 @@ _AVERAGE_SECONDS_MAX: Final = 60.0  # The longest window of a CPU average.
 _WINDOW_MAX: Final = 86400.0  # In seconds. A longer gap between readings means that the clock was reset.
 _SAMPLE_GAP_SECONDS: Final = 1.0  # The delay before a second sample, if there is no earlier one.
 _TIMEOUT: Final = 5.0  # seconds
-_SLOW_TIMEOUT: Final = 45.0  # In seconds, for nodes that no request waits for. Two samples must fit in one window.
+# The timeout in seconds for slow nodes, which no request waits for. Two samples must fit in one CPU window.
+_SLOW_TIMEOUT: Final = 45.0
 _PARALLEL_READS: Final = 32
 _BATCH: Final = 512  # nodes whose first and second samples are taken together
 _READS_PER_SECOND: Final = 100  # A large cluster caches metrics longer, to stay below this rate.
@@ -111,8 +112,8 @@ class NodeUsage(NamedTuple):
 
 
 def parse_sample(text: str, at: float) -> Sample:
-    """Parse the needed metrics from Prometheus' text format. Invalid lines are skipped: a response has the metrics of
-    many nodes, and one of them must not make it fail."""
+    """Parse the needed metrics from Prometheus' text format. Invalid lines are skipped, because one node's bad output
+    must not fail an API response that covers many nodes."""
     sample = Sample(at, {}, {}, {})
     for line in text.splitlines():
         if (found := _SAMPLE.match(line)) is None:

@@ -1,4 +1,4 @@
-"""Colours the words of a report that give a state, if it goes to a terminal."""
+"""Colours the state words in a report, if the report goes to a terminal."""
 
 from __future__ import annotations
 

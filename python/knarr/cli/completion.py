@@ -13,7 +13,7 @@ from knarr.cli.root import root
 from knarr.kubectl.completion import complete_objects, format_candidates
 
 _CLAIMS: Final = "persistentvolumeclaims"
-#: The kind of object that a command's arguments name; "" if they name the kind, too.
+#: The kind of the objects that each command takes as arguments; "" if the arguments include the kind.
 _KIND_BY_COMMAND: Final = {
     "why": "",
     "history": "",

@@ -12,7 +12,8 @@ ENTRY_ID: Final = re.compile(r"[0-9a-f]{10}")
 def split_entry_id(words: Sequence[str]) -> tuple[str, tuple[str, ...]]:
     """Split the words into the id (or "") and the rest.
 
-    The id comes first, or after an object. A word that follows only a KIND is a name, even if it looks like an id.
+    The id is the first word, or follows KIND/NAME or KIND NAME. The word after a bare KIND is the object's name, even
+    if it looks like an id.
     """
     if words and ENTRY_ID.fullmatch(words[0]):
         return words[0], tuple(words[1:])

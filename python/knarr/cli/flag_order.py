@@ -16,7 +16,7 @@ from knarr.cli.global_flags import ConnectionOption, given_flags
 if TYPE_CHECKING:
     from knarr.kubectl.flags import Flag
 
-COMMAND_WORDS: Final = "knarr.command_words"  # the key in click's context of words such as `volume restore`
+COMMAND_WORDS: Final = "knarr.command_words"  # The key in click's context for the command's words, e.g. `volume list`.
 #: A subcommand can be called by any name in its tuple.
 _ALIASES: Final = (("list", "ls"), ("remove", "rm", "delete"))
 #: These flags are not global, but many commands have them. Their value may look like a command: `--data-dir store`.
@@ -37,7 +37,7 @@ class _Level:
 
 
 def arrange(context: click.Context, arguments: Sequence[str]) -> list[str]:
-    """Move each flag to the command that declares it. Global flags without an option of click go to `given_flags`.
+    """Move each flag to the command that declares it. Global flags that are not click options go to `given_flags`.
     Raises click.UsageError for a global flag that the command would not obey."""
     rest = list(arguments)
     levels = [_level(context, "", context.command)]
@@ -61,7 +61,8 @@ def arrange(context: click.Context, arguments: Sequence[str]) -> list[str]:
             level.words.append(rest.pop(0))
         else:
             break
-    for flag, depth in reversed(strays):  # Each is prepended, so the last of a repeated flag still wins.
+    # Each flag is prepended, so go backwards to keep their order: if a flag is repeated, the last one must win.
+    for flag, depth in reversed(strays):
         _refuse_other_meaning(context, _flag_name(flag[0]), levels, depth)
         _place_flag(context, flag, levels)
     context.meta[COMMAND_WORDS] = [level.name for level in levels[1:]]
@@ -98,7 +99,7 @@ def _global_flag(name: str) -> Flag | None:
 
 
 def _pop_flag(context: click.Context, rest: list[str], levels: Sequence[_Level]) -> list[str]:
-    """Remove the first word, which is a flag, and its value. Returns them."""
+    """Remove the leading flag and its value from `rest`, and return them."""
     word = rest.pop(0)
     name = _flag_name(word)
     if word.startswith("-n="):  # click would keep the equals sign.

@@ -72,8 +72,10 @@ def given_flags(context: click.Context | None = None) -> list[str]:
 
 
 def open_session(namespace: str = "", *, local: bool = True) -> Session:
-    """The session that the running command's flags select. `local` allows this host's cluster, for a user without a
-    kubeconfig. It connects on first use."""
+    """The session that the running command's flags select. The session connects on first use.
+
+    With `local`, a user without a kubeconfig gets this host's cluster.
+    """
     from knarr.kubectl.errors import UsageError
     from knarr.kubectl.flags import parse
     from knarr.kubectl.session import GLOBAL, Session
@@ -93,6 +95,6 @@ def open_connection(*, local: bool = True) -> Connection:
     try:
         return open_session(local=local).connection
     except CommandError as error:
-        # The session rewords some errors for kubectl, which drops their hints.
+        # The session rewords some errors in kubectl's style and drops their hints, so report the original error.
         cause = error.__context__ if isinstance(error.__context__, ConfigError) else error
         raise Refusal(str(cause)) from None

@@ -1,6 +1,6 @@
 """The output of `knarr history`: text for people, and the document for `-o json`. Pure.
 
-Others wrote most of what is printed, so every line of the text passes `escape_unprintable`.
+Most of the printed text comes from other users, so every line goes through `escape_unprintable`.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ def entry_lines(entry: Entry, view: View, causes: Causes) -> list[str]:
 
 
 def notes(history: History, since: datetime | None, *, wants_details: bool) -> list[str]:
-    """What the entries do not tell: gaps, the limit, and where the history begins."""
+    """Notes that explain what may be missing from the entries: gaps, the limit, and where the history begins."""
     found = [
         f"warning: changes between {local_time(gap.since)} and {local_time(gap.until)} may be missing"
         for gap in history.gaps
@@ -125,7 +125,10 @@ def _change_document(change: Change, cause: Change | None) -> Object:
 
 
 def _without_bookkeeping(changes: tuple[Change, ...]) -> list[Change]:
-    """Leave out an object's further writes if they change no field, as when an undo resets the fields' managers."""
+    """Drop the updates that change no field, except for an object's first change.
+
+    An undo makes such an update when it resets the field managers.
+    """
     seen: set[tuple[str, str]] = set()
     kept = []
     for change in changes:
@@ -139,7 +142,7 @@ def _without_bookkeeping(changes: tuple[Change, ...]) -> list[Change]:
 
 def _headline(entry: Entry, now: datetime) -> str:
     age = duration(max((now - entry.time).total_seconds(), 0))
-    program = entry.command or entry.program.partition(" ")[0]  # The rest of a User-Agent names the system.
+    program = entry.command or entry.program.partition(" ")[0]  # The rest of a User-Agent names the platform.
     author = "  ".join(text[:_AUTHOR_MAX] for text in (entry.user or "(unknown user)", program) if text)
     return f"{entry.id or '(no id)':10}  {local_time(entry.time)} ({age} ago)  {author}"
 

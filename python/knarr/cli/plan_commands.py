@@ -1,4 +1,4 @@
-"""Runs the command behind `knarr plan` on a copy: its own code, with its own flags."""
+"""Runs the command behind `knarr plan` on a copy of the cluster, with the real command's code and flags."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _ACCEPT: Final = Flag(
 _HELP: Final = Flag("help", "Explain the command.", default=False, short="h")
 _LOSE: Final = Command("NODE... [flags]", "Let nodes stop responding for good.", None)
 _REJECTED: Final = {"dry-run": "a plan changes nothing anyway", "raw": "a plan needs objects, not a path"}
-#: The plan overrides these flags, because it waits by itself until the copy is at rest, and asks nothing.
+#: The plan overrides these flags, because it does its own waiting until the copy has settled, and never prompts.
 _OVERRIDDEN: Final = {"output": "", "wait": False, "timeout": 0.0, "interactive": False}
 
 

@@ -31,7 +31,7 @@ def run_role(name: str, start: Callable[[], None]) -> None:
     use_one_arena()
     gc.set_threshold(*GC_THRESHOLDS)
     # Each connection needs a file descriptor. The soft limit exists only for users of select(2), so raise it, like Go
-    # programs do. The node's containerd and its containers inherit it.
+    # programs do. The node's containerd and its containers inherit the raised limit.
     hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
     try:

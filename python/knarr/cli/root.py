@@ -18,7 +18,8 @@ from knarr.cli.verbs import verb_names
 from knarr.cluster.refusal import Refusal
 from knarr.kits.build_stamp import BUILD
 
-#: The sections of `knarr --help`. Add a new command to one; it is described by the first sentence of its docstring.
+#: The sections of `knarr --help`. Add each new command to a section. The help shows the first sentence of the
+#: command's docstring.
 GROUPS: Final = {
     "Start and stop": "up status down check notify",
     "Run applications": "compose image plan apply get logs exec why history undo ingress tenant dashboard",
@@ -47,7 +48,7 @@ _KUBECTL_SUMMARIES: Final = {
     "logs": "Print or search the output of containers.",
     "exec": "Run a command in a container.",
 }
-#: What users of other tools type, and the commands that do it here.
+#: Maps the command names of other tools to knarr's equivalents.
 _SYNONYMS: Final = {
     "start": "up",
     "stop": "down",
@@ -159,7 +160,10 @@ def _lacks_linux(name: str) -> bool:
 
 
 def _docstring_in_source(verb: str) -> str:
-    """The docstring of a command, or "". Importing all commands would make `knarr --help` several times slower."""
+    """Read a command's docstring from its source file; "" if there is none.
+
+    Importing all commands instead would make `knarr --help` several times slower.
+    """
     try:
         source = Path(verbs.__path__[0], f"{verb}.py").read_text(encoding="utf-8")
     except OSError:

@@ -171,9 +171,9 @@ def _check_url(file: KubeFile, cluster: dict[str, Any], at: FieldSteps, schemes:
 
 
 def _inline_pem(file: KubeFile, section: dict[str, Any], at: FieldSteps, label: bytes) -> bool:
-    """Replace the field that names a file by the field with the file's content.
+    """Replace a field that names a PEM file by the matching `-data` field, which holds the file's content.
 
-    Returns whether there is any content.
+    Returns whether either field was set.
     """
     field = str(at[-1])
     name, data = section.pop(field, ""), section.pop(f"{field}-data", "")

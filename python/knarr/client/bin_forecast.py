@@ -20,7 +20,7 @@ _UNSURE: Final = "its data goes to the bin unless"
 
 
 class BinProblem(NamedTuple):
-    """Why a volume's data would not stay in the bin. `unknown`: its node cannot be asked."""
+    """Why a volume's data would not stay in the bin. The cause is `unknown` if the volume's node cannot be asked."""
 
     cause: Literal["low-disk", "no-bin", "unknown"]
     host: str
@@ -89,7 +89,7 @@ async def _read_inventory(client: HttpClient, host: str) -> Object:
 
 
 async def warnings_of_loss(client: HttpClient, claims: Iterable[Object]) -> list[str]:
-    """One warning for each of these claims whose data a full disk would push out of the bin at once."""
+    """Warnings about claims that would lose their data at once, because their disk is too full for the bin."""
     by_volume = {name: each for each in claims if (name := at(each, "spec", "volumeName"))}
     problems = await bin_problems(client, by_volume)
     return [loss_warning(by_volume[name], problem) for name, problem in problems.items() if problem.cause == "low-disk"]

@@ -8,4 +8,5 @@ from knarr.client import resources
 from knarr.client.protocol import Resource
 
 _GROUPS: Final = frozenset(each.group for each in vars(resources).values() if isinstance(each, Resource))
-BUILT_IN_GROUPS: Final = _GROUPS | {"events.k8s.io"}  # `resources` has only the Events of the core group.
+# Add events.k8s.io here, because `resources` declares Events only in the core group.
+BUILT_IN_GROUPS: Final = _GROUPS | {"events.k8s.io"}

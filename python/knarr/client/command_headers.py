@@ -19,15 +19,16 @@ _HEADERS: Final[ContextVar[tuple[tuple[str, str], ...]]] = ContextVar("command_h
 def one_command(name: str, *, is_separate: bool = False, session: str = "") -> Iterator[None]:
     """Mark the block's writes as one command, such as `knarr apply`.
 
-    Inside another command they belong to the outer one, unless `is_separate` is set. With the `session` of an earlier
-    block, they continue its entry.
+    In a nested block, the writes belong to the outer command, unless `is_separate` is set. Pass the `session` of an
+    earlier block to add the writes to that block's history entry.
     """
     headers = (("Kubectl-Command", ascii(name)[1:-1]), ("Kubectl-Session", session or new_session()))
     token = _HEADERS.set(headers if is_separate else _HEADERS.get() or headers)
     try:
         yield
     finally:
-        with suppress(ValueError):  # The garbage collector closes an abandoned coroutine in another context.
+        # `reset` fails if the garbage collector closes an abandoned coroutine, because that happens in another context.
+        with suppress(ValueError):
             _HEADERS.reset(token)
 
 

@@ -15,14 +15,16 @@ from knarr.kits.text.gofmt import format_value
 
 Predicate = Callable[[Mapping[str, Any]], bool]
 
-#: A single `=` comes before the value; `==` belongs to the path.
+#: Matches the single `=` that separates a JSONPath from the expected value. A `==` is part of the path.
 VALUE_SEPARATOR: Final = re.compile(r"(?<![=!<>])=(?!=)")
 
 
 def parse_condition(text: str, *, lenient: bool = False) -> Predicate | None:
-    """The test for `condition=TYPE[=STATUS]` or `jsonpath={.a.b}[=VALUE]`; None for any other text. Both parsing
-    and the test can raise InputError. With `lenient`, as in the SDK, null or an index out of range fails the test, and
-    lists and objects are compared by their `str()`."""
+    """Parse `condition=TYPE[=STATUS]` or `jsonpath={.a.b}[=VALUE]` into a predicate; None for any other text.
+
+    Both parsing and the predicate can raise InputError. With `lenient`, which the SDK uses, the predicate returns False
+    for null or an index out of range, and compares lists and objects by their `str()`.
+    """
     word, _, rest = text.partition("=")
     if word == "condition":
         kind, _, status = rest.partition("=")

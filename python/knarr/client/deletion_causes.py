@@ -1,4 +1,4 @@
-"""Finds in the history the user's request that made a controller delete an object."""
+"""Searches the history for the user request that caused a controller to delete an object."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from knarr.client.protocol import Client
 from knarr.client.resources import CUSTOM_RESOURCE_DEFINITIONS, NAMESPACES
 from knarr.kits.objects import uid_of
 
-_DEPTH_MAX: Final = 5  # owners of owners; references can form a cycle
+_DEPTH_MAX: Final = 5  # The longest chain of owners to follow, because owner references can form a cycle.
 _OWNERS_MAX: Final = 3
 #: The longest time between the deletion of an owner and of its dependent. An owner reference names no resource to
 #: filter by, so the server scans all changes of this period.
@@ -56,7 +56,7 @@ async def deletion_cause(client: Client, change: Change, depth: int = _DEPTH_MAX
 
 
 def _containers_of(change: Change) -> list[tuple[Filters, str]]:
-    """The namespace and the CustomResourceDefinition, whose deletion deletes the object."""
+    """History filters for the object's namespace and CustomResourceDefinition. Deleting either deletes the object."""
     sources: list[tuple[Filters, str]] = []
     if change.namespace:
         sources.append(({"resource": NAMESPACES.plural, "namespace": "", "name": change.namespace}, ""))
@@ -66,7 +66,10 @@ def _containers_of(change: Change) -> list[tuple[Filters, str]]:
 
 
 async def _deletion_before(client: Client, revision: int, filters: Filters, uid: str) -> Change | None:
-    """The first request to delete the object with this uid or, without a uid, the one with that name at `revision`."""
+    """The first request before `revision` to delete the object with this uid.
+
+    Without a uid, the object is the one that had the name in `filters` at `revision`.
+    """
     changes: list[Change] = []
     with suppress(Forbidden):
         for include in ("lasting", "all"):  # `lasting` skips status writes; `all` adds owned ReplicaSets.

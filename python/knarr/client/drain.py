@@ -23,7 +23,8 @@ from knarr.kits.text.timestamps import parse_time
 
 _MIRROR: Final = "kubernetes.io/config.mirror"
 _POLL_SECONDS: Final = 1.0
-_RETRY_POLLS: Final = 5  # Counted in polls, not by the clock, so that `knarr plan` can skip the sleeps.
+# The delay before an eviction is retried. It is counted in polls, not seconds, so that `knarr plan` can skip sleeping.
+_RETRY_POLLS: Final = 5
 
 Print = Callable[[str], None]
 
@@ -62,7 +63,7 @@ async def check_pod(http: HttpClient, pod: Object, options: DrainOptions) -> Dra
 
 def drain_verdict(pod: Object, options: DrainOptions, owner_error: ApiError | None = None) -> DrainVerdict:
     """Decide whether to remove a pod. owner_error: why the pod's DaemonSet cannot be read."""
-    # A DaemonSet ignores that a node is unschedulable: it would create the pod again.
+    # Keep a DaemonSet's pod. The DaemonSet would only recreate it, even on an unschedulable node.
     if _daemon_set_name(pod) and not (isinstance(owner_error, NotFound) and options.force):
         if owner_error is not None:
             return DrainVerdict(remove=False, error=owner_error.message)
@@ -89,7 +90,7 @@ def is_overdue(pod: Object, options: DrainOptions) -> bool:
 
 
 def _daemon_set_name(pod: Object) -> str:
-    """The name of the DaemonSet of a pod that has not ended, or ""."""
+    """The name of the pod's DaemonSet; "" if the pod has none, or has ended."""
     owner = find_controller(pod["metadata"].get("ownerReferences"))
     if owner is None or (owner["apiVersion"], owner["kind"]) != ("apps/v1", "DaemonSet") or has_ended(pod):
         return ""

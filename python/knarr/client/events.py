@@ -68,7 +68,7 @@ class Correlator:
         self._similar: OrderedDict[Any, tuple[float, set[str]]] = OrderedDict()
 
     def correlate(self, event: Event, now: float) -> tuple[tuple[str, ...], str] | None:
-        """The key under which equal events are counted, and the message to send; None: dropped."""
+        """Returns the key under which equal events are counted, and the message to send. None means drop the event."""
         ref = event.regarding
         subject = (ref.get("kind", ""), ref.get("namespace", ""), ref["name"], ref.get("uid", ""))
         message = event.message[:_MESSAGE_MAX]
@@ -90,8 +90,8 @@ class Correlator:
 
 
 class Recorder:
-    """Sends the events of one component without blocking it. Waiting events are sent concurrently, and equal ones in
-    one request with a count. host: the node that the component runs on."""
+    """Sends the events of one component without blocking it. Pending events are sent concurrently. Equal events are
+    merged into one request with a count. host: the node that the component runs on."""
 
     def __init__(self, client: HttpClient, component: str, host: str = "") -> None:
         self._client = client

@@ -12,8 +12,9 @@ from knarr.kits.log_format import escape_unprintable
 NO_FIELDS: Final = "(only fields that the server or `apply` keeps for itself)"
 
 _WIDTH: Final = 120  # characters of one value
-_LEAD: Final = 20  # characters that stay before the first difference of two long values
-_MATCHED_LINES_MAX: Final = 1000  # matching takes quadratic time, so longer runs count as replaced
+_LEAD: Final = 20  # The characters of context that are shown before the first difference of two long values.
+# Matching lines takes quadratic time, so a longer run of lines is shown as replaced in full.
+_MATCHED_LINES_MAX: Final = 1000
 
 
 def change_lines(change: FieldChange, *, width: int | None = _WIDTH) -> list[str]:

@@ -27,11 +27,11 @@ from knarr.kits.objects import labels_of
 DURATION_MAX: Final = timedelta(hours=6)  # the longest that a Helm command is assumed to run
 #: The longest gap between two writes of a command that does not wait for anything.
 _STEP: Final = timedelta(seconds=3)
-#: How long a command may write before its first record, as when it installs CRDs, and after its last record, to clean
-#: up.
+#: How long a command may write before its first record (to install CRDs, for example), and after its last record (to
+#: clean up).
 _MARGIN: Final = timedelta(minutes=1)
-#: An install that rolls back looks like one that was killed and then uninstalled. It counts as a rollback if the pause
-#: is shorter than this. Helm's default timeout is 5 minutes.
+#: An install that rolls back looks like an install that was killed and then uninstalled. The uninstall counts as a
+#: rollback if it follows within this time. Helm's default timeout is 5 minutes.
 _TIMEOUT_MAX: Final = timedelta(minutes=15)
 #: A command's id contains the low bits of its first record's revision, so the command can be found from its id. The
 #: high bits come from the id of that record's stored entry, so that an id of another cluster finds nothing.
@@ -44,7 +44,7 @@ _ID_COUNT: Final = 16**10
 class Command:
     release: Release
     verb: str  # install, upgrade, rollback, uninstall or test
-    first: Change  # the record's write that identifies the command
+    first: Change  # the write of a release record that identifies the command
     writes: list[Change] = field(default_factory=list)  # the writes of release records, oldest first
     has_ended: bool = False  # Otherwise the command was killed, or is still running.
     has_rolled_back: bool = False
@@ -83,7 +83,7 @@ def record_of(change: Change) -> Record | None:
 def is_helm_itself(program: str) -> bool:
     """Whether a program is Helm itself.
 
-    Other programs, such as Terraform and Flux, contain Helm, and make other writes too.
+    Programs that embed Helm, such as Terraform and Flux, do not count, because they make other writes too.
     """
     return program.startswith("Helm/")
 
@@ -143,7 +143,10 @@ def _verb_of(write: Change) -> str:
 
 
 def _only_makes_room(writes: Sequence[Change], index: int) -> bool:
-    """Whether a write only makes room for the next revision: `--history-max` deletes, and `--replace` supersedes."""
+    """Whether a write only makes room for the release's next revision.
+
+    For that, `--history-max` deletes old records, and `--replace` marks an uninstalled record as superseded.
+    """
     for position in range(index, len(writes) - 1):
         write, following = writes[position : position + 2]
         is_replaced = (_status(write, is_former=True), _status(write)) == ("uninstalled", "superseded")
@@ -155,7 +158,7 @@ def _only_makes_room(writes: Sequence[Change], index: int) -> bool:
 
 
 def _rolls_back(command: Command, write: Change, verb: str) -> bool:
-    """Whether a write begins what `--rollback-on-failure` or `--atomic` does."""
+    """Whether a write begins the automatic rollback of `--rollback-on-failure` or `--atomic`."""
     pause = write.time - command.writes[-1].time
     if command.has_rolled_back:
         return False
@@ -215,7 +218,7 @@ def _steps_from_record(command: Command, change: Change) -> float:
 
 
 def _may_write(command: Command, commands: Sequence[Command], change: Change) -> bool:
-    """Whether a command was running at the time of a change that does not name its release."""
+    """Whether a command was running at the time of a change. Used for changes that do not name their release."""
     if command.surrounds(change):
         return True
     low, high = sorted((command.first.revision, change.revision))

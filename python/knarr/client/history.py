@@ -48,7 +48,8 @@ class Change:
     namespace: str = ""
     name: str = ""
     values_lost: bool = False  # a Secret whose values were not kept, or can no longer be decrypted
-    #: If this change is an undo that recreates a deleted object: that object's uid. A master of 0.5 gives None.
+    #: If this change is an undo that recreates a deleted object, the deleted object's uid. Always None from a master of
+    #: release 0.5.
     recreates: str | None = None
     before: Object | None = None
     after: Object | None = None
@@ -67,7 +68,7 @@ class Change:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Entry:
-    """The changes of one command, oldest first. `time` is that of the first."""
+    """The changes of one command, oldest first. `time` is the time of the first change."""
 
     id: str
     time: datetime
@@ -87,7 +88,7 @@ class Gap:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class History:
-    """Entries, the one with the newest change first."""
+    """A list of entries, sorted by their latest change, newest first."""
 
     entries: tuple[Entry, ...] = ()
     begins: datetime | None = None  # nothing is known about earlier times
@@ -119,7 +120,7 @@ class Filters(TypedDict, total=False):
 async def read_changes(client: Client, *, limit: int | None = None, **filters: Unpack[Filters]) -> list[Change]:
     """The newest `limit` changes, or all, newest first.
 
-    The result does not say what may be missing, so never base a write on it. Raises HistoryUnavailable and ApiError.
+    The result does not report gaps or staleness, so never base a write on it. Raises HistoryUnavailable and ApiError.
     """
     changes: list[Change] = []
     async for page in _pages(client, filters, min(limit or _PAGE_SIZE, _PAGE_SIZE)):
@@ -169,8 +170,8 @@ async def read_history(client: Client, *, limit: int | None = None, **filters: U
 
 
 async def read_latest(client: Client, *, limit: int, **filters: Unpack[Filters]) -> History:
-    """The newest `limit` changes, as entries. Unlike `read_history`, its cost is bounded, so an entry may lack its
-    older changes. Raises HistoryUnavailable and ApiError."""
+    """The newest `limit` changes, grouped into entries. Unlike `read_history`, this reads no further changes, which
+    bounds the cost. So an entry may lack its older changes. Raises HistoryUnavailable and ApiError."""
     changes: list[Change] = []
     stale = False
     page: Object = {}

@@ -64,8 +64,8 @@ def _changes_of(history: History) -> list[Change]:
 
 
 async def _commands_near(client: Client, changes: Iterable[Change]) -> tuple[list[Command], bool]:
-    """The commands that may have made these changes, and whether the history is stale. Their records are read without
-    the user's filters, so that a command has the same id in every view."""
+    """The commands that may have made these changes, and whether the history is stale. The commands' release records
+    are read without the user's filters, so that a command gets the same id with any filter."""
     suspects = list(filter(may_be_by_helm, changes))
     records: list[Change] = []
     is_stale = False

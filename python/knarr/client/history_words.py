@@ -1,4 +1,4 @@
-"""The words for a change of the history that `knarr why` and the dashboard share. Pure."""
+"""The wording with which `knarr why` and the dashboard describe a change in the history. Pure."""
 
 from __future__ import annotations
 

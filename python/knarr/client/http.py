@@ -3,7 +3,7 @@ threads).
 
 rust/knarr-client decides what is retried and when: reads whose connection broke, writes that were never sent, and
 requests that got 429 or 503 with Retry-After. A write that the server may have received is never repeated; the
-caller decides again based on what it then sees.
+caller must read the current state and decide again.
 """
 
 from __future__ import annotations
@@ -140,7 +140,7 @@ class HttpClient:
         return other
 
     def _patient(self) -> HttpClient:
-        """A client with the same connections whose reads outlast an outage, for calls that wait."""
+        """A client that shares this client's connections, and retries reads during an outage. For calls that wait."""
         other = copy.copy(self)
         other._retries_reads = True
         return other

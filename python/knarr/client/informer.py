@@ -39,7 +39,8 @@ _log = library_logger(__name__)
 
 _PAGE: Final = 500  # objects per list request
 _BACKOFF_FIRST: Final = 0.8  # seconds
-# seconds before reconnecting after a working watch broke: another server probably waits at the same address
+# The seconds before reconnecting after a working watch broke. The delay is short, because another server is probably
+# available at the same address.
 _BACKOFF_RECONNECT: Final = 0.2
 _BACKOFF_MAX: Final = 30.0  # seconds
 _BACKOFF_URGENT_MAX: Final = 2.0  # seconds
@@ -97,7 +98,8 @@ class Informer:
         consistent: bool = False,  # read the first list at the newest revision, not from the cache
         changed_fields: Sequence[str] = (),  # the server may omit updates that change none of these dotted paths
         on_error_change: Callable[[], object] = lambda: None,  # called when `error` is set or cleared
-        paced: bool = False,  # large objects get a share of time (large_events.py); needs a sink of this module
+        # Rate-limit the events of large objects (large_events.py). The sink must be an ObjectSink or a VersionSink.
+        paced: bool = False,
         urgent: bool = False,  # retry every few seconds while no server is available
     ) -> None:
         if paced and not isinstance(sink, _ParsingSink):
@@ -372,8 +374,10 @@ class ObjectVersion(NamedTuple):
 
 
 class VersionSink(_ParsingSink):
-    """A sink that stores only each object's version, for a handler that keeps what it needs. The handler gets the
-    namespace and name, and the object or None if it is gone."""
+    """A sink that stores only each object's version, and leaves it to the handler to store anything else.
+
+    The handler gets (namespace, name), and the object or None if the object is gone.
+    """
 
     def __init__(self, handler: Callable[[tuple[str, str], Object | None], None]) -> None:
         super().__init__()

@@ -97,7 +97,7 @@ def connect(
     local: bool = True,
 ) -> Connection:
     """Connect like kubectl: use the given kubeconfig, $KUBECONFIG, ~/.kube/config, or the ServiceAccount of the current
-    pod. Failing those, `local` allows the cluster on this host. Raises ConfigError, OSError."""
+    pod. If there is none of those and `local` is set, use the cluster on this host. Raises ConfigError, OSError."""
     default = Path.home() / ".kube" / "config"
     is_named = bool(context or cluster or user)
     if path is None and not is_named and not os.environ.get("KUBECONFIG") and not os.path.lexists(default):
@@ -160,7 +160,8 @@ def _select_context(merged: Object, name: str, cluster: str, user: str, where: s
     name = name or merged["current-context"]
     if not name and not cluster:
         known = ", ".join(merged["contexts"]) or "none"
-        # After a NoContextError, --server would go on without the kubeconfig, and so ignore the named user.
+        # With a named user, do not raise NoContextError: --server would then go on without the kubeconfig, and so
+        # ignore that user.
         kind = ConfigError if user else NoContextError
         raise kind(f"{where}: no current context; choose one of its contexts ({known})")
     chosen = _find_entry(merged, "contexts", name, where) if name else {}
@@ -273,7 +274,10 @@ def _exec_plugin_config(user: Object, cluster: Object, server: str) -> Object:
 
 
 def proxy_of_environment(server: str) -> str:
-    """HTTPS_PROXY, unless NO_PROXY contains the host, one of its domains, or `*`; never for this machine itself."""
+    """The proxy for a server, from HTTPS_PROXY, or HTTP_PROXY for plain HTTP.
+
+    Returns "" if the server is on this machine, or if NO_PROXY contains its host, one of its domains, or `*`.
+    """
     parts = urlsplit(server)
     names = ("HTTPS_PROXY", "https_proxy") if parts.scheme == "https" else ("HTTP_PROXY", "http_proxy")
     proxy = next((os.environ[name] for name in names if os.environ.get(name)), "")
@@ -290,8 +294,8 @@ def proxy_of_environment(server: str) -> str:
 
 
 def _is_this_host(host: str) -> bool:
-    """Whether `host` is one of this machine's addresses. Every client inside a cluster connects to such an address:
-    that of its own server, or of the forwarder to the masters."""
+    """Whether `host` is one of this machine's addresses. Every client inside a cluster connects to such an address,
+    to reach either the local server or the forwarder to the masters."""
     import socket
     from ipaddress import ip_address
 
@@ -302,7 +306,8 @@ def _is_this_host(host: str) -> bool:
     try:
         with socket.socket(socket.AF_INET if address.version == 4 else socket.AF_INET6, socket.SOCK_DGRAM) as probe:
             probe.bind((host, 0))
-            # With ip_nonlocal_bind any address can be bound, but a foreign one has no route. This sends nothing.
+            # With ip_nonlocal_bind, any address can be bound. So also connect, which fails for a foreign address
+            # because it has no route. Connecting a datagram socket sends nothing.
             probe.connect(probe.getsockname())
     except OSError:
         return address.is_loopback

@@ -15,7 +15,7 @@ _MARK: Final = re.compile(r" origin/([0-9a-f]{8})\.([0-9a-f]{8})$")
 
 
 class Origin(NamedTuple):
-    login: str  # the host and the account on it. With sudo, that is the account which ran sudo.
+    login: str  # The host and the user's account on it. Under sudo, the account is the one that ran sudo.
     terminal: str
 
     def __str__(self) -> str:

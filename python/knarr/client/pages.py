@@ -1,7 +1,7 @@
 """Reads a long list in pages. This is the only loop over continue tokens.
 
-`list_pages`, `list_items` and `list_objects` send the requests. The other functions take a function that reads one
-page, for callers that block, use the server's local API, or leave the body to a view of the core.
+`list_pages`, `list_items` and `list_objects` send the requests. The other functions take a callback that reads one
+page. They are for callers that block, that use the server's local API, or that pass the body to a view in the core.
 
 `limit` is PAGE_SIZE unless the parameters have one, and empty parameters are left out. A token that has expired is an
 error like any other.
@@ -47,7 +47,7 @@ def _next_query(query: Query, token: str) -> Query | None:
 
 
 def follow_tokens[T](read: Callable[[Query], tuple[T, str]], params: Params | None = None) -> Iterator[T]:
-    """Yield what `read` makes of each page. `read` returns its result and the page's continue token."""
+    """Call `read` for each page, and yield its result. `read` returns (result, the page's continue token)."""
     query: Query | None = _first_query(params)
     while query is not None:
         page, token = read(query)

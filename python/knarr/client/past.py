@@ -1,7 +1,7 @@
 """Reads the objects of a knarr cluster as they were at an earlier time.
 
-The server has the whole API of the past below one path. A client of the past is an ordinary client that puts this path
-before each request, so everything that reads objects works with it.
+The server serves the whole API as of an earlier time below one path prefix. A client of the past is an ordinary client
+that adds this prefix to each request, so all code that reads objects can use that client.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ from knarr.kits.text.timestamps import format_micro_time
 
 
 class _PastWire:
-    """A `Wire` that sends the requests of another `Wire` to the past. Only the history itself is read as it is now."""
+    """Wraps a `Wire`, and adds the prefix for `time` to each request's path. Requests for the history are unchanged."""
 
     def __init__(self, wire: Wire, time: datetime) -> None:
         self.time = time
@@ -46,8 +46,11 @@ def client_at(http: HttpClient, time: datetime) -> HttpClient:
 
 
 async def check_past(http: HttpClient, time: datetime, namespace: str | None) -> Forbidden | None:
-    """Raise HistoryUnavailable or BadRequest if the cluster knows nothing of that time. Without this, a missing route
-    would look like a missing object. Returns the error if the user may not read the namespace's history."""
+    """Check that the history covers `time`. Without this check, a missing route would look like a missing object.
+
+    Raises HistoryUnavailable or BadRequest if the cluster knows nothing of that time. If the user may not read the
+    namespace's history, returns the Forbidden error instead of raising it.
+    """
     try:
         begins = (await read_history(http, namespace=namespace, before=1)).begins
     except Forbidden as error:

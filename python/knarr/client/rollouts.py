@@ -69,8 +69,8 @@ def _deployment_status(item: Object, revision: int) -> tuple[str, bool]:
 def standing_rollback(deployment: Object) -> Rollback | None:
     """The automatic rollback that ended the last rollout, unless a user has applied a template since.
 
-    After a user reverts the bad commit, the applied template equals the Deployment's current one. Only managedFields
-    show such an apply.
+    If a user reverts the bad commit and applies it, the template does not change, because the rollback has already
+    restored it. So such an apply is detected from managedFields.
     """
     metadata = deployment["metadata"]
     rollback = noted_rollback(metadata.get("annotations"))

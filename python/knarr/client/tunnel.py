@@ -47,7 +47,8 @@ class HttpHead:
         return next((value for key, value in self.headers if key.lower() == name), "")
 
     def with_headers(self, headers: Iterable[tuple[str, str]]) -> bytes:
-        """Encode the head. The given headers replace those with the same name, and the hop-by-hop headers."""
+        """Encode the head. The given headers replace those with the same name. Hop-by-hop headers that were not given
+        are dropped."""
         own = list(headers)
         dropped = _HOP_BY_HOP_HEADERS | {name.lower() for name, _ in own}
         kept = [pair for pair in self.headers if pair[0].lower() not in dropped]

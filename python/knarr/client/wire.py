@@ -1,6 +1,6 @@
 """Waits for the core, either in an asyncio loop or by blocking.
 
-Every method of the core that waits takes `on` as its first argument: a queue of results and a future, or None to
+Every method of the core that waits takes `on` as its first argument. `on` is a pair (result queue, future), or None to
 block. A `Wire` hides this choice, so that everything above it is written only once, as coroutines. `finish` runs a
 coroutine that uses a `Blocking` wire to its end, without an event loop. The asyncio wire is in looping.py,
 because importing asyncio takes longer than most commands.

@@ -105,7 +105,7 @@ async def selected_pods(
         if listed["items"] or not wait:
             return sorted(listed["items"], key=order)
         revision = listed["metadata"]["resourceVersion"]
-        with suppress(Expired):  # A restarted server may lack the changes since the list.
+        with suppress(Expired):  # A restarted server may lack the changes since the list. Then list again.
             async for event in watch_changes(http, PODS, namespace, revision, labels=selector, deadline=deadline):
                 if event.type != "DELETED":
                     return [event.object]

@@ -22,8 +22,8 @@ IFF_POINTOPOINT, IFF_RUNNING, IFF_NOARP = 0x10, 0x40, 0x80
 
 
 def source_address(host: str) -> str:
-    """The local address of connections to a host, by IPv4 if its name has both families. Raises OSError if there is no
-    route."""
+    """The local address that connections to `host` come from. IPv4 is preferred if the name resolves to both families.
+    Raises OSError if there is no route."""
     found = socket.getaddrinfo(host, 9, type=socket.SOCK_DGRAM)
     family, _, _, _, remote = min(found, key=lambda each: each[0] == socket.AF_INET6)
     with socket.socket(family, socket.SOCK_DGRAM) as probe:  # connecting a datagram socket sends nothing
@@ -92,10 +92,10 @@ def _link_flags(probe: socket.socket, name: str) -> int:
 
 
 def is_virtual(address: str) -> bool:
-    """Whether this host only holds the address for the cluster."""
+    """Whether the address is a virtual IP of the cluster that this host currently holds."""
     try:
         return address in virtual_addresses()
-    except OSError:  # A sandbox may forbid netlink, and then has no such addresses.
+    except OSError:  # A sandbox may forbid netlink, but then it has no virtual addresses either.
         return False
 
 

@@ -1,4 +1,4 @@
-"""The steps that `Cluster`, `knarr envtest` and the copy of a plan share to set up a control plane in one process."""
+"""The shared steps that set up a control plane in one process, for `Cluster`, `knarr envtest` and `knarr plan`."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ def temporary_folder() -> Iterator[Path]:
     """A folder that is deleted at the end, even if this process is killed."""
     parent = _TMPFS if os.access(_TMPFS, os.W_OK) else None
     folder = tempfile.mkdtemp(prefix="knarr-", dir=parent)
-    # The shell deletes the folder once the pipe is closed. The kernel closes it no matter how this process ends.
+    # The shell deletes the folder once the pipe is closed. The kernel closes the pipe however this process ends.
     watcher = subprocess.Popen(
         ["/bin/sh", "-c", 'read -r _; rm -rf "$1"', "sh", folder], stdin=subprocess.PIPE, start_new_session=True
     )

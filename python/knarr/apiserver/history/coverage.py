@@ -19,7 +19,7 @@ def describe_coverage(state: Object, gaps: Iterable[Object]) -> Object:
 
 
 def inexactness(state: Object, gaps: Iterable[Object], revision: int, is_stale: bool = False) -> list[str]:
-    """Why the past at a revision may differ from what the cluster had then."""
+    """The reasons why the objects read at `revision` may differ from those that the cluster had then."""
     reasons = [STALE] if is_stale else []
     details = state["detailsSince"]
     if revision < details["revision"]:

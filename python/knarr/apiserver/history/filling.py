@@ -2,8 +2,9 @@
 
 The missing ranges are the history's gaps and the time before it began. A round asks each other master for all of them.
 A new round starts when more is missing or the masters change. Rounds also repeat, with a growing delay, while a master
-has not answered or a gap remains. Asking again helps, because the other master may still be copying. Also, its history
-ends at its last recorded change, so it cannot fill a range that has only heartbeats until the next change.
+has not answered or a gap remains. Asking again helps, because the other master may still be copying. Also, a master's
+history ends at its last recorded change. If only heartbeats have followed, that master can fill the range only after
+the next change.
 """
 
 from __future__ import annotations
@@ -53,13 +54,13 @@ Fetch = Callable[[str, Range], bytes]
 def gaps_of(state: Object) -> list[Range]:
     """The gaps, newest first.
 
-    The gaps of a single namespace are left out: they were made to stay within the size limit.
+    Gaps that concern only one namespace are left out, because those changes were dropped to stay within the size limit.
     """
     return sorted((Range(gap["after"], gap["upto"]) for gap in state["gaps"] if gap["namespace"] is None), reverse=True)
 
 
 def earlier_range(state: Object) -> Range | None:
-    """The time before the history begins, unless there is no room for it."""
+    """The revisions before the history begins. None if there are none, or if the history has no room for them."""
     begins = state["begins"]
     has_room = state["bytes"] < state["bytesMax"] // 2
     return Range(0, begins["revision"]) if begins["revision"] and has_room else None
@@ -88,7 +89,7 @@ class Filler:
         self.is_copying = False
 
     def start(self) -> None:
-        # A daemon, because a request to a silent master must not hold up the end of the server.
+        # A daemon thread, so that a request to an unresponsive master cannot delay the server's exit.
         threading.Thread(target=self._run, name="knarr-filling", daemon=True).start()
 
     def stop(self) -> None:

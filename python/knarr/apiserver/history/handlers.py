@@ -98,7 +98,8 @@ def erase(context: RouteContext, request: Request) -> Response:
     access = _access(context, history, request.user)
     if not access.is_allowed(ERASE_HISTORY, ""):
         raise access.denial(ERASE_HISTORY, "")
-    if is_stale:  # A stale history may lack a new object, whose name would then look mistyped.
+    # A stale history may lack a new object, and `_require_known` would then reject a correct name.
+    if is_stale:
         raise StatusError.unavailable(f"the history cannot be erased now: {STALE}")
     _require_known(history, group, resource, namespace, name)
     try:
@@ -113,7 +114,7 @@ def erase(context: RouteContext, request: Request) -> Response:
 def _require_known(history: _core.History, group: str, resource: str, namespace: str, name: str) -> None:
     """Raises StatusError (404) for an unknown object, so that a mistyped name does not count as erased.
 
-    If this history has a gap, another master may know the object.
+    If this history has a gap, every name is accepted, because another master may know the object.
     """
     before = 0
     while True:
@@ -130,7 +131,7 @@ def _require_known(history: _core.History, group: str, resource: str, namespace:
 
 
 def export(context: RouteContext, request: Request) -> Response:
-    """The oldest piece of a range of revisions, for another master. 204 if this master has none of it."""
+    """Send another master the oldest piece of a range of revisions. Responds with 204 if there is no such piece."""
     if "system:masters" not in request.user.groups:  # A piece is unfiltered, so no RBAC role is enough to read it.
         raise StatusError.forbidden("", "", "", f"{request.user.name} is not a master")
     history = context.history.require()
@@ -170,7 +171,7 @@ def _visible_start(context: RouteContext, history: _core.History, user: User, na
 def _versions(history: _core.History, live: Object, creation: Start) -> list[tuple[Start, Object]]:
     """The known versions of a Namespace, oldest first.
 
-    A version whose write is not recorded gets the time of the creation.
+    If the history lacks the write of a version, that version gets the Namespace's creation time.
     """
     versions = {resource_version_of(live): live}
     times: dict[int, float] = {}

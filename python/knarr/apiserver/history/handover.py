@@ -17,15 +17,16 @@ from knarr.kits.objects import Object, annotations_of
 
 Subject = tuple[str, str]  # `users` or `groups`, and a name
 
-_ANYBODY: Final = ("", "")  # Every tenant's Namespace has this subject, also when it names nobody.
-# A later tenant can act as any ServiceAccount, so a ServiceAccount gets no earlier start than the latest tenant.
+# A placeholder subject. Every tenant's Namespace has it, even if the Namespace names no user or group.
+_ANYBODY: Final = ("", "")
+# Any tenant can act as a ServiceAccount. So for a ServiceAccount, the hand-over is always that of the latest tenant.
 _ACCOUNTS: Final = "system:serviceaccount"
 
 
 def find_handover(versions: Iterable[tuple[Start, Object]], user: str, groups: Iterable[str]) -> Start | None:
     """When this user last became a tenant of the namespace; None if the namespace never had a tenant.
 
-    A user who is not a tenant may have got a role from one. Then the result is when the last tenant was added.
+    A tenant may have given a role to a user who is not a tenant. For that user, returns when the last tenant was added.
     versions: oldest first.
     """
     added: dict[Subject, Start] = {}

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 log = logging.getLogger("knarr.apiserver")
 
 PART: Final = "history"  # The history's name in the setting `disable`.
-_REPLACED: Final = "replaced"  # the directory beside the history's own
+_REPLACED: Final = "replaced"  # Old histories are moved to this directory, next to the history's directory.
 
 
 class HistoryKeeper:
@@ -88,7 +88,7 @@ class HistoryKeeper:
         return history
 
     def look(self) -> None:
-        """Once there are other masters, begin to copy from them what this master lacks. Call this every few seconds."""
+        """Start to copy missing history from the other masters, once there are any. Call this every few seconds."""
         if self._history is None or self._filler is not None or not self._peers():
             return
         from knarr.apiserver.history.filling import Filler
@@ -154,7 +154,7 @@ class HistoryKeeper:
 def _move_history(directory: Path) -> None:
     """Move a history's files to `replaced/history-TIME`. Its directory stays if it is a mount or a link.
 
-    Nothing is copied from another disk, because that could fill the disk of the store. Raises OSError.
+    Files are only renamed, because a copy from another disk could fill the store's disk. Raises OSError.
     """
     if not is_dir(directory):
         return
@@ -166,7 +166,7 @@ def _move_history(directory: Path) -> None:
             for entry in entries:
                 entry.rename(target / entry.name)
         finally:
-            with suppress(OSError):  # It is empty only if nothing could be moved.
+            with suppress(OSError):  # The target is empty, and so is removed, only if nothing could be moved.
                 target.rmdir()
         log.warning("the history is off, and its files are set aside", extra={"directory": str(target)})
     with suppress(OSError):

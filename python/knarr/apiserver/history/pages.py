@@ -42,13 +42,13 @@ def read_page(
     """Read one page of the matching changes that the user may see. Raises StatusError (400, 403)."""
     page = _scan(history, access, _narrowed(access, query), clock)
     if query.resource and query.home is not None and not (page.changes or page.next or query.before):
-        # Checked last, because a user may have the right for only some names.
+        # Check the right only after an empty scan, because the user may be allowed to read just some of the names.
         access.require(query.home, Right("get", query.group, query.resource, query.name))
     return page
 
 
 def _narrowed(access: Access, query: Query) -> Query:
-    """The query without what the user cannot see anyway. Raises StatusError (403) if nothing is left."""
+    """Narrow the query to the changes that the user may see. Raises StatusError (403) if the user may see none."""
     if query.home is not None:
         return replace(query, after=max(query.after, access.require(query.home) - 1))
     if access.is_allowed(READ_HISTORY, ""):

@@ -1,4 +1,4 @@
-"""Finds the object or list that a path below `/knarr/v1/history/at/WHEN` names, and the revision of WHEN."""
+"""Parses a path below `/knarr/v1/history/at/WHEN`: which object or list it names, and which revision WHEN means."""
 
 from __future__ import annotations
 
@@ -91,7 +91,8 @@ def find_moment(history: _core.History, when: str, now: float, is_stale: bool) -
     """
     state = history.state()
     begins = state["begins"]
-    too_early = f"the history begins at {format_time(begins['time'] + 1)}"  # Rounded up, so that this time works.
+    # Round the time up, so that a request for the time in this message succeeds.
+    too_early = f"the history begins at {format_time(begins['time'] + 1)}"
     if is_whole_number(when):
         revision = int(when)
         if revision < begins["revision"]:

@@ -12,7 +12,7 @@ CHANGED: Final = "(hidden, changed)"
 
 
 def hide_values(before: Object | None, after: Object | None) -> None:
-    """Replace the values of both states of a Secret by marks that say only which of them have changed."""
+    """Replace a Secret's values, before and after a change, by marks that show only which values have changed."""
     for old, new in zip(_value_maps(before), _value_maps(after), strict=True):
         new.update({key: CHANGED if old.get(key, value) != value else HIDDEN for key, value in new.items()})
         old.update(dict.fromkeys(old, HIDDEN))

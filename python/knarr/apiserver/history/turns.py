@@ -1,6 +1,7 @@
 """Limits how many requests read the history at once, because each may hold many megabytes.
 
-This bounds memory, not CPU time: kits/cpu_share.py delays a tenant after its work, when the memory is free again.
+This limit is for memory. kits/cpu_share.py limits only CPU time: it delays a tenant after the work is done, when the
+memory is already free.
 """
 
 from __future__ import annotations

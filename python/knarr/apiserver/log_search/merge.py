@@ -16,7 +16,7 @@ class LogLineMerger:
         self._batches: dict[str, list[bytes]] = {node: [] for node in nodes}
 
     def nodes_needing_input(self) -> list[str]:
-        """The nodes that need `add` or `finish`. After `take`, it is empty only if all nodes have finished."""
+        """The nodes that need `add` or `finish`. After `take`, the list is empty only if all nodes have finished."""
         return [node for node, lines in self._batches.items() if not lines]
 
     def add(self, node: str, lines: list[bytes]) -> None:

@@ -39,7 +39,8 @@ _ERROR_BYTES_MAX: Final = 300
 class NodeList:
     """The nodes to search: all but hollow ones, or the node named `only`. Raises StatusError if that node is missing.
 
-    without_store: the nodes whose host lacks the setting `logs.store`. A host of release 0.5 does not report this.
+    without_store: the nodes whose host has not set `logs.store`. Hosts of release 0.5 do not report the setting, so
+    they are never listed there.
     """
 
     def __init__(self, local: Local, only: str) -> None:

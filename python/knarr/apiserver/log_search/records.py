@@ -94,7 +94,7 @@ class NodeDecoder:
 
     def _items(self, encoded: list[bytes]) -> Iterator[Item]:
         lines: list[bytes] = []
-        # Parsing is most of a search's cost, so what the lines of a container have in common is parsed once.
+        # Parsing is most of a search's cost. So the fields that all lines of a container share are parsed only once.
         checked: set[bytes] = set()
         for text in filter(None, encoded):
             source = _source_fields(text) if self._is_new is None else b""
@@ -148,7 +148,10 @@ class NodeDecoder:
 
 
 def _source_fields(text: bytes) -> bytes:
-    """The fields between a line's time and its message. Empty unless both are valid, and the message ends the line."""
+    """The encoded fields between a line's time and its message.
+
+    Returns b"" if the time or the message is invalid, or if the message is not the last field.
+    """
     head, at = _TIME.match(text), text.rfind(_MESSAGE_KEY + b'"')
     if head is None or at < 0:
         return b""

@@ -86,7 +86,7 @@ class _Client:
     async def pages(
         self, start: int, stop: int, *, backwards: bool = False, size: int | None = None, extra_filter: str = ""
     ) -> AsyncGenerator[list[Row]]:
-        """The matching lines from `start` to before `stop`, each page in the order of time and without duplicates.
+        """Yield pages of the matching lines in [`start`, `stop`). Each page is sorted by time and has no duplicates.
 
         `size` limits the rows of the first page.
         VictoriaLogs scans a query's whole time range, and sorts slowly. So the density of the last page decides the
@@ -172,12 +172,13 @@ class _Client:
 
 
 class _Search:
-    """One search. With follow, it polls each second for new batches, and fetches them. VictoriaLogs' own live tail
-    selects lines by their timestamps, so it would lose the lines that a node ships late."""
+    """One search. With follow, it polls each second for new batches, and fetches them. It does not use VictoriaLogs'
+    live tail, which selects lines by their timestamps and so would miss the lines that a node ships late."""
 
     def __init__(self, client: _Client, query: LogQuery) -> None:
         self._client, self._query = client, query
-        self._seen_rows: tuple[set[int], set[int]] = set(), set()  # the newer and the older half
+        # The hashes of recently seen rows, in two generations: (newer, older).
+        self._seen_rows: tuple[set[int], set[int]] = set(), set()
 
     async def run(self) -> AsyncGenerator[list[Row] | bytes]:
         """Yield pages of log lines, and encoded control records."""

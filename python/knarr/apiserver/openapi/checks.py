@@ -12,7 +12,7 @@ MALFORMED: Final = (ValueError, TypeError, KeyError, AttributeError, RecursionEr
 """Reading a document of an unexpected shape raises one of these."""
 DEPTH_MAX: Final = 150
 """The most levels of JSON. The protobuf encoder takes up to four of Python's 1,000 stack frames per level."""
-_KEY_CHARACTERS_MAX: Final = 160  # YAML allows 1,024 characters, and escaping one can take six.
+_KEY_CHARACTERS_MAX: Final = 160  # YAML limits a key to 1,024 characters, and one escaped character can take six.
 _TYPES: Final = ("array", "boolean", "integer", "number", "object", "string")
 _PREFIX: Final = "#/definitions/"
 

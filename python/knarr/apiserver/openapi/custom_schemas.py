@@ -66,7 +66,7 @@ def _ref(version: int, prefix: str, kind: str, description: str) -> Object:
 
 
 def schemas(version: int, kind: Mapping[str, Any], schema: Object) -> dict[str, Object]:
-    """The schemas of a kind and of its lists, by name, for OpenAPI `version` 2 or 3. kind: its document."""
+    """The schemas of a kind and of its lists, by name, for OpenAPI `version` 2 or 3. kind: the kind's document."""
     prefix = "#/definitions/" if version == 2 else "#/components/schemas/"
 
     def extensions(of: str) -> Object:

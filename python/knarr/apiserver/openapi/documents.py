@@ -36,7 +36,8 @@ SECURITY = {
     }
 }
 
-# Types that are a single JSON value; the tables treat them as shapes. Their v3 forms are in `scalar_schema`.
+# The types whose JSON form is a single value. The type tables refer to them by shape, and have no entry for them.
+# Their v3 forms are in `scalar_schema`.
 SCALARS: dict[str, tuple[str, Object]] = {
     "Time": (
         META + "Time",
@@ -206,7 +207,7 @@ class SchemaBuilder:
             out["description"] = docs["d"]
         out |= self.shape(shape, bool(out))
         if self.version == 3:
-            # Only v3 has defaults: the declared one, else the zero value if Go always writes the field.
+            # Only v3 has defaults. Use the declared default, or else the zero value if Go always writes the field.
             if "default" in docs:
                 out["default"] = docs["default"]
             elif shape.startswith("#") and not field.get("x"):
@@ -336,7 +337,8 @@ class CustomDocuments:
         return [self._publish(3, kind, _v3_part) for kind in self.kinds]
 
     def _publish[T](self, version: int, kind: Kind, finish: Callable[[Object], T]) -> T:
-        """One kind's part. If its schema cannot be published, it is described as an object with any fields."""
+        """Build one kind's part of a document. If the kind's schema cannot be published, describe the kind as an
+        object with arbitrary fields."""
         try:
             schema = self._schema_of(kind)
             checks.check_depth(schema)
@@ -439,7 +441,7 @@ class Documents:
 
     @cached_property
     def v2_protobuf(self) -> bytes:
-        # Protobuf messages are merged by joining them.
+        # Concatenating two protobuf messages merges them.
         remote = [gnostic.encode(self._remote_v2)] if self.remote else []
         return b"".join([self.built_in.v2_protobuf, *(each.protobuf for each in self._custom_v2()), *remote])
 
@@ -451,7 +453,7 @@ class Documents:
 
     @cached_property
     def _remote_v2(self) -> Object:
-        """The paths and definitions of aggregated APIs. If names collide, the local or else the first one wins."""
+        """The paths and definitions of aggregated APIs. If names collide, the local entry wins, or else the first."""
         merged: Object = {"paths": {}, "definitions": {}}
         parts = [json.loads(each.v2) for each in self.remote.values() if each.v2]
         local = self._local_fragments() if parts else []

@@ -50,7 +50,8 @@ def _named_value(name: str, value: bytes) -> bytes:
 
 
 # Messages by name: JSON key -> (field number, form). A form is `string`, `bool`, `int`, `double`, `any`, the name of a
-# message, or `map:M` (a message whose field 1 is a repeated NamedM). `x` is the number of vendor_extension.
+# message, or `map:M` (a message whose field 1 is a repeated NamedM). The key `x` gives the field number of
+# vendor_extension.
 MESSAGES: Mapping[str, Mapping[str, tuple[int, str]]] = {
     "Document": {
         "swagger": (1, "string"),

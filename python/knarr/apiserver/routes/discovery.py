@@ -57,7 +57,7 @@ def get_api(context: RouteContext, request: Request) -> Response:
         return _cached_response(
             context, request, form, lambda kinds, _: discovery.aggregated_discovery(kinds, True, form)
         )
-    # Report the address that the client used, because no other is known to work for it.
+    # Report the address that the client used, because no other address is known to be reachable for that client.
     return Response(
         200, discovery.encode(discovery.api_versions(request.headers.get("host", ""))), headers={"vary": "Accept"}
     )

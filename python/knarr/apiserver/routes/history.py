@@ -52,7 +52,7 @@ def read_past(context: RouteContext, request: Request) -> Response | StreamedRes
 def _read_document(context: RouteContext, request: Request, path: str) -> Response | StreamedResponse | None:
     """The current `/version`, discovery or OpenAPI document.
 
-    It calls the handler directly: a second request through the gateway could wait for the thread that this one holds.
+    The handler is called directly, because a nested request through the gateway could wait for this request's thread.
     """
     if not context.gateway.authorize(request.user, {"verb": "get", "path": path})[0]:
         why = f'User "{request.user.name}" cannot get path "{path}"'

@@ -8,9 +8,9 @@ log shows it.
 | --- | --- |
 | `pod` | the pod. Its containers' pull policies apply |
 | `secrets` | pull secrets that replace the stored ones of the same names |
-| `nodes` | where its predecessors run. These are asked first |
-| `attempt` | a text that is the same in each repetition |
-| `loadedName` | if an image was loaded under this name, the first container gets it under a tag that never moves |
+| `nodes` | the nodes that run the pod's predecessors. These nodes are asked first |
+| `attempt` | an id that stays the same when the client repeats the request |
+| `loadedName` | if an image was loaded under this name, the first container uses that image, with an immutable tag |
 
 The response maps each container's name to its `image`, and to the nodes' `reports` (conventions/image_reports.py).
 """
@@ -36,14 +36,14 @@ from knarr.kits.objects import Object, annotations_of, at, is_ready, labels_of, 
 from knarr.pods import Placement
 from knarr.values import selector_text
 
-#: With more candidates, a pull on each node would cost more than it saves.
+#: The most nodes to pull on. If more nodes could run the pod, pulling on all of them would cost more than it saves.
 NODES_MAX: Final = 8
 _LISTED_MAX: Final = 250
 _RESPONSE_SECONDS: Final = 10.0
 _ACCOUNT_WAITS: Final = (0.05, 0.1, 0.25, 0.5, 1.0, 2.0)
 _SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
-#: Quota errors are ignored, because a quota may be full while the old pods run. They hide no other error, because
-#: admission checks quotas last.
+#: Matches quota errors, which are ignored because a quota may be full while the old pods run. Ignoring them hides no
+#: other error, because admission checks quotas last.
 _QUOTA: Final = re.compile(r'pods "[^"]*" is forbidden: (exceeded quota|status unknown for quota)')
 
 
@@ -87,8 +87,8 @@ def _prepare(context: RouteContext, request: Request, namespace: str, asked: Obj
 
 
 def _admit(local: Local, request: Request, namespace: str, pod: Object) -> Object:
-    """The pod's spec as it would be stored. Its namespace and ServiceAccount may be missing, because the release may
-    still create them."""
+    """Dry-run the pod's creation, and return the admitted spec. The namespace and the ServiceAccount need not exist
+    yet, because the release may still create them."""
     spec: Object = pod["spec"]
     if _find(local, "namespaces", "", namespace) is None:
         return spec
@@ -119,8 +119,8 @@ def _find(local: Local, plural: str, namespace: str, name: str) -> Object | None
 def _pull_secrets(local: Local, namespace: str, spec: Object, given: Sequence[Object]) -> list[Object]:
     """A pod's pull secrets.
 
-    A Secret from the request is passed on without its uid. A node would take the uid as proof that the pod has the
-    Secret of an earlier pull.
+    A Secret from the request is passed on without its uid. Otherwise a node would accept that uid as proof that the pod
+    has the same Secret that an earlier pull used.
     """
     replacements = {name_of(each): {"data": each.get("data")} for each in given}
     names = dict.fromkeys(each.get("name", "") for each in spec.get("imagePullSecrets") or ())
@@ -128,7 +128,7 @@ def _pull_secrets(local: Local, namespace: str, spec: Object, given: Sequence[Ob
 
 
 def _nodes_for(local: Local, namespace: str, spec: Object, present: Sequence[str]) -> list[Object]:
-    """The nodes that are up, and that the pod and its volumes allow. The nodes in `present` may have any taint."""
+    """The ready nodes on which the pod and its volumes may be placed. Taints are ignored for the nodes in `present`."""
     own = Placement(spec)
     rules = [own, *_volume_rules(local, namespace, spec)]
 
@@ -166,7 +166,8 @@ def _volume_rules(local: Local, namespace: str, spec: Object) -> list[Placement]
 
 
 def _ask(context: RouteContext, node: Object, namespace: str, body: bytes, count: int) -> list[Object]:
-    if is_hollow(node):  # A hollow node starts any image, and has no files.
+    # A hollow node can start any image and stores no files, so report each image as present.
+    if is_hollow(node):
         return [ImageReport(name_of(node), "present", config={})._asdict()] * count
     try:
         path = f"/imagePulls/{namespace}"

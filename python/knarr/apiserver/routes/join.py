@@ -3,12 +3,12 @@
 
 The host authenticates with a bootstrap token and sends certificate signing requests; its private keys never leave
 it. The response contains the cluster's settings and its masters. The server decides what the certificates say, so a
-node can only be itself, whatever it requests. Only a host with a token for masters gets the cluster's keys and an
-invitation to the group of masters.
+node gets only its own identity, whatever it requests. Only a host with a token for masters gets the cluster's keys and
+an invitation to the group of masters.
 
 Each name belongs to one host, which is recorded in the node's Lease. So if two hosts join at the same time with the
-same name, one is refused, even at different masters. A token for nodes never gets the name of a node that is alive.
-The host that had the name before loses its access (apiserver/hosts.py).
+same name, one is refused, even at different masters. A host with a token for nodes cannot take a live node's name.
+When a name passes to a new host, the previous host loses its access (apiserver/hosts.py).
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ ADDRESS_ANNOTATION = "knarr.dev/address"  # annotation of a node's Lease: the ho
 MASTER_TOKEN_GROUP = "system:bootstrappers:knarr:masters"  # the group of a token for masters
 KEYS = ("ca.crt", "ca.key", "sa.key", "sa.pub")
 ROTATION_FILE = "rotation.state"  # This file exists in `pki` once a key has been replaced.
-RAFT_CA_LEVEL = 5  # the feature level from which masters accept only the Raft CA
+RAFT_CA_LEVEL = 5  # From this feature level on, masters accept only the Raft CA from each other.
 KUBELET_PORT = 10250
 NODE_LEASES = ("coordination.k8s.io", "v1", "leases", "kube-node-lease")
 PROBE_SECONDS = 3.5  # TCP repeats a lost SYN after 1 and 3 seconds
@@ -142,8 +142,10 @@ def _describe_ipv6(context: RouteContext) -> Object:
 
 
 def _settings_for(context: RouteContext, body: Object) -> Object:
-    """The cluster's settings that the host says it knows. A host of release 0.4 fails on an unknown setting when it
-    joins again."""
+    """The cluster's settings, limited to those that the joining host says it knows.
+
+    A host of release 0.4 would fail on an unknown setting when it joins again.
+    """
     known = body.get("knownSettings")
     names = known if isinstance(known, list) else SETTINGS_OF_0_4
     settings = {name: value for name, value in context.settings.items() if name in names}
@@ -164,10 +166,12 @@ def _feature_level(body: Object) -> int:
 def admit_master(context: RouteContext, name: str, body: Object) -> dict[str, str]:
     """Register a new master, and return the files for its `pki`. Call this after all checks. Raises StatusError."""
     folder, files = pki_dir(context), {}
-    if body.get("raftCA"):  # the certificates of an older version do not say when it joined
+    # Do not register a master of an older release, because its certificates do not contain its join time.
+    if body.get("raftCA"):
         joined = hosts.register_host(context.local, name, is_master=True, replaces=get_node(context, name) is not None)
         files["joined"] = f"{name}:{joined}"
-    # Read the rotation's state last. It is written first, so it can update key files that are one stage behind.
+    # Read the rotation's state last. A rotation writes its state before the keys, so the state can be used to update
+    # any key file that is one stage behind.
     return files | {file: (folder / file).read_text() for file in (*KEYS, ROTATION_FILE) if exists(folder / file)}
 
 
@@ -197,8 +201,8 @@ def renew_certificates(context: RouteContext, request: Request) -> Response:
 def leave(context: RouteContext, request: Request) -> Response:
     """POST /knarr/v1/leave: revoke a host's credentials and delete its Node. A node may do this only for itself.
 
-    The Node is deleted last, or the host could register again without its taints. Kubernetes' node authorizer lets no
-    node delete its Node at all.
+    The Node is deleted after the revocation, because otherwise the host could register again without its taints. For
+    comparison, Kubernetes' node authorizer never lets a node delete its own Node.
     """
     body = request.object("knarr.dev/v1", "Departure")
     name = required_string(body, "name")
@@ -302,8 +306,8 @@ def require_reachable(address: str) -> None:
 def validated_csr_keys(
     context: RouteContext, name: str, address: str, body: Object
 ) -> dict[str, EllipticCurvePublicKey]:
-    """The keys in a node's signing requests, if it may have certificates for this name and address. Raises
-    StatusError."""
+    """Check that a node may have certificates for this name and address, and return the public keys in its signing
+    requests. Raises StatusError."""
     from knarr.kits.crypto.certificates import requested_key
 
     pki_dir(context)
@@ -380,8 +384,9 @@ def node_certificate_specs(name: str, address: str, joined: int = 0) -> list[Any
 def claim_name(context: RouteContext, name: str, address: str, may_replace: bool, may_move: bool = False) -> None:
     """Record in the node's Lease that the name belongs to this host. Raises StatusError if another host has it.
 
-    may_replace: whether the host may take the place of a live node with the same address. Anybody can claim an address.
-    may_move: whether it may have another address, because the holder of the name is known to be down.
+    may_replace: whether the host may replace a live node that has the same address. A matching address alone proves
+    nothing, because anybody can claim it.
+    may_move: whether the host's address may differ from that of the name's holder, who is known to be down.
     """
     now = datetime.datetime.now(datetime.UTC)
     wanted: Object = {
@@ -401,14 +406,15 @@ def claim_name(context: RouteContext, name: str, address: str, may_replace: bool
         if holder != address and is_lease_current(found) and not may_move:
             raise Conflict(f"node {name} already exists, at {holder or 'another host'}")
         if node is not None and is_lease_current(found) and not may_replace:
-            # The host may just have been reset. Then the Lease expires, and a later attempt succeeds.
+            # The holder may be this same host, just after a reset. Then the Lease will expire, and a retry succeeds.
             seconds = current_seconds(found)
             raise Conflict(f"node {name} was alive within the last {seconds:.0f} s", {"retryAfterSeconds": 2})
         metadata = found["metadata"]
         metadata["annotations"] = metadata.get("annotations", {}) | {ADDRESS_ANNOTATION: address}
         context.local.update(found | {"spec": wanted["spec"]})
     except StatusError as error:
-        if error.code == 409 and "name" in (error.details or {}):  # somebody else has written the Lease since
+        # Somebody else has written the Lease since it was read above.
+        if error.code == 409 and "name" in (error.details or {}):
             raise Conflict(f"another host is joining as {name}") from None
         raise
 

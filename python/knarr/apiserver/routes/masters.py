@@ -15,7 +15,7 @@ READERS = {"system:masters", "system:nodes"}
 
 
 def list_masters(context: RouteContext, request: Request) -> Response:
-    """GET /knarr/v1/masters: the name and API address of each."""
+    """GET /knarr/v1/masters: the name and API address of each master."""
     if READERS.isdisjoint(request.user.groups):
         raise StatusError.forbidden("", "", "", f"{request.user.name} cannot list the masters")
     found = _masters_with_nodes(context) if is_on_etcd(context) else {}  # etcd lists only the masters that run

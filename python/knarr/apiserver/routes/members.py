@@ -44,7 +44,7 @@ def list_members(context: RouteContext, request: Request) -> Response:
 
 
 def announce_group(context: RouteContext, request: Request) -> Response:
-    """POST /knarr/v1/group: a master of a later group tells this one to stop."""
+    """POST /knarr/v1/group: a master announces a newer group of masters, which makes this master stop."""
     if "system:masters" not in request.user.groups or context.host.on_peer_group is None:
         raise StatusError.forbidden("", "", "", "only a master can announce its group")
     context.host.on_peer_group(request.object("knarr.dev/v1", "Group").get("group"))
@@ -66,7 +66,10 @@ def require_removable(context: RouteContext, name: str) -> Object:
 
 
 def remove_member(context: RouteContext, request: Request) -> Response:
-    """DELETE /knarr/v1/members/{name}: also revokes its credentials, unless it is `leaving` and does that later."""
+    """DELETE /knarr/v1/members/{name}: remove a member, and revoke its credentials.
+
+    With `leaving`, the credentials stay valid, because the member has them revoked later.
+    """
     name = request.params["name"]
     leaving = request.query.get("leaving", "false")
     if leaving not in ("true", "false"):

@@ -130,7 +130,7 @@ def _format_usage(use: ResourceUsage) -> Object:
 
 
 def _metrics_header(object_meta: Object, window: Window | None = None) -> Object:
-    """The metadata, timestamp and window. A hollow node's metrics have no window, and the current time."""
+    """The metadata, timestamp and window. Without a window, as for a hollow node, the timestamp is the current time."""
     now = clock.now()
     end, seconds = (datetime.fromtimestamp(window.end, UTC), window.end - window.start) if window else (now, 0.0)
     measured = format_time(end)

@@ -22,7 +22,8 @@ from knarr.errors import StatusError
 from knarr.kits.objects import Object, at
 
 _RESOURCES: Final = ("mutatingwebhookconfigurations", "validatingwebhookconfigurations")
-#: The client's words for a failed handshake, without its advice about kubeconfigs. A closed connection does not match.
+#: Matches the client's message for a failed TLS handshake, without the advice about kubeconfigs that follows it.
+#: The message for a closed connection does not match.
 _TLS_FAILURE: Final = re.compile(r"the server's certificate (cannot .*|[^:(]*\w)|TLS: received (corrupt|fatal) .*")
 _ENDPOINTS_MAX: Final = 4
 _TIMEOUT_SECONDS: Final = 2.0
@@ -73,9 +74,10 @@ def _endpoints(context: RouteContext, reference: Object) -> list[Address]:
 
 
 def try_endpoints(host: str, ca: bytes, addresses: list[Address]) -> str:
-    """Why calls fail, or "".
+    """Try a webhook's endpoints. Returns why calls to the webhook would fail, or "".
 
-    One wrong certificate is a failure. One unreachable endpoint is not, because its pod may only be ending.
+    A wrong certificate on any endpoint is a failure. Unreachable endpoints are a failure only if none is reachable,
+    because a single endpoint's pod may just be terminating.
     """
     with ThreadPoolExecutor(_ENDPOINTS_MAX) as pool:
         unreachable = list(pool.map(_connection_error, addresses))

@@ -60,9 +60,9 @@ def exec_(given: tuple[Selection, str], /, service: str, words: tuple[str, ...],
 
 
 def _output_holding_shell(session: Session, place: Place, container: str) -> list[str]:
-    """A shell that keeps the outputs open while the command runs. Empty if the image has no shell.
+    """A command prefix for a shell that keeps stdout and stderr open. Empty if the image has no shell.
 
-    containerd silently cuts the input off when a command closes one of its outputs, as `sh -c 'cat >file'` does.
+    containerd silently cuts off stdin when a command closes stdout or stderr, as `sh -c 'cat >file'` does.
     bash is preferred, because dash drops variables with names such as `discovery.type`."""
     from knarr.client.containers.remote import STDOUT, CommandFailed
     from knarr.client.wire import finish, iterate_blocking

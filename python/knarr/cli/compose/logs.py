@@ -80,7 +80,7 @@ async def _print_all(searches: list[tuple[LogQuery, str]], *, has_timestamps: bo
 
 
 async def _print(http: HttpClient, query: LogQuery, prefix: str, has_timestamps: bool) -> str:
-    """Print one service's log. Returns what could not be read."""
+    """Print one service's log. Returns a message about what could not be read, or ""."""
     from knarr.client.log_search import LogLine, LogNotice, PartialResult, search
     from knarr.kubectl.log_search import escape_controls, for_terminal
     from knarr.kubectl.remote.streams import write_unbuffered

@@ -44,7 +44,8 @@ def pull(
         target = examine(stored.client, project, data_directory(open_session().kubeconfigs))
         components = convert(project, target).components
         titles = set(services)
-        for each in reversed(components) if include_deps else ():  # Each service is listed after its dependencies.
+        # Each service is listed after its dependencies, so one backward pass also finds the indirect ones.
+        for each in reversed(components) if include_deps else ():
             if each.title in titles:
                 titles.update(dependency.title for dependency in each.dependencies)
         images = Images(stored, components, (lambda _title, _state: None) if quiet else show, warn)

@@ -36,7 +36,7 @@ COMMAND_FOLLOWS: Final = {"allow_interspersed_args": False}
 
 
 def always[Decorated: Callable[..., Any]](*flags: str) -> Callable[[Decorated], Decorated]:
-    """Accept flags that users of Docker Compose type by habit. Their effect is always on."""
+    """Accept and ignore a flag that Docker Compose users type by habit. knarr always behaves as if it were given."""
     return click.option(*flags, is_flag=True, expose_value=False, help="Accepted, and always the case.")
 
 

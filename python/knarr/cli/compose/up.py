@@ -22,7 +22,7 @@ _WATCH: Final = "10s"
 
 
 class _Result(NamedTuple):
-    """The result of `up`. addresses: by the services' titles."""
+    """The result of `up`. addresses: each service's addresses, keyed by the service's title."""
 
     project: str
     namespace: str

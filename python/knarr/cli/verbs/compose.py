@@ -23,7 +23,7 @@ from knarr.kits.objects import Object, name_of
 if TYPE_CHECKING:
     from knarr.compose.reader import Selection
 
-#: Docker Compose's other commands, and what does their job here.
+#: The Docker Compose commands that knarr lacks, and what to use instead.
 _COUNTERPARTS: Final = {
     "build": "compose up",
     "config": "compose convert",

@@ -36,5 +36,6 @@ def command(directory: Path | None, program: tuple[str, ...]) -> None:
         sys.exit(run_with_cluster(program))
     from knarr.testing.envtest import assets, parts
 
-    parts.chosen_parts()  # A mistake is easier to see here than in the suite's output.
+    # Validate KNARR_ENVTEST now, because a mistake is easier to see here than in the test suite's output.
+    parts.chosen_parts()
     click.echo(assets.write(directory) if directory else assets.write_to_cache())

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 
 _MISTYPED_ID: Final = re.compile(r"(?=.*[0-9])[0-9a-fA-F]{4,}")
 _FIELD: Final = re.compile(r"metadata\.(name|namespace)==?([^=!,]+)")
-_CAUSES_MAX: Final = 20  # deletions whose cause is looked up
+_CAUSES_MAX: Final = 20  # The most deletions whose cause is looked up.
 
 
 @dataclass(slots=True, kw_only=True)
@@ -166,7 +166,8 @@ def _show(session: Session, request: _Request, filters: Filters) -> None:
     from knarr.kits.text.color import paint
 
     history = session.finish(read_commands(session.http, limit=request.limit or None, **filters))
-    if request.entry and not history.entries and filters["include"] != "all":  # The entry may be a controller's.
+    # The entry may belong to a controller. Those entries are hidden by default, so search again with them included.
+    if request.entry and not history.entries and filters["include"] != "all":
         filters["include"] = "all"
         history = session.finish(read_commands(session.http, limit=request.limit or None, **filters))
     causes = _deletion_causes(session, history) if filters["name"] or filters["entry"] else {}
@@ -222,7 +223,7 @@ def _explain_no_entries(session: Session, filters: Filters) -> str:
     except NotFound:
         return "That namespace does not exist."
     except ApiError:
-        pass  # Few users may read namespaces.
+        pass  # Few users may read namespaces, so skip the check.
     advice = " --all also shows what controllers wrote." if filters["include"] != "all" else ""
     return f"You see only the objects that you may read.{advice}"
 

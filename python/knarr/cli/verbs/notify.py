@@ -1,4 +1,4 @@
-"""knarr notify: tries the receivers of messages about faults."""
+"""knarr notify: sends a test message to the receivers of fault notifications."""
 
 from __future__ import annotations
 

@@ -6,9 +6,9 @@ import click
 
 
 class _Command(click.Command):
-    """A command whose words belong to the planned command.
+    """A click command that passes its arguments on to the planned command, unparsed.
 
-    click must not parse them: it exits with 2 on a usage error, and for `plan` that code means a harmful change.
+    click exits with 2 on a usage error. For `plan`, that exit code means a harmful change.
     """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:

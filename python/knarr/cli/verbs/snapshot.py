@@ -22,7 +22,7 @@ from knarr.kits.system.terminal import is_interactive
 from knarr.kits.text.timestamps import format_time
 
 FILE = click.Path(path_type=Path, dir_okay=False)
-FILE_OR_URL = click.Path(dir_okay=False)  # as text, because a Path drops one slash of s3://
+FILE_OR_URL = click.Path(dir_okay=False)  # Yields a str, because a Path would drop one slash of s3://.
 identity_option = click.option(
     "--identity", type=FILE, metavar="FILE", help="The private key of an encrypted snapshot."
 )
@@ -35,7 +35,7 @@ def host_settings(data_dir: str | None, given: Mapping[str, Any]) -> dict[str, A
 
 
 def s3_settings(location: str, data_dir: str | None, given: Mapping[str, Any]) -> dict[str, Any]:
-    """The settings for an s3:// URL. A local file needs none, so broken settings do not keep it from being read."""
+    """The settings for an s3:// URL. For a local file none are loaded, so broken settings cannot block reading it."""
     return host_settings(data_dir, given) if is_url(location) else {}
 
 
@@ -156,7 +156,7 @@ def list_backups(data_dir: str | None, location: str | None, **given: Any) -> No
     """List the files in a directory or in s3://BUCKET/PREFIX, oldest first. The default is --snapshot-dir."""
     values = host_settings(data_dir, given) if not location or is_url(location) else {}
     place = location or values.get("snapshot_dir") or str(Paths(Path(values["data_dir"])).backups)
-    # The first backup creates the directory.
+    # The default directory does not exist until the first backup, so its absence is not an error.
     is_unused = location is None and not is_url(place) and not exists(Path(place))
     found = [] if is_unused else backup_locations.list_backups(place, values)
     if not found:

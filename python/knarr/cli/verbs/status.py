@@ -157,7 +157,7 @@ def etcd_lines(report: Status) -> list[str]:
     for each in report["store"]["members"]:
         role = "leader" if each["leads"] else "follower"
         health = "healthy" if each["healthy"] else "unhealthy"
-        if each["version"]:  # etcd may show the details only to its role root
+        if each["version"]:  # etcd may show these details only to users with its `root` role.
             health = f"{each['version']}, {role}, {each['bytes'] / (1 << 20):.0f} MiB"
         problem = f": {each['problem']}" if each["problem"] else ""
         lines.append(f"{'' if lines else 'etcd':<12}{each['address']} ({health}){problem}")
@@ -175,7 +175,7 @@ def master_lines(report: Status) -> list[str]:
     lines = [f"masters     {len(members)}, term {standing['term']}, {size:.0f} MiB"]
     for each in members:
         role = "leader" if each["leads"] else "voter" if each["voter"] else "learner"
-        # A new leader counts its whole log as a voter's lag until that voter responds.
+        # Until a voter responds, a new leader reports its whole log as that voter's lag. Do not show such a lag.
         lags = each["lag"] and each["heard"] and (not each["voter"] or each["lag"] < standing["applied"])
         behind = f", {each['lag']} entries behind" if lags else ""
         silent = "" if each["heard"] or not expects_heartbeats(standing, each) else ", not responding"

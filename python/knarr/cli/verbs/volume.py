@@ -55,7 +55,7 @@ class _Cluster:
             raise click.UsageError(f"{namespace!r} is not the name of a namespace")
 
     def claim(self, text: str, namespace: str = "") -> str:
-        """NAMESPACE/NAME of a claim on the command line. `pvc/NAME` is a name, as for kubectl."""
+        """Expand a claim on the command line to NAMESPACE/NAME. As in kubectl, `pvc/` is the kind, not a namespace."""
         name = _KIND_PREFIX.sub("", text)
         claim = name if "/" in name else f"{namespace or self._namespace}/{name}"
         if not _CLAIM.fullmatch(claim):

@@ -96,8 +96,8 @@ def _diagnose(session: Session, words: list[str], all_namespaces: bool, connect:
     from knarr.kubectl.similar_objects import similar_object
     from knarr.sdk.kinds import Kinds
 
-    # Print the server's warnings only when reading the past. Otherwise they are about deprecated kinds, which the user
-    # did not ask for.
+    # Print the server's warnings only when reading the past. In the present, the warnings are about deprecated kinds
+    # that the user did not ask for.
     run = session.finish if time_of(session.http) else finish
     if not words:
         return run(diagnose_all(session.http, "" if all_namespaces else session.namespace, connect=connect))

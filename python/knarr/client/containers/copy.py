@@ -95,8 +95,8 @@ class _ArchiveSender(threading.Thread):
 
 
 def _walk_files(path: Path, name: str) -> Iterator[tuple[Path, str]]:
-    """Everything below a path, with its name in the archive. Only an empty directory gets an entry, so that existing
-    ones keep their permissions."""
+    """Yield everything below a path, with its name in the archive. Directories are left out unless they are empty, so
+    that directories which exist in the container keep their permissions."""
     inside = sorted(path.iterdir()) if is_dir(path) and not is_symlink(path) else []
     if not inside:
         yield path, name
@@ -136,7 +136,7 @@ def packed_name(path: str) -> str:
 
 
 class _RemoteArchive:
-    """What tar writes in the container, as a file. After a failure, it continues at the same byte."""
+    """A file-like reader of tar's output in the container. After a failure, it resumes at the same byte."""
 
     def __init__(self, container: Container, path: str, retries_max: int, report: Callable[[str], None]) -> None:
         self._container, self._path, self._retries_max, self._report = container, path, retries_max, report

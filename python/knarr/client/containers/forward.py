@@ -34,11 +34,11 @@ CROWDED_RESPONSE_SECONDS: Final = 1.0
 class _Output:
     """The progress of the pod's data on one connection."""
 
-    silent_since: float | None = None  # None while the client is reading
+    silent_since: float | None = None  # None while data is being sent to the client
     ended: threading.Event = field(default_factory=threading.Event)
 
     def wait_for_silence(self, seconds: float) -> None:
-        """Return after the pod has been silent for this long from now on, or has finished."""
+        """Return once the pod has finished, or has sent nothing for `seconds`. Earlier silence does not count."""
         left = seconds
         while left > 0 and not self.ended.wait(left):
             since = self.silent_since
@@ -47,7 +47,7 @@ class _Output:
 
 async def check_access(http: HttpClient, path: str) -> None:
     """Raises ApiError if the pod is missing, or if the user may not use `path`, its `portforward` subresource."""
-    with suppress(BadRequest):  # the server asks for a WebSocket, so the user is allowed to open one
+    with suppress(BadRequest):  # The server demands a WebSocket with a 400, but only after the access check.
         await http.request("GET", path)
 
 

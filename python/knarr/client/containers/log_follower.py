@@ -30,7 +30,7 @@ from knarr.kits.objects import at, has_ended
 
 #: How long the pod's status may take to show that a container has exited.
 _STATUS_SECONDS: Final = 5.0
-#: Any other reason for waiting is a failure, such as a missing image.
+#: The waiting reasons of a container that is starting normally. Any other reason is a failure, such as a missing image.
 _STARTING: Final = (None, "ContainerCreating", "PodInitializing")
 #: A marker for a run that the node has replaced, although the status does not say so yet.
 _REPLACED: Final = "replaced"
@@ -84,7 +84,7 @@ class LogFollower:
                 400, "BadRequest", f"container {self._request.container} is not valid for pod {self._name}"
             )
         if not self._request.previous and self._is_starting():
-            self._tail = None  # All lines are newer than the call.
+            self._tail = None  # The container has not started, so all lines will be new, and the tail does not apply.
             await self._wait_until(lambda: not self._is_starting(), math.inf)
         while not self._is_deleted:
             self._run = self._run or (self._previous_run() if self._request.previous else self._current_run())
@@ -149,9 +149,10 @@ class LogFollower:
             yield chunk
 
     async def _catch_up(self) -> AsyncGenerator[bytes]:
-        """Read from the position to the present end.
+        """Read from the position to the current end of the log.
 
-        The pod's status can lag, so look for the last line read in the current and the previous log to find the run.
+        The pod's status can lag, so it may not tell whether the followed run is the current or the previous one. This
+        searches both logs for the last line that was read.
         """
         expected = self._is_previous()
         has_newer = False
@@ -175,7 +176,7 @@ class LogFollower:
         self._position.forget_line()
 
     async def _read_new(self, *, previous: bool, follow: bool) -> AsyncGenerator[bytes]:
-        """One request from the position on."""
+        """Send one request, and yield the lines after the position."""
         params = self._params(previous=previous, follow=follow)
         if since := self._position.begin_response():
             params.pop("sinceSeconds", None)

@@ -39,7 +39,7 @@ def _time_of(stamp: bytes) -> int:
 
 
 class LogPosition:
-    """Tells new lines from those that earlier responses had. Lines have their timestamps."""
+    """Tells new lines from those that earlier responses contained. Each line must include its timestamp."""
 
     def __init__(self) -> None:
         self._line = b""

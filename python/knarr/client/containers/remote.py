@@ -100,7 +100,7 @@ async def _do_until(deadline: float, wire: Wire, method: Callable[..., Any], *ar
 
 
 def feed_in_background(session: Session, data: str | bytes) -> None:
-    """Send a command's whole input from a thread. A command may stop reading until its output has been read."""
+    """Send a command's whole input from a thread, because a command can block until its output has been read."""
     raw = _to_bytes(data)
     blocking = Session(Blocking(), session._channels)
 
@@ -128,8 +128,11 @@ async def open_session(
     tty: bool,
     deadline: float = math.inf,
 ) -> Session:
-    """Run a command, or connect to the container's running process. path: the pod's `exec` or `attach`. container "":
-    the server chooses. With a terminal, there is no separate standard error. Raises ApiError."""
+    """Run a command, or attach to the container's running process. Raises ApiError.
+
+    path: the pod's `exec` or `attach` subresource. If `container` is "", the server chooses the container. With a
+    terminal, there is no separate standard error.
+    """
     query = [("command", word) for word in command]
     flags = {"stdin": stdin, "stdout": True, "stderr": not tty, "tty": tty}
     query += [(name, "true") for name, on in flags.items() if on]

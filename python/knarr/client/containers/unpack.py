@@ -61,9 +61,9 @@ def _write_with_metadata(archive: tarfile.TarFile, member: tarfile.TarInfo, top:
         raise UnsafeArchiveError(f"{member.name} is not a file, directory or link")
     path.parent.mkdir(parents=True, exist_ok=True)
     if member.issym():
-        if path == root:  # the next copy to this destination would follow the link
+        if path == root:  # Refuse a link as the destination itself, because the next copy would follow it.
             raise UnsafeArchiveError(f"{member.name} is a symbolic link: copy its target, {member.linkname}")
-        # Normalized, because `..` after another link would not lead where it seems to.
+        # Normalize the target. Otherwise a `..` after another symbolic link could lead elsewhere than it seems to.
         link = os.path.normpath(member.linkname)
         if os.path.isabs(link) or not Path(os.path.normpath(path.parent / link)).is_relative_to(root.parent):
             raise UnsafeArchiveError(f"{member.name} links to {member.linkname}, outside {root.parent}")

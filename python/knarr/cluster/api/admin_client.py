@@ -64,10 +64,12 @@ def send_to_master[T](
     as_proxy: bool = False,
     as_node: bool = False,
 ) -> T:
-    """Send a request to this host's server or, on a node, to the first master that accepts it. `others` skips this
-    host's server, and `at` names the only ADDRESS:PORT to try. With `as_proxy`, a node asks as its service proxy.
-    With `as_node`, a master asks as its node.
-    Raises ApiError, or Refusal if no master responds."""
+    """Send a request to this host's server or, on a node, to the first master that accepts it.
+
+    `others` skips this host's server, and `at` names the only ADDRESS:PORT to try. With `as_proxy`, a node uses its
+    service proxy's certificate. With `as_node`, a master uses its node certificate.
+    Raises ApiError, or Refusal if no master responds.
+    """
     urls = [f"https://{each}" for each in known_addresses(config)]
     if at:
         urls = [f"https://{at}"]

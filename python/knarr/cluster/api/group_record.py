@@ -2,11 +2,12 @@
 (docs/maintainers/decisions/0028-group-record.md).
 
 Every recovery and restore starts a new group under the same CA. The record names the latest group that this host has
-belonged to, and on a master its store's applied index. The store's directory has a label with its own group, because
-either the record or the store may be lost or rolled back.
+belonged to. On a master, it also holds the store's applied index. A separate label in the store's directory names the
+store's group, because either the record or the store may be lost or rolled back.
 
-Replacing the record costs ext4 about 76 KiB, and the index changes with each write. So a running master notes the
-index in a file of its own, in place and without a sync. The kernel writes that to the disk about twice a minute.
+Replacing the record writes about 76 KiB on ext4, and the index changes with each write to the store. So a running
+master keeps the index in a separate progress file, which it overwrites in place and without a sync. The kernel flushes
+that file about twice a minute.
 """
 
 from __future__ import annotations
@@ -41,7 +42,7 @@ class Group:
         return self.id != other.id and self.founded > other.founded
 
     def admits(self, other: Group | None) -> bool:
-        """Whether a host of this group may use a master of `other`, which is None for an older release."""
+        """Whether a host of this group may use a master of the group `other`. None: a master of an older release."""
         return self.founded == 0 if other is None else other.id == self.id or other.succeeds(self)
 
     def __str__(self) -> str:
@@ -75,7 +76,8 @@ class GroupRecord:
     former: tuple[str, ...] = ()  # The masters of earlier groups, which must stop if they return.
     removed: bool = False  # If set, this master must not serve again.
     superseded_by: Group | None = None  # The group that replaced this one. If set, this master stops too.
-    # LEVEL/ID. The id is new whenever a release with another feature level has run. Earlier releases drop the field.
+    # LEVEL/ID: the feature level of the installed release, and a random id. The id changes whenever a release with
+    # another feature level has run. Earlier releases drop the field.
     installation: str = field(default="", compare=False)
 
     @property
@@ -98,7 +100,10 @@ def read(config: Config) -> GroupRecord | None:
 
 
 def _with_progress(config: Config, record: GroupRecord) -> GroupRecord:
-    """Add the noted progress, unless it is missing, damaged, or from another member or group."""
+    """Update the record's applied index from the progress file.
+
+    The file is ignored if it is missing, damaged, or from another member or group.
+    """
     try:
         line = config.paths.progress.read_bytes()
         later = dataclasses.replace(record, applied=int(line.partition(b" ")[0]))

@@ -18,7 +18,7 @@ State = Literal["ready", "not ready", "down"]
 
 
 def stop_warning(config: Config) -> str:
-    """The warning for a stop of this host; "" if it needs none. On etcd, each master works without the others."""
+    """The warning to show before this host stops, or "". On etcd there is none, because no master needs the others."""
     if not config.master or config.store:
         return ""
     if not (voters := _other_voters(config)):
@@ -51,7 +51,7 @@ def _probe(config: Config, address: str) -> State:
 
 
 def describe_loss(others: Mapping[str, State]) -> str:
-    """Describe the loss of this master's vote.
+    """A warning that the masters lose their majority without this master's vote.
 
     others: the other masters that vote. Returns "" if they are a majority, or if there is no majority even with this
     master.

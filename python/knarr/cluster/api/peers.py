@@ -26,7 +26,10 @@ class Peer:
 
 
 def probe(config: Config, addresses: Iterable[str], authority: bytes | None = None) -> list[Peer]:
-    """The masters that respond with a certificate of this host's CA, or of `authority`; none if it is unreadable."""
+    """The masters that respond with a certificate signed by `authority`, or by default by this host's CA.
+
+    The list is empty if the CA cannot be read.
+    """
     from knarr import _core
 
     targets = {each: target for each in addresses if (target := _resolve(each))}

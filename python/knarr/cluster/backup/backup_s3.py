@@ -50,7 +50,8 @@ class Bucket:
         from obstore.store import S3Store
 
         self._access = access = backup_s3_settings.load_access(values)
-        # With keys, the library asks no metadata service. Some servers lack the request that deletes in bulk.
+        # Pass explicit keys, so that the library does not ask a cloud metadata service for credentials.
+        # Disable bulk deletion, because some servers do not support it.
         config: S3Config = {
             "region": access.region,
             "access_key_id": access.key_id,

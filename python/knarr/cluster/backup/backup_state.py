@@ -1,6 +1,6 @@
 """What a master remembers of its backups, in `backups.json`, and when the next one is due.
 
-The fallbacks, which go into the data directory while `snapshot-dir` is unusable, have a state of their own.
+While `snapshot-dir` is unusable, backups go into the data directory. These fallback backups have a separate state.
 """
 
 from __future__ import annotations
@@ -52,7 +52,8 @@ class Backup(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class BackupState:
-    backups: tuple[Backup, ...] = ()  # The verified backups, oldest first. Retention deletes no other files.
+    # The verified backups, oldest first. Retention deletes only files that are listed here.
+    backups: tuple[Backup, ...] = ()
     pending: Backup | None = None  # The backup in progress. A file's size is 0 until it is verified.
     error: str = ""  # Why the last attempt failed, if it did.
     hint: str = ""
@@ -109,7 +110,10 @@ def is_intact(backup: Backup) -> bool:
 
 
 def require_mounted_disk(config: Config, state: BackupState) -> None:
-    """Raises Refusal if the recorded backups and the marker file are all gone from `snapshot-dir`. Raises OSError."""
+    """Check that the disk of `snapshot-dir` is mounted.
+
+    Raises Refusal if the recorded backups and the marker file are all gone from that directory. Raises OSError.
+    """
     directory = backup_settings.directory(config)
     marker = directory / DISK_MARKER
     recorded = [each for each in state.backups if Path(each.path).parent == directory]
@@ -125,8 +129,10 @@ def last_in_target(config: Config, state: BackupState) -> Backup | None:
 
 
 def next_backup_time(config: Config, state: BackupState, started: float, now: float, is_missing: bool = False) -> float:
-    """When the next backup is due, including a missed one. `started` is the server's start time. is_missing: whether
-    `snapshot-dir` lacks the last backup."""
+    """When the next backup is due. A missed backup is made up for.
+
+    started: the server's start time. is_missing: whether `snapshot-dir` lacks the last backup.
+    """
     schedule = parse_schedule(config.snapshot_schedule_cron)
 
     def after(instant: float) -> float:
@@ -135,7 +141,7 @@ def next_backup_time(config: Config, state: BackupState, started: float, now: fl
     interval = after(after(started)) - after(started)
     delay = _stagger_seconds(config, interval)
     earliest = started + min(INITIAL_DELAY_SECONDS, interval) + delay
-    if state.succeeded is None or state.succeeded > now:  # the clock was set back
+    if state.succeeded is None or state.succeeded > now:  # A success in the future means that the clock was set back.
         return earliest
     # Retry soon after any failure, even if it was a backup that the user started.
     retry = state.failed + RETRY_SECONDS if state.error else float("inf")

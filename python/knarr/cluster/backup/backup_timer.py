@@ -1,6 +1,6 @@
 """Starts `knarr snapshot save` whenever a backup is due. It runs as a thread of the server.
 
-The work is done by another process, so that the server needs neither its libraries nor memory for a second store.
+A child process makes the backup, so the server needs neither the backup's libraries nor memory for a second store.
 """
 
 from __future__ import annotations

@@ -36,14 +36,15 @@ from knarr.kits.system.presence import exists
 
 
 def create_backup(config: Config) -> Backup:
-    """Make a backup. Raises OSError, or a Refusal that `knarr status` then shows too."""
+    """Make a backup. Raises OSError or Refusal. `knarr status` shows the Refusal too."""
     with snapshots.lock_scratch(config):
         try:
             prefix = backup_settings.bucket_prefix(config)
             made = _upload(config, prefix) if prefix else _save_locally(config)
         except (Refusal, OSError) as cause:
             refusal = cause if isinstance(cause, Refusal) else os_error_refusal(cause, config.data_dir)
-            with suppress(OSError):  # `knarr status` notices a full disk by itself
+            # On a full disk the failure cannot be recorded, but `knarr status` notices a full disk by itself.
+            with suppress(OSError):
                 failed = replace(backup_state.read(config), error=refusal.message, hint=refusal.hint)
                 backup_state.write(config, replace(failed, failed=time.time()))
             if fallback := _save_fallback(config):
@@ -126,7 +127,8 @@ def _upload(config: Config, prefix: Url) -> Backup:
         try:
             bucket.upload(snapshots.temp_path_of(file), backup_s3_settings.parse(path))
         except ObjectExists:
-            backup_state.write(config, state)  # The next backup must not remove another writer's object.
+            # The object belongs to another writer. Reset `pending`, so that the next backup does not delete the object.
+            backup_state.write(config, state)
             raise
     _apply_retention(config, (*(each for each in state.backups if sizes.get(each.path) == each.size), backup), delete)
     return backup

@@ -3,7 +3,7 @@
     directories.json          a `Directory` for each
     directories/N/NAME        a file of the Nth directory. A large one continues in NAME.1, NAME.2, ...
 
-Release 0.5 verifies these members and ignores them, as long as none exceeds its limit.
+Release 0.5 verifies these members and then ignores them, provided that none exceeds that release's size limit.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ INDEX: Final = "directories.json"
 
 @dataclass(slots=True)
 class Directory:
-    path: str  # relative for a manifests directory in the data directory
+    path: str  # The path is relative if this is a manifests directory inside the data directory.
     is_admission: bool
     files: dict[str, bytes] = field(default_factory=dict)  # by relative path
     omitted: dict[str, str] = field(default_factory=dict)  # why a file could not be read

@@ -41,7 +41,7 @@ class About(TypedDict):
     masters: NotRequired[list[str]]
     settings: dict[str, Any]
     noLeader: NotRequired[bool]  # The snapshot may lack recent writes.
-    checksums: NotRequired[bool]  # This key is only in the file.
+    checksums: NotRequired[bool]  # Marks an archive that must have SHA256SUMS. `read` removes this key.
     bytes: NotRequired[int]  # the size of the store's data; only after reading
 
 

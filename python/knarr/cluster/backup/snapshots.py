@@ -1,7 +1,7 @@
 """`knarr snapshot`: saves the whole cluster to one file with mode 0600, from which new hosts can restore it.
 
 Besides the data, the file has the private keys of the CA, of ServiceAccount tokens and of encrypted Secrets, the
-security settings, and the manifests. It gets its name only after it was read back and its data was loaded.
+security settings, and the manifests. The file gets its final name only after it was read back and its data was loaded.
 """
 
 from __future__ import annotations
@@ -141,7 +141,8 @@ def save_store(config: Config) -> tuple[About, Path]:
 
 
 def collect_files(config: Config) -> dict[str, bytes]:
-    """Read the keys and settings. Save the store first, so that no Secret's key is missed. Raises Refusal, OSError."""
+    """Read the keys and settings. Call this after saving the store, so that the files include the encryption key of
+    every saved Secret. Raises Refusal, OSError."""
     with lock_directory(config.paths.data_dir):  # A rotation replaces the key files one by one.
         files = {name: (config.paths.data_dir / name).read_bytes() for name in KEYS}
     files[SECURITY_SETTINGS] = json.dumps(security.shared_settings(config)).encode()
