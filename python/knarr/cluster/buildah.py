@@ -47,7 +47,7 @@ class Invocation(NamedTuple):
 def prepare(arguments: Sequence[str], scratch: Path) -> Invocation:
     """Convert the arguments of `docker build`, which begin with --file=, for buildah.
 
-    scratch must last until the build ends.
+    The directory `scratch` must exist until the build ends.
 
     Raises OSError.
     """

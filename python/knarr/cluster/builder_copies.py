@@ -31,7 +31,7 @@ class _Copy(NamedTuple):
 
 
 def record(config: Config, builder: tuple[str, ...], name: str, say: Say) -> None:
-    """Remember the image that was just built. If that fails, the image merely stays."""
+    """Record the image that was just built, for later removal. If recording fails, only warn: the builder keeps it."""
     try:
         built = [_Copy(builder, name, image_id) for image_id, names in names_by_id(builder).items() if name in names]
         _write(config, [each for each in _read(config) if each not in built] + built)

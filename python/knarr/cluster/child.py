@@ -18,8 +18,11 @@ _MFD_CLOEXEC: Final = 1
 
 
 def run_in_child(work: Callable[[], None], failed: str, about: str | os.PathLike[str] = "") -> None:
-    """Run `work` in a child, so that this process does not import its libraries. The child's Refusal is raised here.
-    `failed` is the message for other errors, and `about` is the path for an OSError that names none."""
+    """Run `work` in a child process, so that this process does not import the libraries that `work` needs.
+
+    A Refusal in the child is raised again here.
+    failed: the message for other errors. about: the path to report if an OSError has no path.
+    """
     reader, writer = os.pipe2(os.O_CLOEXEC)
     child = os.fork()
     if child == 0:

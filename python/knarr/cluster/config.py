@@ -115,7 +115,7 @@ def resolve_config(data_dir: str | None, given: Mapping[str, Any]) -> Config:
         exported_kubeconfig.check(Path(config.kubeconfig))
     backup_settings.check_changes(config, saved)
     volume_backup_settings.check_changes(config, saved)
-    # Check only a changed command, so that a lost program does not prevent a start.
+    # Check the notify command only when it changes, so that a program deleted later does not prevent a start.
     if config.notify_command and config.notify_command != saved.get("notify_command"):
         notify_settings.require_program(config.notify_command)
     saved_service_cidr = saved.get("service_cidr", DEFAULTS["service_cidr"]) if saved else ""
@@ -141,7 +141,7 @@ def sticky_fields(joined: bool) -> list[str]:
 
 
 def drop_file_values(saved: dict[str, Any], file_fields: tuple[str, ...]) -> None:
-    """Drop the saved values that the configuration file had or has now, so that a removed key gets its default."""
+    """Drop the saved value of each key that is or was in the configuration file, so a removed key gets its default."""
     saved.pop("overridden", None)
     kept = sticky_fields(joined=bool(saved.get("join")))
     for name in (*saved.pop("file_fields", ()), *file_fields):

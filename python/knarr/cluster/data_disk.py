@@ -1,7 +1,7 @@
-"""Tells a data directory whose disk is not mounted from a new one, so that no empty cluster starts in the mount point.
+"""Detects that the data directory's disk is not mounted, so that no new, empty cluster starts in the mount point.
 
-The host knows of the disk from /etc/fstab. A disk that was mounted in another way is known from a small record, which
-each start leaves beside the mount point. The record is not inside, because some file systems need an empty mount point.
+/etc/fstab usually lists the disk. For a disk that is mounted in another way, each start leaves a small record beside
+the mount point. The record is not inside the mount point, because some file systems need that directory to be empty.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _TEMPORARY: Final = (Path("/tmp"), Path("/var/tmp"))
 
 
 def refuse_absent(directory: str) -> None:
-    """Raises Refusal if a directory without a cluster belongs on a disk that is not mounted."""
+    """Raises Refusal if the directory's disk is not mounted. Call this for a directory that holds no cluster."""
     path = Path(os.path.realpath(directory))
     if not (mounted := _mount_points(MOUNTS)):
         return

@@ -25,7 +25,7 @@ class SupervisorState(TypedDict, total=False):
 
     supervisor: dict[str, Any] | None  # See `Process.to_json`.
     version: str
-    announced: bool  # Whether all roles have been ready.
+    announced: bool  # Whether the supervisor has announced that all roles are ready.
     stopping: bool
     config: str  # The `repr` of the settings.
     server: str

@@ -22,8 +22,11 @@ if TYPE_CHECKING:
     from knarr.cluster.documents import EncryptionStatus
 
 PATH = "/knarr/v1/encryption"
-STEP_SECONDS_MAX = 600.0  # The longest time without progress. A purge takes as long as a snapshot.
-BLOCKED_SECONDS_MAX = 5.0  # Masters retry every second, and a new leader briefly sees the others as down.
+# The longest wait without progress. Purging old values from the store's files takes as long as a snapshot.
+STEP_SECONDS_MAX = 600.0
+# How long a blocking problem must last before it is reported. It may be transient: masters retry every second, and a
+# new leader briefly sees the others as down.
+BLOCKED_SECONDS_MAX = 5.0
 BACKGROUND_HINT = "the masters continue by themselves; `knarr secrets status` shows how far they are"
 ETCD_NOTE = "etcd is compacted, but its files keep old values for some time; see docs/operating/encryption.md"
 

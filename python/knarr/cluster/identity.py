@@ -1,8 +1,8 @@
 """The id of a cluster, which tells its backups from those of other clusters.
 
-The id is the start of the hash of the first CA's key, so the hosts and snapshots of earlier releases have it too.
-Before that CA is replaced, the id is saved in `Config.cluster_id`, which spreads like a synced setting. So it survives
-a rotation, a recovery and a restore. Only a restored copy gets a new id.
+The id is a prefix of the hash of the first CA's key, so the hosts and snapshots of earlier releases have an id too.
+Before that CA is replaced, the id is saved in `Config.cluster_id`, which reaches all hosts like a synced setting. So
+the id survives a rotation, a recovery and a restore. Only a restored copy gets a new id.
 """
 
 from __future__ import annotations
@@ -40,7 +40,10 @@ def id_of_authority(bundle: bytes) -> str:
 
 
 def save_id(config: Config) -> None:
-    """Make the id independent of the CA. This master's server passes it on to all hosts. Raises OSError."""
+    """Save the id, so that it no longer depends on the CA. This master's server syncs it to all hosts.
+
+    Raises OSError.
+    """
     if not synced.current_shared(config)["cluster_id"]:
         with_id = dataclasses.replace(config, cluster_id=cluster_id(config))
         synced.save_copy(synced.mark_changed(with_id, ["cluster_id"]))

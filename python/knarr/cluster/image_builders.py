@@ -1,6 +1,6 @@
 """Images from this machine's Docker or buildah, for `knarr image load --from-docker`, `image build` and `compose up`.
 
-Both give an archive, which is loaded like any other one.
+Both builders export the image as an archive, which is then loaded like any other archive.
 """
 
 from __future__ import annotations
@@ -117,7 +117,7 @@ def build(config: Config, recipe: Recipe, name: str, nodes: Sequence[str], say: 
 def build_by_content(config: Config, recipe: Recipe, name: str, say: Say) -> str:
     """Build an image, and put it on all nodes with its id as the tag. Returns that name. Raises Refusal.
 
-    The builder's cache gives the same id while nothing has changed that the Dockerfile reads.
+    The builder's cache gives the same id as long as the Dockerfile's inputs are unchanged.
     """
     if not is_reference(name):
         raise Refusal(f"{name!r} is not a name for an image", "write a lowercase name, such as web")
@@ -146,8 +146,8 @@ def builder_images(config: Config) -> dict[str, set[str]]:
 def _build_repeatably_with_buildah(invocation: buildah.Invocation, say: Say) -> None:
     """Build with buildah so that the same input gives the same image id.
 
-    buildah's cache fails on a base image without a history. Fixed timestamps then keep the id stable, if each step is
-    repeatable.
+    This relies on buildah's cache, which fails on a base image without a history. The fallback is a build with fixed
+    timestamps, which keeps the id stable if each step is repeatable.
     """
     output = bytearray()
     with subprocess.Popen(
@@ -218,7 +218,7 @@ def _socket_url(endpoint: str) -> str:
 
 def _run_builder(*command: str, variables: Mapping[str, str] | None = None, cure: str = "") -> None:
     """Run a builder. Its output is progress: a terminal shows it at once, and a log gets it only after a failure."""
-    # An attestation has the time of the build, so it would change the image's id.
+    # Disable attestations: they contain the build time, so each build would get a new image id.
     environment = os.environ | {"BUILDX_NO_DEFAULT_ATTESTATIONS": "1", **(variables or {})}
     output = sys.stderr if sys.stderr.isatty() else subprocess.PIPE
     result = subprocess.run(command, stdout=output, stderr=subprocess.STDOUT, env=environment, check=False)

@@ -1,6 +1,7 @@
 """The masters' side of `conventions/image_space.py`: removes unused loaded images for nodes that are low on disk.
 
-The nodes may have the only copies. So the last build of each repository always stays, until `knarr image prune`.
+The nodes may have the only copies of an image. So the last build of each repository always stays, until
+`knarr image prune`.
 """
 
 from __future__ import annotations
@@ -47,10 +48,12 @@ async def respond_to_nodes(client: HttpClient, recorder: Recorder) -> None:
 def _choose(unused: UnusedImages, node: Object) -> list[Entry]:
     """The images to remove, to free the space that a node has requested.
 
-    Their layers may be shared, so the node measures again and may ask for more.
+    Images may share layers, so removing them may free less than expected. The node then measures again, and may ask
+    for more.
     """
     request = SpaceRequest.of(node)
-    if request is None or request.revision != unused.revision:  # Earlier removals may be enough.
+    # Ignore a request from before the last change of the image list: that change may have freed enough space.
+    if request is None or request.revision != unused.revision:
         return []
     chosen, freed = [], 0
     for entry, size in _sizes(node, unused.superseded).items():
@@ -64,7 +67,8 @@ def _choose(unused: UnusedImages, node: Object) -> list[Entry]:
 def _sizes(node: Object, images: Iterable[Entry]) -> dict[Entry, int]:
     """The sizes of the images that the node has.
 
-    The node's figure is preferred, because an entry has the size of its archive, which may have held other images too.
+    The size that the node reports is preferred. An entry has the size of its whole archive, which may have held other
+    images too.
     """
     listed = node.get("status", {}).get("images") or ()
     sizes = {name: image.get("sizeBytes", 0) for image in listed for name in image["names"]}

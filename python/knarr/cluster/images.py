@@ -56,8 +56,11 @@ class Image(NamedTuple):
 
 
 def load(config: Config, source: str, nodes: Sequence[str], say: Say, *, names_users: bool = True) -> None:
-    """Load the images of an archive (`-`: standard input) onto all nodes, or onto the given ones. Returns once all
-    Ready nodes have them. names_users: whether to name the workloads that will not get them. Raises Refusal."""
+    """Load the images of an archive (`-`: standard input) onto all nodes, or onto the given nodes.
+
+    Returns once all Ready nodes have the images. Raises Refusal.
+    names_users: whether to warn about the workloads that will not get the new images.
+    """
     require_image_store(config)
     with translate_errors(), open_archive(config, source) as archive:
         asyncio.run(_load(config, archive, archive.stat().st_size, nodes, say, names_users))
@@ -66,7 +69,7 @@ def load(config: Config, source: str, nodes: Sequence[str], say: Say, *, names_u
 async def _load(
     config: Config, archive: Path, size: int, nodes: Sequence[str], say: Say, names_users: bool = True
 ) -> None:
-    # Check first: loading replaces this node's copy of a listed image, which may be the only one.
+    # Check the node names first, because loading overwrites this node's copy of an image, which may be the only copy.
     async with admin_client(config) as client:
         if unknown := set(nodes) - {node["metadata"]["name"] for node in await fetch_nodes(client)}:
             raise Refusal(f"there is no node {min(unknown)}", "`knarr get nodes` shows them")
@@ -116,8 +119,10 @@ async def _remove_excess(client: HttpClient, say: Say) -> None:
 
 
 async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequence[Any]]], say: Say) -> list[str]:
-    """Wait until the Ready nodes have an image, and return the other nodes that lack it. Raises Refusal with each
-    node's reason once none of them makes progress."""
+    """Wait until all Ready nodes have the image. Returns the nodes that are not Ready and lack the image.
+
+    Raises Refusal, with each node's reason, once no node makes progress.
+    """
     deadline, last_message = Deadline(STALL_SECONDS), ""
     # Nodes abort stalled transfers, so a running transfer counts as progress. A retry counts once it outlasts the
     # earlier attempts.
@@ -168,7 +173,7 @@ def list_images(config: Config) -> list[Image]:
 
 
 def remove(config: Config, names: Sequence[str], say: Say) -> None:
-    """Remove images from the list; the nodes then delete them. Warns of those that are in use. Raises Refusal."""
+    """Remove images from the list; the nodes then delete them. Warns of images that are in use. Raises Refusal."""
 
     async def ask() -> None:
         async with admin_client(config) as client:
@@ -190,7 +195,7 @@ def remove(config: Config, names: Sequence[str], say: Say) -> None:
 
 
 def prune(config: Config, dry_run: bool) -> list[Entry]:
-    """Remove all images that no workload names from the list, and return them. Raises Refusal."""
+    """Remove from the list all images that no workload refers to, and return those images. Raises Refusal."""
 
     async def ask() -> list[Entry]:
         async with admin_client(config) as client:

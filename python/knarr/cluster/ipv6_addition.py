@@ -111,7 +111,7 @@ def check(added: Ipv6Ranges, stored: Ipv6Ranges, nodes: Sequence[Object], restor
 def _check_node_ranges(added: Ipv6Ranges, nodes: Sequence[Object], restore: bool) -> bool:
     """Whether Nodes already have parts of the new pod range.
 
-    Raises Refusal unless that range was lost and is being restored.
+    If they do, raises Refusal, unless that range was lost and is being restored.
     """
     network = added.pods[0]
     held = [(own, node) for node in nodes for own in ipv6.node_ranges(node) if own.overlaps(network)]
@@ -153,7 +153,7 @@ def _new_service_cidr(added: Ipv6Ranges, existing: Sequence[Object]) -> Object:
 
 
 def _write_unchanged(config: Config, name: str) -> None:
-    """Write a Node without changing it, because a Node is assigned its range only when it is written."""
+    """Make a no-op write to a Node, because a Node is assigned its range only on a write."""
     with suppress(NotFound):
         send_to_master(config, lambda http: http.patch(NODES, name, {}))
 

@@ -83,7 +83,7 @@ def up(config: Config, say: Say, take_over: bool = False) -> None:
         refusal = cause if isinstance(cause, Refusal) else os_error_refusal(cause, config.data_dir)
         notify.report_refusal(refusal)
         if take_over and exists(config.paths.config):
-            with suppress(OSError):  # The error is also in systemd's journal.
+            with suppress(OSError):  # If this write fails, systemd's journal still has the refusal.
                 write_private(config.paths.unit_failure, json.dumps([refusal.message, refusal.hint]).encode())
         raise refusal from None
 
@@ -106,7 +106,8 @@ def up_detached(config: Config, say: Say, reuse_modules: bool = False) -> None:
     """Start the cluster in the background, and at every boot if it has a unit. Returns once it serves. Raises Refusal.
     Restarts nothing if it is already running with these settings.
 
-    reuse_modules: the supervisor needs no exec, because this process has loaded little else.
+    reuse_modules: run the supervisor in the forked process without an exec. Set it only if this process has loaded few
+    modules that the supervisor does not need.
     """
     unit = systemd.installed_unit(config.data_dir) if systemd.can_start_here() else None
     while (running := supervisor_of(config)) is not None:
@@ -212,7 +213,8 @@ def refuse_abandoning_pods(config: Config) -> None:
         return
     before = load(config.data_dir)
     changed = [flag for flag in config.differing_flags(before) if flag in ("--node-name", "--runtime")]
-    if config.cri and not before.cri:  # Going from one endpoint to another may keep the same runtime.
+    # Only a newly set --cri counts as a change, because a different endpoint may lead to the same runtime.
+    if config.cri and not before.cri:
         changed.append("--cri")
     if not changed:
         return
@@ -349,7 +351,7 @@ def disable_units(directory: str, say: Say) -> None:
 def read_ready_report(reader: int, config: Config) -> bool:
     """Whether the detached supervisor has reported that all roles serve.
 
-    Raises the Refusal that it reported, and also if it ended without a report.
+    Raises the Refusal that the supervisor reported, or SupervisorEnded if it ended without a report.
     """
     try:
         received = os.read(reader, 65536)
@@ -419,7 +421,10 @@ def stop_servers(config: Config, say: Say) -> None:
 
 
 def tear_down_node(config: Config, node: int | None, say: Say) -> None:
-    """Remove the pods, then the network, whose mark identifies the namespace. `node` is the namespace's descriptor."""
+    """Remove the pods, then the network. `node` is the descriptor of the node's network namespace.
+
+    The network goes last, because it includes the owner mark by which a retry recognizes the namespace.
+    """
     from knarr.agent import AgentError, remove_node
     from knarr.cluster.supervision import node_netns
     from knarr.network.remove import remove_network
@@ -439,8 +444,8 @@ def tear_down_node(config: Config, node: int | None, say: Say) -> None:
 
 
 def remove_orphaned_cluster(directory: str, say: Say) -> bool:
-    """Remove what is left of a cluster whose data directory was deleted while it was running. Returns False if there is
-    nothing of it in this network namespace."""
+    """Remove what is left of a cluster whose data directory was deleted while it was running. Returns False if this
+    network namespace has no trace of that cluster."""
     from knarr.agent import end_lost_node
     from knarr.cluster.supervision import node_netns
     from knarr.network.remove import remove_network
@@ -461,7 +466,7 @@ def remove_orphaned_cluster(directory: str, say: Say) -> bool:
     for folder in (paths.run, paths.logs):
         shutil.rmtree(folder, ignore_errors=True)
     if not exists(paths.store) and not exists(paths.pki):
-        # The roles may have written these again during the deletion.
+        # The running roles may have recreated these files while the directory was being deleted.
         for record in (paths.group, paths.progress, paths.masters, paths.synced_settings):
             record.unlink(missing_ok=True)
     for folder in (paths.history, paths.data_dir):  # A running server creates the history's folder again.

@@ -9,7 +9,7 @@ from pathlib import Path
 from knarr.kits.system.paths import make_directory, write_atomic
 
 
-@lru_cache(maxsize=256)  # Periodic checks would spend more time in building paths than in reading the files.
+@lru_cache(maxsize=256)  # Without a cache, periodic checks spend more time building paths than reading the files.
 def _join(directory: Path, name: str) -> Path:
     return directory / name
 
@@ -58,7 +58,7 @@ class Paths:
     run = _Entry("run")
     lock = _Entry("run/lock")
     state = _Entry("run/state.json")
-    handover = _Entry("run/handover")  # The pid of a server that has yet to hand over before it stops.
+    handover = _Entry("run/handover")  # The pid of a server that must hand over its leadership before it stops.
     log_level = _Entry("run/log-level")
     snapshot_scratch = _Entry("run/snapshots")  # New snapshots are verified here. It is locked meanwhile.
     controllers_metrics = _Entry("run/controllers.sock")  # The server reads the controllers' metrics here.
@@ -73,7 +73,7 @@ class Paths:
         return self.data_dir / f"{role}.conf"
 
     def loaded_keys(self, role: str) -> Path:
-        """The serial of the key rotation's state that `role` has loaded."""
+        """The file in which `role` records the serial of the key rotation state that it has loaded."""
         return _join(self.run, f"keys.{role}")
 
     def log(self, role: str) -> Path:

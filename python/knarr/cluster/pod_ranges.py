@@ -117,8 +117,8 @@ def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> bool:
         texts = [each.get("address", "") for each in (node.get("status") or {}).get("addresses") or ()]
         if inside := [address for address in parse_each(parse_address, texts, ignore_warning) if address in network]:
             raise Refusal(f"{network} contains {inside[0]}, the address of node {name}", OTHER_RANGE_HINT)
-        # Refuse an overlap with a Node's subnet, unless a lost range is being restored. Earlier releases reserved a
-        # subnet only if it was within a known range, so its addresses could be assigned twice.
+        # Refuse an overlap with a Node's subnet, unless a lost range is being restored. Earlier releases did not
+        # reserve a subnet outside the known ranges, so that subnet's addresses could be assigned twice.
         for own in (own for own in _node_ranges(node) if own.overlaps(network)):
             may_be_reserved = own.prefixlen == config.node_prefix
             if not (restore and may_be_reserved):
@@ -161,11 +161,11 @@ def count_usage(ranges: Sequence[IPv4Network], node_prefix: int, nodes: Sequence
 
 
 def range_shortage(config: Config) -> PodRangeShortage | None:
-    """The numbers of taken and of all node ranges if they are running out. Raises ApiError, Refusal."""
+    """How many node subnets are taken, and how many exist; None unless they run low. Raises ApiError, Refusal."""
     ranges = _pod_ranges(config, call(config, "GET", NAMESPACE_PATH, seconds=SECONDS_MAX))
     capacity = sum(each.capacity for each in count_usage(ranges, config.node_prefix, []))
     page = call(config, "GET", "/api/v1/nodes?limit=1", seconds=SECONDS_MAX)
-    # Not every Node has a range, but counting them is far cheaper than listing them.
+    # The number of Nodes is an upper bound for the taken subnets. Check it first, because listing Nodes costs far more.
     if len(page["items"]) + page["metadata"].get("remainingItemCount", 0) < capacity * WARNING_SHARE:
         return None
     taken = sum(each.nodes for each in count_usage(ranges, config.node_prefix, list(list_nodes(config))))

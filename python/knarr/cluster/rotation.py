@@ -120,7 +120,7 @@ def _list_all(config: Config, path: str, **query: str) -> Iterator[Object]:
 
 
 def hosts_behind(nodes: Sequence[Object], masters: set[str], serial: int) -> list[Laggard]:
-    """The hosts that have not reported a serial, masters first."""
+    """The hosts that have not yet reported `serial` or a later one, masters first."""
     laggards = [
         Laggard("master", name, "has no Node") for name in masters - {node["metadata"]["name"] for node in nodes}
     ]
@@ -165,7 +165,7 @@ def find_laggards(config: Config, state: Rotation, skipped: Sequence[str] = ()) 
 
     masters = {each["name"] for each in get_members(config)["members"]}
     nodes = list(_list_all(config, "/api/v1/nodes"))
-    if config.store:  # On etcd, only running masters are members.
+    if config.store:  # On etcd, only running masters are members, so find the stopped ones by their Nodes.
         masters |= {each["metadata"]["name"] for each in nodes if CONTROL_PLANE in each["metadata"].get("labels", {})}
     hosts = list(filter(is_awaited, hosts_behind(nodes, masters, state.serial)))
     return hosts or list(filter(is_awaited, _objects_behind(config, state)))
@@ -186,8 +186,10 @@ class RotationDriver:
     skipped: Sequence[str] = ()  # Patterns for the names of nodes and objects not to wait for.
 
     def rotate(self, keys: Sequence[str], pause: bool) -> Rotation:
-        """Start or continue a rotation, until all hosts reach `renewed`, or `trusted` with `pause`. Empty `keys` means
-        all keys, or those of the current rotation. Raises Refusal."""
+        """Start or continue a rotation, until all hosts reach the stage `renewed`. With `pause`, stop at `trusted`.
+
+        Empty `keys` means all keys for a new rotation, and the same keys for an unfinished one. Raises Refusal.
+        """
         keys = [key for key in KEYS if key in keys]
         state = self._read()
         identity.save_id(self.config)
@@ -249,7 +251,7 @@ class RotationDriver:
         wait_until(what, cause, deadline, hint, self.say)
 
     def _publish(self, before: Rotation | None, state: Rotation) -> Rotation:
-        """Write a state, unless another has already replaced `before`. Returns the current state."""
+        """Write `state`, unless the published state is no longer `before`. Returns the current state."""
         result = [state]
 
         def pending() -> str:

@@ -85,7 +85,7 @@ def merge_settings(data_dir: str | None, path: str | None, flags: Mapping[str, A
     used, origins, overridden = {}, {}, []
     for name, value in file.values.items():
         where, entry = f"{file.path}, line {file.lines[name]}", f"{name}={json.dumps(value)}"
-        # A flag keeps overriding the file until that value is edited, so that a reboot changes nothing.
+        # An earlier flag overrides the file until the file's value is edited, so that a reboot changes nothing.
         if name not in given and entry in saved.get("overridden", ()):
             say(f"warning: an earlier {flag_of(name)} still overrides {where}")
             overridden.append(entry)
@@ -103,7 +103,8 @@ def merge_settings(data_dir: str | None, path: str | None, flags: Mapping[str, A
 def refuse_short_grace(given: Mapping[str, Any], saved: Mapping[str, Any]) -> None:
     """Raises Refusal if a given grace period is too short.
 
-    This must be checked before saving, because a saved value that equals the default is taken for the default.
+    This must be checked before saving. Once saved, a value that equals the default counts as unset, and `validate` does
+    not check it.
     """
     grace = given.get("node_monitor_grace_period")
     interval = given.get("node_lease_interval", saved.get("node_lease_interval"))
@@ -141,7 +142,7 @@ def without_repeated(
                 why = "only a master can change it" if is_node else later
                 say(f"warning: {flag_of(name)} stays {describe_value(current)}, as in the cluster: {why}")
         elif value == ():
-            kept[name] = (OFF,)  # An empty list in the file is a value, unlike an unused flag.
+            kept[name] = (OFF,)  # An empty list in the file resets the setting. As (), it would mean an unused flag.
         last[name] = entry
     return kept | {"last_given": tuple(last.values())} if last else kept
 
@@ -239,7 +240,10 @@ def preview_config(request: RequestedSettings, say: Say) -> Config:
 
 
 def with_current_address(config: Config, say: Say) -> Config:
-    """Detect the address again if it was not given, and the host has lost it or had only loopback. Raises Refusal."""
+    """Detect the node's address again if the host has lost it, or if it is loopback. Raises Refusal.
+
+    An address that the user gave is never replaced.
+    """
     is_lost = not address.is_local(config.node_ip)
     if config.join and not is_lost:
         config = dataclasses.replace(config, node_ip_on_vpn=address.is_on_vpn(config.node_ip))
@@ -265,7 +269,7 @@ def no_address_error(config: Config) -> Refusal:
 
 def detected_address(config: Config) -> str | None:
     """The address that this host would move to: its address towards other masters, else the default route's address,
-    else its only address. None if that is loopback or of another family, or if it would leave a VPN.
+    else its only address. None if that address is loopback or of another family, or would take the host off its VPN.
     """
     hosts = [each.rpartition(":")[0].strip("[]") for each in masters.known_addresses(config)]
     others = [host for host in hosts if not config.master or host != config.node_ip]
@@ -274,5 +278,5 @@ def detected_address(config: Config) -> str | None:
         candidate = own[0]
     if candidate is None or address.is_loopback(candidate) or (":" in candidate) != (":" in config.node_ip):
         return None
-    # While a VPN is down, the default route seems to lead to the masters.
+    # A host on a VPN accepts only a VPN address: while the VPN is down, the default route seems to lead to the masters.
     return None if config.node_ip_on_vpn and not address.is_on_vpn(candidate) else candidate

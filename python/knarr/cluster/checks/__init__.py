@@ -1,7 +1,7 @@
 """`knarr check`: probes this host, and names each problem with its fix. No check changes a setting of the host.
 
-A check is a function of the settings and the host that yields results. `select_checks` has the checks that a host needs
-to start. The command takes all checks from the list of sources (cluster/status/sources.py).
+A check is a function of the settings and the host that yields results. `select_checks` returns the checks that run
+before a start. The `knarr check` command gets its full list of checks from cluster/status/sources.py.
 """
 
 from __future__ import annotations
@@ -85,7 +85,7 @@ def select_checks(config: Config, starting: bool) -> dict[str, Check]:
 def run(config: Config, selected: Mapping[str, Check], starting: bool = False) -> list[tuple[str, Result]]:
     """The results of the checks, each with its check's name.
 
-    A check that cannot be made is an error, but does not prevent a start.
+    A check that cannot be made counts as an error. If `starting`, it is only a warning, so the host still starts.
     """
     results: list[tuple[str, Result]] = []
     for name, check in selected.items():
@@ -111,10 +111,10 @@ def _run_for_start(config: Config) -> list[tuple[str, Result]]:
 
 
 def require_checks_pass(config: Config, say: Callable[[str], None]) -> None:
-    """Report the problems before a start. Raises one Refusal with all problems that prevent it.
+    """Report the problems before a start. Raises one Refusal with all problems that prevent the start.
 
-    A host that has run before is stopped only by fatal errors, and by errors that changed settings cause: a cluster
-    that partly works is better than none.
+    On a host that has run before, an error prevents the start only if it is fatal or is caused by a changed setting.
+    A cluster that partly works is better than none.
     """
     results = _run_for_start(config)
     tolerated = []

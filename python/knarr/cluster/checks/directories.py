@@ -1,4 +1,4 @@
-"""The one list of the directories that this host writes to, and their faults. The agent probes the same list."""
+"""Lists the directories that this host writes to, and finds their faults. The agent probes the same list."""
 
 from __future__ import annotations
 

@@ -33,7 +33,7 @@ def check_firewall(config: Config, _host: Host) -> Iterator[Result]:
         problems += (
             check_firewalld(config, rules) if table == FIREWALLD_TABLE else check_dropping_chains(config, table, rules)
         )
-    yield from problems  # These problems count even if iptables fails.
+    yield from problems  # Yield these now, so that they are reported even if iptables fails.
     iptables = iptables_rules()
     of_ufw = list(check_ufw(config, iptables))
     yield from of_ufw
@@ -161,7 +161,7 @@ def rules_cover_addresses(rules: str, addresses: str) -> bool:
 
 
 def node_subnet(config: Config) -> str:
-    """The node's subnet, where the other hosts usually are. A public subnet is not suggested."""
+    """The node's subnet, where the other hosts usually are. A placeholder if the subnet is public or unknown."""
     for link in ip_json("address", "show"):
         for each in link.get("addr_info", ()):
             if each.get("local") == config.node_ip:

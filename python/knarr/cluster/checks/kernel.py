@@ -52,7 +52,7 @@ def check_modules(config: Config, host: Host) -> Iterator[Result]:
     present = built_in | {name for name in MODULES if exists(host.path(f"/sys/module/{name}"))}
     if exists(host.path(sysctl_path(BRIDGE_FILTER))):
         present.add("br_netfilter")
-    if host.is_unprivileged_container:  # The container's own modules, if it has any, are of no use.
+    if host.is_unprivileged_container:  # Such a container cannot load modules, even if it has their files.
         fix = "on this container's host, run `modprobe br_netfilter`, and add that name to /etc/modules"
         unloaded = error("br_netfilter is not loaded, and an unprivileged container cannot load it", fix)
         yield ok("br_netfilter is loaded") if "br_netfilter" in present else unloaded

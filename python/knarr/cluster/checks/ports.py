@@ -45,8 +45,10 @@ def check_role_ports(config: Config, _host: Host) -> Iterator[Result]:
 
 
 def agent_port(config: Config) -> int:
-    """The port of the node's API. A node that runs containers also listens at 127.0.0.1, so a hollow node at that
-    address uses a second port if such a node is running. Clients read the port from the Node."""
+    """The port of the node's API. Clients read it from the Node.
+
+    A real node also listens at 127.0.0.1. So while a real node runs, a hollow node at 127.0.0.1 uses another port.
+    """
     if not config.real and config.node_ip == "127.0.0.1" and listener_inodes(config.node_ip, HEALTHZ_PORT):
         return SECOND_AGENT_PORT
     return AgentConfig.port

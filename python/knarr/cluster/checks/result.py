@@ -12,7 +12,7 @@ class Result(NamedTuple):
     message: str
     fix: str = ""  # The command or step that solves the problem.
     fatal: bool = False  # The roles cannot even start with this error.
-    finding: Finding | None = None  # The record, if other commands report this fault too.
+    finding: Finding | None = None  # The fault as a Finding, if other commands report it too.
 
 
 def ok(message: str) -> Result:

@@ -48,9 +48,9 @@ def settings_for(config: Config, lost: str, entries: Mapping[str, str], given: M
 
 
 def _overriding_file(before: Config, wanted: Config) -> Config:
-    """Let the wanted settings override the file.
+    """Mark the changed settings in `wanted` as overriding the configuration file.
 
-    As with a flag of `knarr up`, a value of the configuration file counts again once it is edited.
+    As with a flag of `knarr up`, the override ends when somebody edits that value in the file.
     """
     changed = [name for name in before.file_fields if getattr(before, name) != getattr(wanted, name)]
     entries = (f"{name}={json.dumps(getattr(before, name))}" for name in changed)

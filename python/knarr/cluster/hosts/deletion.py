@@ -1,9 +1,9 @@
 """Deletes a host's data for `reset`, `down --purge` and `leave`, and says beforehand what that affects.
 
 Nothing outside the data directory is deleted, not even a volume: a copy of the data directory may still use it.
-Only `down --purge` deletes the backups in it. If nobody has confirmed the command, as in a script without --yes, it
-spares the backups, the bin and the volumes: `leave` keeps the volumes, and `down --purge` moves them into the bin,
-which the next cluster takes over.
+Only `down --purge` deletes the backups in the data directory. An unconfirmed command, as in a script without --yes,
+spares the backups, the bin and the volumes. In that case `leave` keeps the volumes, and `down --purge` moves them into
+the bin, which the next cluster takes over.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from knarr.kits import tree
 from knarr.kits.system.presence import exists, glob, is_dir, is_symlink
 
 API_SECONDS_MAX = 5.0  # Short, because the cluster that is being deleted may be broken.
-MEASURED_FILES_MAX = 20_000  # The limit for each volume, which keeps the listing fast.
+MEASURED_FILES_MAX = 20_000  # The most files that are measured per volume, which keeps the listing fast.
 HOSTS_LISTED_MAX = 20
 SETTINGS_FILES = ("config.copy", "config.json")
 """These files are deleted last, in this order, so that an interrupted deletion can be repeated."""
@@ -80,7 +80,10 @@ def bin_entries_in(data_dir: Path, volumes_dir: str | None = None) -> tuple[list
 
 
 def with_current_details(config: Config, volumes: Iterable[Volume]) -> list[Volume]:
-    """Ask the API about each volume, until it fails to respond. A node may read only its pods' volumes."""
+    """Update each volume's details from the API, and stop asking if the API does not respond.
+
+    A node may read only its pods' volumes, so the others keep their recorded details.
+    """
     updated = list(volumes)
     with suppress(ApiError, Refusal):
         for index, volume in enumerate(updated):
@@ -204,7 +207,9 @@ def purge(
     keeps_backups: bool = False,
     spares_volumes: bool = False,
 ) -> None:
-    """List what is affected, then stop the host and delete its data directory, or what has been kept of it.
+    """List what is affected, then stop the host and delete its data directory.
+
+    The directory may also hold only the data that an earlier deletion kept.
     confirm(question): raises to cancel. Raises Refusal."""
     data_dir = Path(directory)
     keeps_backups = keeps_backups or spares_volumes

@@ -1,10 +1,10 @@
 """`knarr host remove --restore`: removes a lost host, and restores its claims on other nodes.
 
-    is it silent? can the backups be read? is there room? --> say what is lost, and ask
+    is the host silent? can the backups be read? is there room? --> say what is lost, and ask
     --> take over the backups --> remove the host --> delete its pods --> a restore for each claim --> wait for the pods
 
-Nothing changes before the question. Each later step can be repeated, and what is left to do is read from the volumes,
-so the same command continues after any interruption.
+Nothing changes before the user confirms. Each later step can be repeated, and the remaining work is read from the
+volumes. So running the same command again continues after any interruption.
 """
 
 from __future__ import annotations
@@ -249,7 +249,9 @@ class HostRestore:
             raise Refusal("; ".join(messages), hint)
 
     async def _await_pods(self, host: LostHost, expected: set[str]) -> None:
-        """Wait for the pods of all claims that were restored away from this host, except those that cannot run.
+        """Wait for the pods whose claims were restored from the lost host to another node.
+
+        A pod that also uses a claim on the lost host cannot run, and is skipped.
         expected: the claims whose deleted pods have a controller."""
         volumes = await objects.local_claims(self._client)
         stranded = {claim for claim, each in volumes.items() if objects.host_of(each) == host.label}

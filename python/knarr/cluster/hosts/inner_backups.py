@@ -1,6 +1,7 @@
 """The backups that lie inside a data directory. `reset` and `leave` keep them where they are.
 
-A file lists what was kept. It marks the directory as knarr's, and protects the backups from the next cluster's reset.
+A file lists the kept backups. That file marks the directory as knarr's, and protects the backups from the next
+cluster's reset.
 """
 
 from __future__ import annotations

@@ -1,5 +1,5 @@
 """`knarr join`: adds this host to a cluster, as a node or a master. It writes no files before the cluster has accepted
-it. rejoin.py handles a host that has joined before.
+the host. rejoin.py handles a host that has joined before.
 """
 
 from __future__ import annotations
@@ -105,7 +105,8 @@ def join(
 
 
 def _move_to_vpn(known: Config, url: str, given: Mapping[str, Any]) -> dict[str, Any]:
-    """The new address of a node that had detected an ordinary address, and now joins through a VPN."""
+    """The settings that move a node to its VPN address. Empty unless it detected a non-VPN address earlier, and now
+    reaches the server through a VPN."""
     if known.master or not known.node_ip_detected or known.node_ip_on_vpn or given.get("node_ip") not in (None, "auto"):
         return {}
     source = routed_address([urlsplit(url).hostname or ""])

@@ -23,7 +23,7 @@ def check_ipv6(own: Config, inherited: Config, cluster: JoinReply, say: Say) -> 
 
     `own` has only this host's flags. A host without IPv6 may join, and is warned.
     """
-    if "settings" not in cluster:  # The request to join will report the reason.
+    if "settings" not in cluster:  # Fetching the settings failed. The join request will report why.
         return
     listed = cluster.get("ipv6", {})
     pods, services = (tuple(ipv6.networks(each)) for each in (listed.get("pods", ()), listed.get("services", ())))

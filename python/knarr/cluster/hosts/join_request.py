@@ -40,10 +40,12 @@ from knarr.kits.deadline import Deadline
 if TYPE_CHECKING:
     from knarr.cluster.documents import JoinReply, JoinRequest
 
-CLOCK_SECONDS_MAX = 60.0  # certificates and Leases need clocks that agree; certificates are valid from 5 minutes ago
+# The largest clock skew. Certificates and Leases need clocks that agree. Certificates are backdated by 5 minutes.
+CLOCK_SECONDS_MAX = 60.0
 RESPONSE_SECONDS_MAX = 60.0
 HANDSHAKE_SECONDS_MAX = 10.0
-BUSY_SECONDS_MAX = 120.0  # longer than an election, and than the Lease of a node that was reset
+# How long to retry while the cluster is busy. This outlasts an election, and the Lease of a node that was reset.
+BUSY_SECONDS_MAX = 120.0
 # The defaults for the settings that an older master does not know, and so does not send.
 SHARED_DEFAULTS = {name: DEFAULTS[name] for name in (*SHARED, *FOLLOWED)}
 NO_RESPONSE_HINT = "check that a master runs there, and run `knarr check` on it to see whether its firewall is open"
@@ -147,7 +149,7 @@ def join_as_master(
     settings = inherit_settings(SHARED_DEFAULTS | response["settings"], given)
     group = parse_group(response.get("group"))
     if "store" not in response:
-        # The cluster may have moved away from etcd.
+        # Reset a rejoining master's etcd settings, because the cluster may have migrated away from etcd.
         settings |= {name: DEFAULTS[name] for name in store_settings.ETCD_FIELDS} if replaces else {}
         contents["invitation"] = base64.b64decode(response["invitation"])
         if response.get("raftCARequired"):
@@ -209,8 +211,10 @@ def check_clock(server_now: datetime | None) -> None:
 
 
 def _certificate_problem(url: str, authority: str) -> str:
-    """Why the server's certificate is not trusted; "" if it is, or if there is no response. ConnectionFailed has no
-    reason, so this tries another handshake, without the token."""
+    """Why the server's certificate is not trusted; "" if it is trusted, or if there is no response.
+
+    ConnectionFailed does not give the reason, so this tries another handshake, without the token.
+    """
     try:
         asyncio.run(server_time(Connection((url,), ca=authority.encode()), HANDSHAKE_SECONDS_MAX))
     except UntrustedCertificate as error:
@@ -248,9 +252,11 @@ def post_join_request(url: str, authority: str, token: str, body: JoinRequest, s
 
 
 def fetch_cluster_settings(url: str, authority: str, token: str, say: Say) -> JoinReply:
-    """The shared settings and, for a master, the security settings, so that the host can be checked against them before
-    it joins. Empty if the master is too old for this request, or rejects the token: the request to join reports that.
-    Raises Refusal."""
+    """Fetch the cluster's settings, so that this host can be checked against them before it joins. Raises Refusal.
+
+    Every host gets the shared settings, and a joining master also gets the security settings. The result is empty if
+    the server is too old for this request, or rejects the token. The later join request reports a rejected token.
+    """
     try:
         return post_join_request(url, authority, token, {"settingsOnly": True}, say)
     except ApiError:

@@ -25,7 +25,7 @@ from knarr.conventions.node_faults import is_reporting
 from knarr.kits.objects import annotations_of, at, has_ended, name_of, namespaced_name
 from knarr.kits.text.timestamps import seconds_or_zero
 
-CONNECT_SECONDS_MAX: Final = 2.5  # Linux repeats a lost SYN after one second.
+CONNECT_SECONDS_MAX: Final = 2.5  # Long enough for a retransmission: Linux repeats a lost SYN after one second.
 PROBED_PODS_MAX: Final = 32
 POLL_SECONDS: Final = 0.5
 _SWITCH_OFF: Final = (
@@ -85,7 +85,7 @@ async def find(client: Client, name: str, volumes: Iterable[Object]) -> LostHost
 
 class SilenceCheck:
     """Looks for signs of life. A host that is cut off from the cluster shows none, although its pods may run.
-    server: a master's ADDRESS:PORT, or "". force: accept that a machine at its address refuses connections.
+    server: a master's ADDRESS:PORT, or "". force: do not count a refused connection as a sign of life.
     The methods raise Refusal and ApiError."""
 
     def __init__(self, client: Client, host: LostHost, server: str, force: bool) -> None:
@@ -98,7 +98,7 @@ class SilenceCheck:
     async def require_no_answer(self) -> None:
         """Refuse if the host still answers.
 
-        A refused connection is an answer too: the kernel runs, and so may containers whose agent is dead.
+        A refused connection is an answer too. It shows that the kernel runs, so containers may run without their agent.
         """
         host = self._host
         nodes = (await self._client.list(NODES))["items"]

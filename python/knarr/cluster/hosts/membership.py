@@ -47,7 +47,7 @@ VOLUMES = "/api/v1/persistentvolumes"
 NODES, HOST_RECORDS = "/api/v1/nodes/", "/api/v1/namespaces/kube-system/secrets/knarr-host-"
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/"
 NAME = re.compile(r"[a-z0-9]([-.a-z0-9]{0,198}[a-z0-9])?")
-DRAIN_SECONDS_MAX = 180.0  # Give up if no pod terminates for this long, plus the longest grace period.
+DRAIN_SECONDS_MAX = 180.0  # A drain fails if no pod terminates within this time plus the longest grace period.
 DRAIN = DrainOptions(force=True, ignore_daemonsets=True, delete_emptydir_data=True)
 
 
@@ -125,9 +125,9 @@ def expel(config: Config, name: str, say: Say) -> str:
 
 
 def _note_on_volumes(config: Config, name: str, node: Object) -> None:
-    """Copy the Node's facts that a later restore needs onto its volumes.
+    """Annotate the host's volumes with the facts from its Node that a later restore needs.
 
-    A failure only makes that restore's report shorter, so the removal goes on.
+    If this fails, the restore only reports less, so the removal goes on.
     """
     label = labels_of(node).get(objects.HOSTNAME, name)
     with suppress(ApiError):
@@ -223,7 +223,7 @@ def offer_move(config: Config, say: Say) -> None:
 
 
 def drain(config: Config, say: Say) -> None:
-    """Cordon this node and evict its pods, except those that belong to the node. Raises Refusal if a pod does not
+    """Cordon this node and evict its pods, except DaemonSet pods and mirror pods. Raises Refusal if a pod does not
     terminate."""
     with translate_api_errors("cannot cordon the node"):
         try:
@@ -270,7 +270,7 @@ def duplicate_host_address(config: Config) -> str:
         node, lease = (get_object(config, path + config.node_name, others=True) for path in (NODES, LEASES))
     except ApiError, Refusal:
         return ""
-    # A copy that has never started still has the original's address in its settings.
+    # Trust the configured address only if it is local: a cloned host has the original's address until its first start.
     other = foreign_address(node, config.node_ip if address.is_local(config.node_ip) else "")
     return other if is_lease_current(lease) else ""
 

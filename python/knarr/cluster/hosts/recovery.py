@@ -50,7 +50,7 @@ def recover(config: Config, say: Say, confirm: Callable[[str], object] = lambda 
     if kept:
         store_replacement.bring_back_history(config.paths, kept)
         restored_id, config = config.cluster_id, restore_undo.bring_back_settings(config, kept, say)
-        if config.cluster_id != restored_id:  # The masters of another cluster must not be stopped.
+        if config.cluster_id != restored_id:  # The current peers belong to another cluster, so do not stop them.
             former = restore_undo.former_masters(kept)
     new_id = config.store_cluster if config.store else recover_store(config)
     group = group_record.new_successor_group(

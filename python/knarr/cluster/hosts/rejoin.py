@@ -55,7 +55,7 @@ def rejoin(known: Config, cluster: JoinTarget, master: bool, given: Mapping[str,
     except Refusal:
         if not find_ca(saved_ca_bundle(known), cluster.ca_hash) or describe_local_file_problem(known):
             raise
-        authority = ""  # Continue without that master: a provisioning script may still name one that is gone.
+        authority = ""  # Continue without the named master: a provisioning script may name a master that is gone.
     if authority:
         require_same_cluster(known, cluster, authority)
         if reason := reason_to_replace_identity(known, cluster, authority, given):
@@ -101,7 +101,7 @@ def is_same_cluster(known: Config, cluster: JoinTarget, authority: str) -> bool:
         return record is None or all(record.group.admits(each.group) for each in named)
     if find_ca(bundle, cluster.ca_hash):
         return True
-    try:  # the server's chain leads back to every CA that its cluster had lately
+    try:  # Try a handshake with the saved CAs: the server's certificate chains to every recent CA of its cluster.
         connection = Connection((cluster.url,), bundle.encode())
         send(connection, lambda http: http.request("GET", "/ca.crt"), RESPONSE_SECONDS_MAX)
     except ConnectionFailed:
@@ -131,7 +131,7 @@ def describe_store_problem(known: Config) -> str:
     """Why this master's store cannot be used; "" if it can."""
     if any(each.ready for each in peers.probe(known, [masters.own_address(known)])):
         return ""
-    lifecycle.stop_servers(known, lambda _text: None)  # a server that keeps refusing to start locks the store
+    lifecycle.stop_servers(known, lambda _text: None)  # A crash-looping server would hold the store's lock.
     problem = store_guard.data_problem(known)
     return problem.message if problem else ""
 
@@ -176,8 +176,11 @@ def add_known_master(known: Config, cluster: JoinTarget, authority: str, say: Sa
 
 
 def adopt_masters_group(known: Config, cluster: JoinTarget, authority: str, say: Say) -> bool:
-    """Let a node use the named master although its group does not succeed the recorded one. That happens after a
-    restore under a wrong clock, or by an earlier release. Returns whether the record has changed. Raises Refusal."""
+    """Let a node use the named master, even if that master's group is not a successor of the node's recorded group.
+
+    Such a group results from a restore with a wrong clock, or from a restore by an earlier release.
+    Returns whether the record has changed. Raises Refusal.
+    """
     record = group_record.read(known)
     named = peers.probe(known, [cluster.address], authority.encode()) if authority else []
     if record is None or not named or record.group.admits(named[0].group):

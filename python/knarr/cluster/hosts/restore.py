@@ -66,7 +66,8 @@ def restore_snapshot(
 ) -> None:
     """Restore a snapshot into a data directory. An interrupted call can be repeated. Raises Refusal, OSError.
 
-    wants_copy: asks the user, if neither `as_copy` nor `take_over` says what a host outside the cluster is to become.
+    wants_copy: asks the user whether to restore as a copy. It is called on a host outside the cluster, if neither
+    `as_copy` nor `take_over` is set.
     """
     directory = resolve_data_dir(data_dir)
     before = load(directory) if saved_settings(directory) else None
@@ -109,7 +110,8 @@ def restore_snapshot(
         known = contents.about.get("masters", [])
         new_id = unpack_store(config, file, identities, contents, scratch)
         unlisted_volumes = inspect_objects(config, scratch / "store", is_copy, say)
-        # A copy's group is no other group's successor, so no host of the original follows it or stops for it.
+        # A copy gets a group without predecessors, so the original's nodes do not switch to the copy, and the
+        # original's masters do not stop when they meet it.
         if is_copy:
             config = restored_copy.settings_of_copy(config, contents.about["settings"], given, say)
             group, former = Group(new_id), []
@@ -120,7 +122,8 @@ def restore_snapshot(
         config = restored_directories.put_back(config, directories, is_copy, say)
         if aside := store_replacement.move_store_and_keys_aside(before or config):
             say(f"the store and keys that were here are kept in {aside}")
-            if not in_place:  # Retention must not delete the backups of the replaced cluster.
+            # Move the backup state aside too, or retention would delete the replaced cluster's backups.
+            if not in_place:
                 backup_state.move(paths.data_dir, aside)
         for name, content in files.items():
             write_private(paths.data_dir / name, content)
@@ -153,7 +156,7 @@ def restore_snapshot(
 
 
 def is_same_cluster(host: Config, contents: SnapshotContents) -> bool:
-    """Whether a snapshot is of this host's cluster. A host that has lost its id accepts any."""
+    """Whether a snapshot is of this host's cluster. A host that has lost its cluster id accepts any snapshot."""
     record = group_record.read(host)
     # Accept the same group too, because an earlier release did not save the cluster's id before a CA rotation.
     is_same_group = record is not None and record.group.id == contents.about["cluster"]
@@ -178,7 +181,7 @@ def require_saving_host(config: Config, contents: SnapshotContents, responding: 
 def replaces_saved_master(config: Config, contents: SnapshotContents, responding: Sequence[peers.Peer]) -> bool:
     """Whether this host has the address of a master in the snapshot, and no master responds at that address.
 
-    The settings alone are no proof: they may be a copy of that master's configuration file, or that master may run
+    The address alone is no proof: it may come from a copy of that master's configuration file, or that master may run
     here, in another data directory.
     """
     own = masters.own_address(config)
@@ -189,8 +192,11 @@ def replaces_saved_master(config: Config, contents: SnapshotContents, responding
 def require_stopped_masters(
     config: Config, is_successor: bool, contents: SnapshotContents, peer_addresses: list[str], say: Say
 ) -> list[peers.Peer]:
-    """Returns the masters that respond. Raises Refusal if healthy ones know this host, because the restore would stop
-    them. A restore on an unknown host only makes a separate copy of the cluster."""
+    """Probe the cluster's masters, and return those that respond.
+
+    Raises Refusal if a healthy master knows this host, because the restore would stop that master. If the masters do
+    not know this host, the restore only makes a separate copy of the cluster.
+    """
     own, saved = masters.own_address(config), contents.about.get("masters", [])
     others = [each for each in saved if each not in peer_addresses]
     if api_address := contents.about["settings"].get("api_address"):  # The masters may have moved since.
@@ -230,9 +236,9 @@ def inspect_objects(config: Config, store: Path, is_copy: bool, say: Say) -> dic
 
 
 def report_other_hosts(config: Config, former: list[str], known: list[str], last_address: str, say: Say) -> None:
-    """Report on the other hosts.
+    """Tell the user how the restore affects the other hosts.
 
-    former: the masters that must stop. known: the masters in the snapshot. last_address: where this host has served.
+    former: the masters that must stop. known: the masters in the snapshot. last_address: this host's previous address.
     """
     own = masters.own_address(config)
     if others := sorted(set(former) - {own}):
@@ -274,6 +280,6 @@ def restored_settings(
     bare = resolve_config(directory, {name: value for name, value in values.items() if name not in own.values()})
     inherited, files = security.inherit(with_defaults(bare, [each.field for each in SECURITY]), saved)
     config = with_defaults(resolve_config(directory, values | inherited), store_settings.ETCD_FIELDS)
-    # The snapshot's synced settings count as a new change, because nodes may remember later ones.
+    # Mark the snapshot's synced settings as just changed, so that they replace any newer values that nodes have.
     config = synced.mark_changed(with_defaults(config, [name for name in FOLLOWED if name not in values]), FOLLOWED)
     return validate(config), files | {name: contents.files[name] for name in KEYS}

@@ -1,5 +1,7 @@
-"""Brings back a cluster's settings after its store was moved back from `replaced`, where a restore had saved the store
-and the settings.
+"""Brings back a cluster's settings when a restore is undone.
+
+A restore saves the old store and settings in `replaced`. Once the store has been moved back, this module brings back
+the settings too.
 """
 
 from __future__ import annotations
@@ -52,7 +54,7 @@ def bring_back_settings(config: Config, kept: Path, say: Say) -> Config:
     values: dict[str, Any] = {name: saved[name] for name in RESTORED_FIELDS}
     values |= {name: tuple(value) for name, value in values.items() if isinstance(value, list)}
     values["cluster_id"] = saved["cluster_id"] or identity.id_of_authority((config.paths.pki / "ca.crt").read_bytes())
-    # The restored values count as a new change, because nodes may have followed the snapshot's values.
+    # Mark the old values as just changed, so that they replace the snapshot's values, which nodes may have adopted.
     earlier = synced.mark_changed(dataclasses.replace(config, **values), FOLLOWED)
     if earlier.cluster_id != config.cluster_id:
         backup_state.move(kept, config.paths.data_dir)

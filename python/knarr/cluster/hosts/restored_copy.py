@@ -1,4 +1,7 @@
-"""Separates a cluster that is restored as a copy from its original, whose keys, settings and objects it has."""
+"""Separates a restored copy of a cluster from the original.
+
+The copy starts with the original's keys, settings and objects.
+"""
 
 from __future__ import annotations
 

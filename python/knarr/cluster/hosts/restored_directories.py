@@ -42,8 +42,8 @@ def _put_back(config: Config, saved: Directory, root: Path, is_copy: bool, say: 
     added = sorted(present.keys() - saved.files.keys())
     missing = [name for name in saved.files if not os.path.lexists(root / name)]
     changed = [name for name, content in saved.files.items() if name not in missing and present.get(name) != content]
-    # A copied cluster leaves a directory with files alone, because it may share that directory with its original.
-    # An edited admission directory is left alone too: a policy that has moved to another file would be defined twice,
+    # A restore as a copy skips a non-empty directory, because the original cluster may use the same directory.
+    # An edited admission directory is skipped too: a policy that has moved to another file would be defined twice,
     # and no master starts with such a duplicate.
     is_left_alone = bool(present) if is_copy else saved.is_admission and bool(added or changed)
     # If all files were omitted from the snapshot, create no directory: an empty one would disable their policies.
@@ -74,7 +74,7 @@ def _is_broken_link(path: Path) -> bool:
 
 
 def _make_directories(path: Path) -> None:
-    """Create a directory and its parents. Whatever the umask is, no other user may be able to write to a parent."""
+    """Create a directory and its parents. Regardless of the umask, other users cannot write to the new ones."""
     for each in (*reversed(path.parents), path):
         if not is_dir(each):
             make_directory(each, 0o755)

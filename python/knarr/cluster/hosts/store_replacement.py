@@ -16,13 +16,15 @@ from knarr.cluster.settings import declarations
 from knarr.kits.system.paths import make_directory, sync_directory
 from knarr.kits.system.presence import exists, is_dir, is_file
 
-RESTORED_HISTORY: Final = "history.restored"  # In `replaced/TIME`: the history of a restore that was taken back.
+RESTORED_HISTORY: Final = "history.restored"  # In `replaced/TIME`: the history of a restore that was undone.
 
 
 def move_store_and_keys_aside(config: Config) -> Path | None:
-    """Empty `history`, `store` and `pki`, except for files that a setting names. Returns where their contents are now;
-    None if there were none. The group record stays, so that a master does not start until it has a store again.
-    Raises OSError."""
+    """Move the contents of `history`, `store` and `pki` aside, except for files that a setting names.
+
+    The group record stays, so that a master does not start until it has a store again.
+    Returns the directory that has the moved contents; None if there was nothing to move. Raises OSError.
+    """
     paths = config.paths
     folders = [each for each in (paths.history, paths.store, paths.pki) if is_dir(each) and any(_entries(each))]
     if not folders:

@@ -2,7 +2,7 @@
 kubeadm.
 
 Tokens for masters have a special group, so a token for nodes cannot add a master. The server refuses expired tokens.
-They are deleted when the next one is created.
+Creating a token deletes the expired ones.
 """
 
 from __future__ import annotations

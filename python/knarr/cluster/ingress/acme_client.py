@@ -1,7 +1,7 @@
 """Talks to an ACME server through the library `acme`.
 
-As a program, it reads an order as JSON from standard input, and prints the certificate or an error. So the
-controllers' process never loads the library, and can cancel an order.
+This module also runs as a child process, which reads an order as JSON from standard input, and prints the certificate
+or an error. That way the controllers' process never loads the library, and can cancel an order.
 """
 
 from __future__ import annotations

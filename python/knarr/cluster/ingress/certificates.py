@@ -25,8 +25,8 @@ LIFETIME_USED: Final = 2 / 3  # A certificate is renewed after this share of its
 def requested_hosts(route: Object) -> dict[str, set[str]]:
     """The host names that an Ingress, a Gateway or a ListenerSet wants in each Secret.
 
-    Too many hosts or Secrets are cut off just above their limit, so the excess can still be detected. If the route
-    names no class, the caller must check that Traefik serves it.
+    The hosts and Secrets are truncated just above their limits, so the caller can still detect that a limit is
+    exceeded. If the route names no class, the caller must check that Traefik serves the route.
     """
     spec = route.get("spec") or {}
     if not wants_certificate(route) or class_of(route) not in ("", NAME):
@@ -67,7 +67,10 @@ def failure_lines(by_namespace: Iterable[list[str]]) -> list[str]:
 
 
 def renewal_time(secret: Object, hosts: Collection[str], server: str) -> float:
-    """When the certificate in a Secret is to be replaced, in Unix time. 0 if it is damaged or not the wanted one."""
+    """When the certificate in a Secret is to be replaced, in Unix time.
+
+    0 if the certificate is damaged, or does not match `hosts` and `server`.
+    """
     data = secret.get("data") or {}
     if (secret["metadata"].get("annotations") or {}).get(SERVER_ANNOTATION) != server or not data.get("tls.key"):
         return 0

@@ -1,6 +1,7 @@
-"""Finds routes that get each other's requests: by claiming the same host and path, or by names that Traefik confuses.
+"""Finds routes that get each other's requests, because they share a host and path, or Traefik confuses their names.
 
-Each route claims some keys, and a key with two meanings is a conflict. So the work grows with the number of paths.
+Each route claims some keys, such as a host and path, and gives each key a meaning. A key with two different meanings is
+a conflict. Routes are never compared in pairs, so the work is linear in the number of paths.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """Lets Traefik serve on IPv6 once the cluster has IPv6. It runs on the leading master.
 
-A Service keeps its families, and a pod its addresses. So the Service gets the second family, and the pods are replaced
-by a rolling update. The load balancer lists a node's IPv6 address only when its pod has one too.
+Existing Services and pods do not gain IPv6 by themselves. So this module adds the IPv6 family to Traefik's Service, and
+replaces the pods by a rolling update. The load balancer lists a node's IPv6 address only when the Traefik pod on that
+node has an IPv6 address too.
 """
 
 from __future__ import annotations
@@ -26,8 +27,8 @@ from knarr.kits.system.paths import short_id
 from knarr.kits.tasks import Latch, TaskSet
 from knarr.network.family import IPV4, IPV6
 
-SETTLE_SECONDS: Final = 5.0  # so that all nodes get their ranges, and one update is enough
-RECHECK_SECONDS: Final = 30.0  # while a pod has no IPv6, because its node may get a range later
+SETTLE_SECONDS: Final = 5.0  # The wait for all nodes to get their IPv6 ranges, so that one update is enough.
+RECHECK_SECONDS: Final = 30.0  # The poll interval while a pod has no IPv6. Its node may get a range later.
 REPLACED: Final = "knarr.dev/replaced-for-ipv6"
 """An annotation on the pods: a hash of the nodes for which they were last replaced.
 

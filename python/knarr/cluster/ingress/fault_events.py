@@ -1,7 +1,7 @@
-"""Keeps one Event for each fault of a route, where the users of its namespace can read it.
+"""Keeps one Event for each fault of a route, in the route's namespace, so that its users can read the Event.
 
-Unlike other Events, such an Event states what is true now. It is deleted when the fault is gone, and created again when
-it expires.
+Unlike other Events, such an Event states what is true now. It is deleted when the fault is gone, and created again if
+it expires while the fault lasts.
 """
 
 from __future__ import annotations

@@ -42,9 +42,10 @@ _MEMBER: Final = re.compile(rf"{MODULE}@{VERSION}/config/crd/standard/{GROUP}_[a
 
 
 async def crds_to_install(client: HttpClient, settings: IngressSettings, source: Path | None) -> list[Manifest]:
-    """The CRDs in `source`, if it is given.
+    """The Gateway API CRDs to install. Raises Refusal.
 
-    Otherwise the CRDs that Traefik lacks, and upgrades of those that knarr has installed. Raises Refusal.
+    If `source` is given, they are read from it. Otherwise they are downloaded: the CRDs that Traefik lacks, and
+    upgrades of the CRDs that knarr has installed.
     """
     plurals = {each.plural for each in (await served_resources(client)).values() if each.group == GROUP}
     found = [await find(client, CUSTOM_RESOURCE_DEFINITIONS, f"{plural}.{GROUP}") for plural in sorted(plurals)]

@@ -1,4 +1,4 @@
-"""Reads Traefik's objects, and says whether it serves."""
+"""Reads Traefik's objects, and says whether Traefik is serving."""
 
 from __future__ import annotations
 
@@ -35,13 +35,14 @@ if TYPE_CHECKING:
     from knarr.cluster.ingress.documents import IngressStatus, Outdated
 
 DEFAULT_CLASS: Final = "ingressclass.kubernetes.io/is-default-class"
-FAILED_SECRET: Final = re.compile(r"([-a-z0-9]+/[a-z0-9][-.a-z0-9]*): ")  # how a line of the failures begins
+# Matches the Secret's NAMESPACE/NAME at the start of a line of the ACME failures.
+FAILED_SECRET: Final = re.compile(r"([-a-z0-9]+/[a-z0-9][-.a-z0-9]*): ")
 ROUTE_FAULTS: Final = "route-faults"  # The ConfigMap that monitor.py writes.
 GATEWAY_ADDRESSES_MAX: Final = 16  # The CRD's limit for a Gateway's status.
 
 
 async def find(client: Client, resource: Resource, name: str) -> Object | None:
-    """An object of Traefik's namespace or of the cluster, if it exists."""
+    """Get an object in Traefik's namespace, or a cluster-scoped object. None if it does not exist."""
     try:
         return await client.get(resource, name, NAMESPACE)
     except NotFound:
@@ -56,7 +57,7 @@ async def find_copies(client: Client) -> Object | None:
 
 
 async def find_or_copy(client: Client, resource: Resource, name: str) -> Object | None:
-    """Like `find`, but a deleted object is taken from its copy."""
+    """Like `find`, but for a deleted object, return the copy that repair.py has saved."""
     found = await find(client, resource, name)
     return found or parse_copies(await find_copies(client)).get(f"{resource.kind}/{name}")
 
@@ -180,7 +181,10 @@ async def _published(client: Client, name: str) -> list[str]:
 
 
 async def _only_unready_node(client: Client, daemon_set: Object) -> str:
-    """The name of a chosen node that is not Ready, if the DaemonSet is left without nodes; else ""."""
+    """If the DaemonSet has no node to run on, the name of a node that matches its selector but is not Ready.
+
+    Otherwise "".
+    """
     if daemon_set.get("status", {}).get("desiredNumberScheduled"):
         return ""
     selector = _label_selector(daemon_set["spec"]["template"]["spec"].get("nodeSelector") or {})
@@ -191,7 +195,8 @@ async def _only_unready_node(client: Client, daemon_set: Object) -> str:
 async def _count_ready_pods(client: Client, daemon_set: Object) -> int:
     """Count Traefik's ready pods.
 
-    A DaemonSet's status leaves out the pods on nodes that take no new pods, although they may serve.
+    A DaemonSet's `numberReady` leaves out misscheduled pods, whose nodes accept no new pods. Those pods may still
+    serve, so they are counted too.
     """
     status = daemon_set.get("status", {})
     if not status.get("numberMisscheduled"):
@@ -228,7 +233,7 @@ def _has_no_node(daemon_set: Object) -> bool:
 
 
 def rollout_problem(daemon_set: Object) -> str:
-    """Why not every chosen node has a ready pod with the current options; "" if each has one."""
+    """Why the rollout is incomplete; "" if every selected node has a ready pod with the current options."""
     status = daemon_set.get("status", {})
     if status.get("observedGeneration") != daemon_set["metadata"]["generation"]:
         return "Traefik's pods have not been created yet"

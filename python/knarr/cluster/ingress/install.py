@@ -93,7 +93,7 @@ async def _check_addresses(client: HttpClient, config: Config, addresses: list[s
 
 
 async def _check_listeners(client: HttpClient) -> None:
-    """Refuse an upgrade from Traefik 3.7 if an Ingress would lose its requests to a listener.
+    """Refuse an upgrade from Traefik 3.7 if a Gateway's listener would then take the requests of an Ingress.
 
     In 3.7, a listener never took an Ingress's requests.
     """
@@ -140,7 +140,7 @@ async def _disable(client: HttpClient) -> bool:
     settings, own_class = await health.load_settings(client), await health.find(client, INGRESS_CLASSES, NAME)
     doomed = [each for each in reversed(objects.base_objects()) if each["kind"] not in _KEPT_KINDS]
     existed = settings.enabled or await health.find(client, DAEMON_SETS, NAME) is not None
-    if settings.enabled:  # Disable it in the settings first, or the masters would create the objects again.
+    if settings.enabled:  # Save the disabled setting first, or the masters would create the objects again.
         data = replace(settings, enabled=False).to_config_map()["data"]
         with suppress(NotFound):
             await client.patch(CONFIG_MAPS, names.SETTINGS, {"data": data}, NAMESPACE)
@@ -163,7 +163,7 @@ async def _delete(client: HttpClient, doomed: Iterable[Object]) -> None:
 
 
 async def _clear_addresses(client: HttpClient, classes: tuple[str, ...]) -> None:
-    """Remove Traefik's addresses from the status of Ingresses. They would otherwise look served."""
+    """Remove Traefik's addresses from the status of Ingresses. Otherwise the Ingresses would still look served."""
     async for ingress in list_objects(client, INGRESSES):
         if names.class_of(ingress) in classes and health.addresses_of(ingress):
             metadata, patch = ingress["metadata"], {"status": {"loadBalancer": {"ingress": None}}}

@@ -59,13 +59,13 @@ class _Certificate:
     backoff: Backoff = field(default_factory=lambda: Backoff(RETRY_SECONDS_FIRST, HOUR))
     unsaved: dict[str, str] | None = None  # a certificate that was issued, but whose Secret has not been written yet
     error: str = ""
-    is_retried_early: bool = False  # whether the last order came before its time
+    is_retried_early: bool = False  # whether `hasten` cut the last back-off short
 
     def hasten(self, now: float) -> None:
         """Retry sooner, because Traefik is ready again.
 
-        The last order may have failed because Traefik was down before that was noticed, so end the back-off. Do so only
-        every other time, so that a flapping Traefik does not use up the ACME server's rate limits.
+        The last order may have failed during an outage of Traefik that was not detected yet, so end the back-off. Do so
+        only every other time, so that a flapping Traefik does not use up the ACME server's rate limits.
         """
         self.check_at = 0
         if self.order_at > now and not self.is_retried_early:
@@ -201,7 +201,10 @@ class Issuer:
                 return
 
     def _update_wanted(self, space: _Namespace) -> dict[str, Object]:
-        """Combine the routes' requests. Returns the route that gets the Events of each Secret."""
+        """Merge the routes' requests into `space.certificates`.
+
+        Returns a map from each Secret's name to the route on which its Events are recorded.
+        """
         hosts: dict[str, set[str]] = {}
         owners: dict[str, Object] = {}
         for route, wanted, *_ in self._requests(space):
@@ -216,7 +219,7 @@ class Issuer:
         return owners
 
     async def _check(self, space: _Namespace, name: str, certificate: _Certificate, route: Object) -> None:
-        certificate.check_at = time.monotonic() + HOUR  # Check at the latest then, because the wall clock may jump.
+        certificate.check_at = time.monotonic() + HOUR  # Check again within an hour, because the wall clock may jump.
         try:
             if await self._renew_if_due(space, name, certificate):
                 text = f"Secret {name} has a new certificate for {', '.join(sorted(certificate.hosts))}"
@@ -224,7 +227,8 @@ class Issuer:
                 log.info("certificate issued", extra={"namespace": space.name, "secret": name})
             certificate.error = ""
         except _TraefikNotReady:
-            certificate.error = ""  # `status` names the cause, and Traefik's return starts the next check.
+            # Record no error, because `knarr status` reports Traefik itself. The next check starts when it is ready.
+            certificate.error = ""
         except (ApiError, Refusal) as error:
             certificate.check_at = max(certificate.order_at, time.monotonic() + LOCAL_RETRY_SECONDS)
             certificate.error = error.message[:MESSAGE_CHARACTERS_MAX]
@@ -298,7 +302,7 @@ class Issuer:
             await self._failures_changed.wait()
 
     def _failure_lines(self, space: _Namespace) -> list[str]:
-        """One line for each Secret, and for each route that names none."""
+        """One line for each Secret that lacks its certificate, and for each route that names no Secret."""
         lines: dict[str, str] = {}
         for request in self._requests(space):
             route = "{kind} {namespace}/{name}".format_map(request.route)

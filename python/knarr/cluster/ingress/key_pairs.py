@@ -38,7 +38,8 @@ def key_pair_problem(secret: Object) -> str:
 def _der_of(encoded_pem: str) -> bytes:
     """The DER bytes of a key.
 
-    Raises ValueError, also for other algorithms: Go rejects them, and loading such a key can take minutes.
+    Raises ValueError if there is no key, or if its algorithm is not RSA, EC or Ed25519. Go rejects other algorithms,
+    and loading such a key can take minutes.
     """
     block = _KEY_BLOCK.search(base64.b64decode(encoded_pem))
     der = base64.b64decode(block[1]) if block else b""

@@ -31,7 +31,7 @@ class Listeners:
                     key = each["port"], str(each.get("hostname") or "")
                     owner = f"the listener {each.get('name')} of {ref_of(gateway)}" if each.get("name") in used else ""
                     self._owners[key] = self._owners.get(key) or owner
-        # For each listener, the length of the excepted hosts in its rule.
+        # For each listener, how many characters of its rule list the narrower hosts that it excludes.
         self._exceptions: Counter[_Listener] = Counter()
         for port, host in self._owners:
             for wider in _covering_wildcards(host):

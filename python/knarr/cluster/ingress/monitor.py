@@ -146,7 +146,7 @@ def _timed_check(facts: Facts) -> tuple[list[tuple[Object, list[Fault]]], float]
 
 
 def status_lines(found: list[tuple[Object, list[Fault]]]) -> list[str]:
-    """The first fault of each route, up to a limit. `knarr status` finds a missing Traefik by itself."""
+    """The first fault of each route, up to a limit. TRAEFIK_DOWN is skipped, because `knarr status` detects it."""
     firsts = ((route, next((each for each in faults if each != TRAEFIK_DOWN), None)) for route, faults in found)
     lines = [(namespace_of(route), f"{ref_of(route)}: {fault.text}") for route, fault in firsts if fault]
     groups = ([line for _, line in group] for _, group in groupby(lines, lambda each: each[0]))

@@ -64,7 +64,7 @@ def _names_traefik(route_class: Object) -> bool:
 
 
 async def _other_controller(client: Client) -> str:
-    """A sign that Ingresses without a class are another controller's; "" if there is none."""
+    """Describe the evidence that another controller serves the Ingresses without a class; "" if there is none."""
     classes = (await client.list(INGRESS_CLASSES))["items"]
     own = next(filter(is_own, classes), None)
     is_default = own is not None and is_default_class(own)
@@ -86,7 +86,8 @@ async def _port_conflict(client: Client) -> str:
         if taken := [port for port in PORTS if f"TCP/{port}" in listening]:
             return f"port {taken[0]} is taken on node {node['metadata']['name']}"
     async for service in list_objects(client, SERVICES):
-        held = recorded_ports(service.get("status", {}).get("conditions"))  # also while the Service has no address
+        # A Service holds the ports recorded in its conditions even while it has no address.
+        held = recorded_ports(service.get("status", {}).get("conditions"))
         if node_addresses.intersection(addresses_of(service)):
             held.update((each["protocol"], each["port"]) for each in service["spec"].get("ports") or ())
         if not is_own(service) and (taken := [port for port in PORTS if ("TCP", port) in held]):

@@ -1,4 +1,4 @@
-"""Traefik's objects for a set of options: traefik.yaml, plus what depends on them."""
+"""Builds Traefik's objects: reads traefik.yaml, and adds the parts that depend on the options."""
 
 from __future__ import annotations
 
@@ -65,12 +65,13 @@ def traefik_objects(settings: IngressSettings, scope: Scope, thumbprint: str) ->
     (container,) = template["spec"]["containers"]
     container["image"] = settings.image or IMAGE
     container["args"] += _provider_arguments(settings, scope) + _proxy_arguments(settings)
-    # The last value of an option wins. A node would replace $(NAME) with a variable's value.
+    # The user's arguments go last, because the last value of an option wins.
+    # Escape `$`, or the node would replace $(NAME) with a variable's value.
     container["args"] += [each.replace("$", "$$") for each in settings.traefik_args]
     by_kind["ConfigMap"]["data"]["acme.yaml"] = json.dumps(_plugin_configuration(thumbprint), indent=1)
     if settings.node_selector:
         template["spec"]["nodeSelector"] = settings.node_selector
-    # Traefik reads its files once, so a change must replace the pods.
+    # Traefik reads its files only once. So put their hash in the pod template, and a change replaces the pods.
     files = json.dumps([each["data"] for each in found if each["kind"] == "ConfigMap"])
     template["metadata"]["annotations"] = {"knarr.dev/files": short_id(files)}
     if not thumbprint:
@@ -114,9 +115,11 @@ def _plugin_configuration(thumbprint: str) -> Object:
         return {"http": {"middlewares": middlewares}}
     router = {"rule": "PathRegexp(`^/[.]well-known/acme-challenge/[-_A-Za-z0-9]+$`)", "service": "noop@internal"}
     routers = {
-        # A pod of release 0.4 that restarts during an update gets the plugin only from this router's middleware.
+        # A pod of release 0.4 may restart during an update, and read this file. Its entry point does not run the
+        # plugin, so this router names the middleware too.
         "challenge": router | {"entryPoints": ["web"], "priority": _PRIORITY_MAX, "middlewares": ["challenge"]},
-        # A Gateway's connection has TLS options of its own, and any other router would answer it with 421.
+        # The lowest priority lets a Gateway's own router win. A connection to a Gateway has its own TLS options, so
+        # any other router would answer with 421.
         "secure-challenge": router | {"entryPoints": ["websecure"], "priority": 1},
     }
     return {"http": {"middlewares": middlewares, "routers": routers}}

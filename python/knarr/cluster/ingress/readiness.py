@@ -35,9 +35,9 @@ class Orders(IntEnum):
 class ChallengeGate:
     """Allows orders once a rollout has ended, because the ACME server may ask any node.
 
-    One stuck pod must not stop all orders, so the wait has a time limit. After that, all ready pods may still have
-    older files, without the current account. Then only renewals are allowed, because those pods did answer the
-    challenges of the existing certificates.
+    One stuck pod must not stop all orders, so the wait has a time limit. At that limit, it is possible that no ready
+    pod has the current files, which name the current ACME account. Then only renewals are allowed, because those pods
+    did answer the challenges of the existing certificates.
     """
 
     def __init__(self) -> None:

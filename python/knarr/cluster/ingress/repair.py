@@ -5,7 +5,7 @@ objects' namespace. So the objects come back as they were, with the options, the
 upgrade of knarr changes them.
 
 Every master does this. `knarr ingress disable` changes the settings before it deletes anything, and this module reads
-the settings last. So nothing that the command has deleted comes back.
+the settings after the objects. So nothing that the command has deleted comes back.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ log = logging.getLogger(__name__)
 
 
 async def run(client: HttpClient, changed: Latch) -> None:
-    """Repair after each change of the objects, and return once the settings differ. The caller sets `changed` when the
+    """Repair after each change of the objects, and return once the settings change. The caller sets `changed` when the
     settings or the copies change. Raises ApiError, Refusal."""
     settings = await health.load_settings(client)
     tasks, selector = TaskSet("ingress"), f"{names.MANAGED_BY}={MANAGER}"
@@ -112,7 +112,7 @@ def _is_needed(resource: Resource, settings: IngressSettings) -> bool:
 
 
 def _copy_of(found: Object, before: Object | None) -> Object:
-    """The object without what the server and the controllers have given it."""
+    """A copy of the object without the fields that the server and the controllers have set."""
     metadata = found["metadata"]
     copy = {key: value for key, value in found.items() if key != "status"}
     copy["metadata"] = {key: metadata[key] for key in ("name", "namespace", "labels") if key in metadata}
@@ -150,7 +150,7 @@ async def _replace_pods(client: HttpClient) -> None:
 async def _save(client: HttpClient, secret: Object | None, copies: dict[str, Object]) -> None:
     body = secret or names.own_object("Secret", COPIES, COPIES_NAMESPACE)
     body = body | {"stringData": {names.COPIES_KEY: json.dumps(copies)}}
-    with suppress(AlreadyExists, Conflict, NotFound):  # The other writer's change causes another check.
+    with suppress(AlreadyExists, Conflict, NotFound):  # A concurrent write triggers another check anyway.
         if secret:
             await client.update(resources.SECRETS, COPIES, body, COPIES_NAMESPACE)
         else:

@@ -26,7 +26,7 @@ from knarr.kits.objects import Object, name_of, namespace_of
 from knarr.kits.text.wording import format_names
 
 Key = tuple[str, str]  # namespace and name
-_CANDIDATES_MAX: Final = 64  # the most faults per object to examine; many may be equal
+_CANDIDATES_MAX: Final = 64  # the most faults to collect per object, before duplicates are removed
 log = logging.getLogger(__name__)
 
 
@@ -124,8 +124,8 @@ class _Checker:
     def _class_faults(self, ingress: Object) -> Iterator[Fault]:
         """The faults of an Ingress's class.
 
-        Traefik leaves its addresses in an Ingress that it no longer serves. Any other address proves that another
-        controller serves it.
+        Traefik's own addresses prove nothing, because Traefik leaves them in an Ingress that it no longer serves. Any
+        other address proves that another controller serves the Ingress, so there is no fault.
         """
         name, addresses = class_of(ingress), set(addresses_of(ingress))
         if name in self._facts.ingress_classes or not addresses <= self._facts.addresses:

@@ -10,7 +10,7 @@ from knarr.codec import YamlError
 from knarr.files.documents import documents
 from knarr.kits.objects import Object, at
 
-#: Where Traefik's files define the things that annotations refer to, and the names that always exist.
+#: For each kind that annotations can refer to: its section in Traefik's files, and its built-in names.
 _DEFINITIONS: Final = {
     "middleware": (("http", "middlewares"), ()),
     "servers transport": (("http", "serversTransports"), ("default@internal",)),
@@ -26,8 +26,8 @@ class TraefikOptions:
         self.entry_points = self._sections("entrypoints")
         self.resolvers = self._sections("certificatesresolvers")
         self.allows_external_names = self._ingress_option("allowexternalnameservices").lower() == "true"
-        # The providers whose definitions are unknown. The files are read below, and the Ingress provider defines
-        # nothing that a route could refer to.
+        # The providers whose definitions knarr cannot see. Two are excluded: the file provider's files are read below,
+        # and the Ingress provider defines nothing that a route could refer to.
         self._other_providers = self._sections("providers") - {"file", "kubernetesingress"}
         files = [each for text in (config_map.get("data") or {}).values() for each in _parse(text)]
         self.names = {

@@ -1,6 +1,7 @@
-"""Tries the user's arguments in one pod that gets no requests, before they are given to a working Traefik.
+"""Tests the user's arguments before a working Traefik gets them, in a trial pod that receives no requests.
 
-A rolling update alone would keep the old pods, but only until they or their hosts restart.
+A rolling update alone is not safe enough. With bad arguments it keeps the old pods, but only until those pods or their
+hosts restart.
 """
 
 from __future__ import annotations

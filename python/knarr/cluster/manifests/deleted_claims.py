@@ -1,4 +1,4 @@
-"""Holds back the claims and StatefulSets that would start with an empty volume while a bin has the earlier data."""
+"""Holds back new claims and StatefulSets whose earlier data is still in a node's bin. They would start empty."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from knarr.files.own_files import FileError
 from knarr.kits.text.wording import command
 
 SEARCH_SECONDS: Final = 10.0
-REPLICAS_MAX: Final = 1000  # the most pods of a StatefulSet whose claims are looked for
+REPLICAS_MAX: Final = 1000  # The claims of at most this many pods of a StatefulSet are checked.
 _RESOURCES: Final = {(each.api_version, each.kind): each for each in (PERSISTENT_VOLUME_CLAIMS, STATEFUL_SETS)}
 _START_EMPTY: Final = "To start empty, create it yourself with `knarr apply`"
 

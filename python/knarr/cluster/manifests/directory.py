@@ -19,7 +19,7 @@ _IGNORED_PREFIXES: Final = (".", "#", "~")  # hidden files, and the locks and co
 
 
 def scan(root: Path) -> dict[str, str]:
-    """The stamp of each manifest, by relative path. A directory that cannot be listed is included like a file."""
+    """Each manifest's `stamp_of`, by relative path. A directory that cannot be listed is included like a file."""
     stamps: dict[str, str] = {}
     visited = set()
 
@@ -57,7 +57,7 @@ def _is_protected(root: Path, name: str) -> bool:
 
 
 def stamp_of(path: Path) -> str:
-    """A text that changes when the file is written, replaced or touched. chmod and backups leave it alone."""
+    """A text that changes when the file is written, replaced or touched. chmod and backups do not change it."""
     try:
         found = path.stat()
     except OSError as error:

@@ -3,8 +3,8 @@
     new stamp --> unchanged for one poll, and not open for writing --> read --> offered (records.py) --> applied
 
 A step that fails is repeated with a back-off, and whenever another file changes. Objects that were applied are not
-applied again until their file changes. `knarr status` reads the outcome from a file, and looks whether they still
-exist. A deleted object is not created again here: its owner may first want to restore its volumes.
+applied again until their file changes. `knarr status` reads the outcome from a file, and checks that the applied
+objects still exist. A deleted object is not created again here: its owner may first want to restore its volumes.
 """
 
 from __future__ import annotations
@@ -69,8 +69,8 @@ class DirectoryFollower:
         self._known_stamps: dict[str, str] = {}  # including the stamps of files that are gone
         self._last_stamps: dict[str, str] = {}
         self._files: dict[str, _File] = {}
-        # The digests of each file's objects, by key. They stay while the file is edited or wrong, so that another
-        # file's definition cannot win meanwhile and remove fields.
+        # The digests of each file's objects, by key. They are kept while the file is being edited or is invalid.
+        # Otherwise another file's definition of the same object could be applied meanwhile, and remove fields.
         self._declared: dict[str, dict[tuple[str, str, str, str], str]] = {}
         self._backoff = Backoff(POLL_SECONDS, RETRY_SECONDS_MAX)
         self._retry_at = 0.0
@@ -97,7 +97,8 @@ class DirectoryFollower:
             self._save()
 
     def _note_changes(self, stamps: dict[str, str]) -> bool:
-        if not self._known_stamps:  # A directory that is mounted or filled late has not been edited.
+        # The first files to appear do not count as edited, because the directory may be mounted or filled late.
+        if not self._known_stamps:
             self._known_stamps = dict(stamps)
         before = self._files
         self._files = {name: file for name, file in before.items() if stamps.get(name) == file.stamp}
@@ -152,7 +153,7 @@ class DirectoryFollower:
                 self._declared[name] = self._declared.get(name, {}) | digests if malformed else digests
 
     async def _offer(self, name: str, file: _File) -> bool:
-        """Offer this copy to the cluster. Returns whether it is in force."""
+        """Offer this master's copy of the file to the cluster (records.py). Returns whether that copy is in force."""
         try:
             record = await records.offer(self._client, name, file.digest, self._master, file.is_edited)
         except ApiError as error:
@@ -183,9 +184,9 @@ class DirectoryFollower:
             file.errors = [errors[each] for each in file.pending]
 
     def _contradictions(self, files: dict[str, _File]) -> dict[Manifest, FileError]:
-        """The pending objects that have another, different definition.
+        """An error for each pending object that another file defines differently.
 
-        Neither definition may win just because of its file's name.
+        Such an object is not applied, because the order of the file names must not decide which definition wins.
         """
         definitions = defaultdict(list)
         for name, digests in self._declared.items():

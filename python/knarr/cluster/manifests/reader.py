@@ -91,7 +91,7 @@ def read_each_manifest(data: bytes) -> tuple[list[Manifest], list[FileError]]:
         values = [each for each in documents(data) if each is not None]
     except YamlError as error:
         if not to_utf8(data).lstrip().startswith(b"{"):
-            syntax_trees(data)  # This parser raises a better error for some mistakes.
+            syntax_trees(data)  # Parse again, because this parser raises a better error for some mistakes.
         raise to_file_error(error) from None
     roots = _syntax_trees_of(data)
     found, errors = [], []

@@ -1,8 +1,8 @@
 """Decides which master's copy of a file is in force, so that a master with an old copy never undoes a change.
 
-For each file name, the cluster records the digest of the copy in force and the masters that have applied it. Another
-content replaces it only if it is known to be newer: it comes from one of those masters, or it has just been edited.
-No clocks are compared. A record is a Secret, because a digest would let its readers guess a password in the file.
+For each file name, the cluster records the digest of the copy in force and the masters that have applied it. A
+different copy takes over only if it is known to be newer: it comes from one of those masters, or it has just been
+edited. No clocks are compared. A record is a Secret, because a reader of the digest could guess a password in the file.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ def next_record(current: Record, digest: str, master: str, is_edited: bool) -> R
 
 
 async def offer(client: HttpClient, file: str, digest: str, master: str, is_edited: bool) -> Record:
-    """Offer this master's copy, and return the record of the one in force. Raises ApiError."""
+    """Offer this master's copy, and return the record of the copy that is in force. Raises ApiError."""
     name = record_name(file)
     while True:
         try:

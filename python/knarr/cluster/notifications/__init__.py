@@ -1,6 +1,6 @@
-"""Tells the owner of faults: one message when a fault has lasted, a reminder each day, and one when it ends.
+"""Notifies the cluster's owner about faults: a message once a fault persists, a daily reminder, and one when it ends.
 
-It has no rules about what a fault is: that is the whole verdict of `status/`. Start reading at check.py.
+This package does not decide what a fault is. It takes the whole verdict from `status/`. Start reading at check.py.
 
     verdict --> faults.py --> watch.py --> incidents.py --> ledger.py --> formats.py --> transport.py
                 keys and      how long     what to say      what was      for each       HTTP, or a

@@ -1,7 +1,8 @@
 """One check: judge the cluster, agree with the other masters on who sends, deliver, and request the heartbeat.
 
-Every master with the settings checks, so each is ready to take over at once. Only the sender changes the ledger. It
-saves and shares the ledger before and after a delivery, so a death in between repeats a message, but loses none.
+Every master that has the notification settings runs checks, so each is ready to take over at once. Only the sender
+changes the ledger. The sender saves and shares the ledger before and after a delivery. So a crash in between may repeat
+a message, but loses none.
 """
 
 from __future__ import annotations
@@ -27,7 +28,8 @@ INTERVAL_SECONDS: Final = 45.0
 EARLY_INTERVAL_SECONDS: Final = 15.0
 INTERVAL_SECONDS_MAX: Final = 600.0
 PAUSE_SECONDS_MIN: Final = 5.0
-CPU_SECONDS_MAX: Final = 1.5  # A check that costs more stretches the intervals, so checks take about 3 % of a core.
+# If a check uses more CPU time than this, the intervals grow, so that checks take about 3 % of a core.
+CPU_SECONDS_MAX: Final = 1.5
 HEARTBEAT_SECONDS_MIN: Final = 40.0  # healthchecks.io accepts five pings a minute, and masters may share a URL.
 MESSAGES_PER_CHECK_MAX: Final = 5  # per receiver, because services limit bursts
 DELIVERY_SECONDS_MAX: Final = 20.0  # After this time, a receiver gets no further message in this check.
@@ -98,10 +100,10 @@ class Check:
         state.watch = watch.observe(state.watch, sighting, state.ledger.faults, self._elapsed)
 
     def _sender_penalty(self, is_sound: bool) -> int | None:
-        """How unfit this master is to send.
+        """This master's penalty in the choice of the sender. The lowest penalty wins. None if it has no receivers.
 
-        A master without a working receiver is the last choice. The next worst has a poor view of the cluster, or is
-        hard to reach.
+        The penalty is highest if none of its receivers works. It is next highest if this master has a poor view of the
+        cluster, or is hard to reach.
         """
         if not self._host.receivers:
             return None
@@ -127,7 +129,8 @@ class Check:
         failure = state.report.failures.get(setting)
         if waiting:
             self._deliver(setting, receiver, waiting)
-        # Another master has delivered the rejected message. Only a delivery clears this failure, so send a notice.
+        # The receiver rejected a message from this master, and another master has delivered that message since.
+        # A probe cannot clear this failure, so send a real notice.
         elif failure is not None and failure.has_rejected:
             notice = Message(f"knarr on {state.host}: its {setting} works again", format_time(time.time()))
             self._attempt(setting, partial(receiver.send, notice), self._elapsed, is_message=True)

@@ -19,7 +19,7 @@ NO_MAJORITY: Final = "NoMajority"
 _PLAIN_KIND: Final = re.compile(r"[A-Za-z][-A-Za-z0-9]{0,62}")
 #: These faults mean that a host is gone, so that its other faults cannot be seen.
 ABSENCES: Final = planned_stops.ABSENCES | {"ApiNotReady", "MasterStopping", "NotRunning"}
-#: One cause often gives these faults to several hosts, which notice it at different times.
+#: Several hosts often have one of these faults for the same cause, although they notice it at different times.
 SHARED_BY_HOSTS: Final = frozenset(
     {
         "ClockDiffers",
@@ -30,7 +30,7 @@ SHARED_BY_HOSTS: Final = frozenset(
         "SecuritySettingsDiffer",
     }
 )
-#: Several nodes see a broken path, each from its own side.
+#: One broken network path causes these faults on several nodes, because each node reports its own end.
 BROKEN_PATHS: Final = frozenset({"ForwardingDropped", "PodsUnreachable"})
 #: One bad disk gives a host several of these faults. The verdict shows them all, because each has its own hint.
 DISK_FAULTS: Final = frozenset(
@@ -45,7 +45,7 @@ DISK_FAULTS: Final = frozenset(
     }
 )
 FAILED_WRITES: Final = frozenset({"AuditFailing", "ClusterBackupFailing", "HistoryFailing", "TasksFailing"})
-#: The backups of the cluster and of volumes often go to one disk or bucket.
+#: These faults are grouped, because the backups of the cluster and of volumes often go to one disk or bucket.
 FAILED_BACKUPS: Final = frozenset({"BackupFailing", "ClusterBackupFailing"})
 #: These fields tell apart the faults of one host that have the same reason.
 PART_FIELDS: Final = ("address", "backend", "issuer", "path", "setting")
@@ -191,7 +191,7 @@ def _top_workloads(finding: Finding) -> list[ObjectRef]:
 
 
 def explains(cause: Fault, fault: Fault) -> bool:
-    """Whether a fault is taken for a consequence of another one, however old the cause is."""
+    """Whether `fault` counts as a consequence of `cause`, however old `cause` is."""
     if _may_follow(fault, cause):
         if cause.kind not in ("Node", CLUSTER.kind):
             return fault.subject == cause.subject or _affects_no_other(fault, cause)
@@ -204,7 +204,7 @@ def explains(cause: Fault, fault: Fault) -> bool:
 
 
 def continues(fault: Fault, earlier: Fault, *, is_replaced: bool) -> bool:
-    """Whether a fault is the same trouble as an earlier one. is_replaced: the earlier one no longer shows."""
+    """Whether `fault` is the same underlying problem as `earlier`. is_replaced: `earlier` is no longer detected."""
     if fault.track == earlier.track or explains(earlier, fault):
         return True
     if fault.kind == "Node":

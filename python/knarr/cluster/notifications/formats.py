@@ -1,4 +1,6 @@
-"""Writes a message as each service needs it. Tenants choose names, so no text may mention, link or format.
+"""Encodes a message for each service.
+
+Messages contain names that tenants choose, so no text may turn into an @-mention, a link or formatting.
 
 Sources: ntfy's "Publishing", Slack's "Text object", and Discord's "Execute Webhook".
 """
@@ -38,7 +40,8 @@ def encode(message: Message, service: Service) -> Body:
     if service == "slack":
         text = _shorten_to_fit(message, SLACK_LENGTH_MAX, _escape_for_slack)
         section = {"type": "section", "text": {"type": "plain_text", "text": text, "emoji": False}}
-        # Slack parses the outer text, which a phone shows. So that text is only the title.
+        # Slack interprets markup in the top-level `text`, which phones show. So put only the title there, which has no
+        # text from the cluster.
         payload = {"text": message.title, "blocks": [section], "unfurl_links": False, "unfurl_media": False}
         return Body(_JSON, json.dumps(payload).encode())
     if service == "discord":

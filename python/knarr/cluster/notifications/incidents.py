@@ -14,8 +14,9 @@ from knarr.kits.text.wording import format_count, format_names
 
 REMINDER_SECONDS: Final = 24 * 3600.0
 ONSET_SECONDS: Final = 300.0  # The consequences of one cause show within this time.
-END_DELAY_SECONDS_MAX: Final = 35.0  # An end waits this long for other ends, so that they share one message.
-ENTRIES_MAX: Final = 30  # No service has room for more.
+# How long an ended incident waits for other incidents to end, so that one message reports them all.
+END_DELAY_SECONDS_MAX: Final = 35.0
+ENTRIES_MAX: Final = 30  # The most entries in a message. No service has room for more.
 WORKLOADS_MAX: Final = 100  # the most workloads per fault
 
 
@@ -57,7 +58,7 @@ def step(ledger: Ledger, watch: Watch, sighting: Sighting, sender: Sender) -> Le
 
 
 def is_deciding(ledger: Ledger, watch: Watch, sighting: Sighting) -> bool:
-    """Whether an early check could confirm a new fault, which may come and go, or the end of an old one."""
+    """Whether an early check would help: it could confirm a new, perhaps intermittent fault, or the end of a fault."""
     reported = {each.track for each in ledger.faults}
     if any(each.track not in reported and not watch.is_confirmed(each) for each in sighting.lasting):
         return True
@@ -96,7 +97,7 @@ def _find_incident(incidents: Sequence[Incident], fault: Fault, shown: set[str])
 def _with_fault(incident: Incident, fault: Fault, *, is_named: bool) -> Incident:
     """Add a fault to an incident. If the incident has it already, add the workloads that it newly affects.
 
-    The fault's first hint stays, because a hint may name a pod.
+    The fault keeps its first hint. A hint may name a pod, so it could otherwise change with every new pod.
     """
     faults = {each.key: each for each in incident.faults}
     before = faults.get(fault.key, fault)
@@ -111,9 +112,10 @@ def _bump_revision_if_changed(before: Incident, after: Incident) -> Incident:
 
 
 def _explain_gaps(incidents: list[Incident], watch: Watch, sighting: Sighting) -> bool:
-    """Whether failed reads need no message, because a host is restarting or they began together with an incident.
+    """Whether the failed reads have a known cause, and so need no message.
 
-    Such an incident is marked with `explains_gaps`.
+    The cause is a restarting host, or an incident that began together with the failures. This function sets
+    `explains_gaps` on that incident.
     """
     if any(NOT_CHECKED in each.faults for each in incidents):
         return False
@@ -139,9 +141,9 @@ def _incidents_due_to_end(incidents: Sequence[Incident], watch: Watch) -> dict[s
 
 
 def _without_ended_faults(incident: Incident, watch: Watch) -> Incident:
-    """Remove the faults that are over, so that they explain no later ones.
+    """Remove the faults that are over, so that they are not taken for the cause of later faults.
 
-    The last faults stay until the incident ends.
+    If all faults are over, they stay until the incident ends.
     """
     remaining = tuple(each for each in incident.faults if watch.tracks[each.track].seconds_to_end > 0)
     return _bump_revision_if_changed(incident, replace(incident, faults=remaining or incident.faults))

@@ -19,10 +19,10 @@ MESSAGES_MAX: Final = 100
 class Incident:
     """A reported fault, with the others that belong to it.
 
-    named: the keys of the faults that its first message named.
-    faults: those that are not over yet.
+    named: the keys of the faults that the incident's first message named.
+    faults: the faults that are not over yet.
     age, reminded_at: seconds since the first message.
-    explains_gaps: whether failed reads count as its consequence.
+    explains_gaps: whether failed reads count as a consequence of this incident.
     revision: counts the changes of `faults` and `explains_gaps`.
     """
 
@@ -49,13 +49,13 @@ class Incident:
 
 @dataclass(frozen=True, slots=True)
 class Message:
-    """The news of one check.
+    """A message with the changes that one check has found.
 
     title: has no text from the cluster.
     entries: each is a line and a hint, which may be "".
     omitted: the number of further entries.
     dropped: the number of earlier messages for which there was no room.
-    delivered: the settings whose receivers have it.
+    delivered: the receivers that have got this message, each named by its setting.
     """
 
     title: str

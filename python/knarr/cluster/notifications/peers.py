@@ -1,4 +1,4 @@
-"""Exchanges ledgers with the notifiers of other masters, through /knarr/v1/notifier. That needs no majority."""
+"""Exchanges ledgers with the notifiers of other masters, through /knarr/v1/notifier. It needs no Raft majority."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ class Masters:
         return Exchange(peers, ledgers, is_reachable=bool(responses[own]))
 
     def share(self, peers: Sequence[Peer], ledger: Ledger) -> None:
-        """Send the ledger to the other masters. A master that misses it fetches it at its next check."""
+        """Send the ledger to the other masters. If a send fails, that master fetches the ledger at its next check."""
         body = asdict(ledger)
         with ThreadPoolExecutor(len(peers) or 1) as pool:
             list(pool.map(lambda peer: self._call(peer.address, "PUT", body), peers))

@@ -75,7 +75,7 @@ def run_check(config: Config, memory: Path) -> float:
 def _read_state(config: Config, memory: Path) -> State:
     try:
         return State.decode(notifier_memory.read(memory))
-    except DAMAGED:  # The memory is empty at the first check, and may have another form after an upgrade.
+    except DAMAGED:  # The stored state is empty at the first check, and may have another format after an upgrade.
         author = f"{config.node_name}.{secrets.token_hex(4)}"
         return first_state(config.node_name, author, config.paths.notifications)
 
@@ -91,5 +91,6 @@ def _check_cluster(config: Config) -> Sighting:
         log.exception("the check for faults did not finish")
         sighting = UNFINISHED
     if os.getppid() != supervisor:
-        sys.exit(1)  # The next supervisor starts a check of its own, which would send the same message.
+        # The supervisor has died. The next one starts its own check, so going on would send the same message twice.
+        sys.exit(1)
     return sighting

@@ -13,7 +13,7 @@ from knarr.cluster.notifications.transport import DeliveryError, Response
 from knarr.cluster.settings import notify_settings
 from knarr.cluster.status.delivery_status import COMMAND, URL
 
-#: These responses to OPTIONS mean that a POST would fail too. Other codes do not: many servers have 404 for an
+#: These responses to OPTIONS mean that a POST would fail too. Other codes do not: many servers return 404 for an
 #: unexpected method.
 _DEAD: Final = frozenset({301, 308, 407, 410, 502, 503, 504})
 #: healthchecks.io responds with 200 to pings that it ignores. Source: its "Pinging API".

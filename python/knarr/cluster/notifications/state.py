@@ -16,7 +16,8 @@ from knarr.cluster.notifications.watch import Watch
 from knarr.cluster.status.delivery_status import DeliveryReport
 from knarr.kits.text.timestamps import format_time
 
-SAVED_AGE_STEP_SECONDS: Final = 3600.0  # A restart delays the daily reminder by at most this.
+# Ages are saved in steps of this size, so a restart delays the daily reminder by at most one step.
+SAVED_AGE_STEP_SECONDS: Final = 3600.0
 log = logging.getLogger("knarr.notifier")
 
 
@@ -24,7 +25,7 @@ log = logging.getLogger("knarr.notifier")
 class State:
     """The notifier's state. Times are on this host's monotonic clock.
 
-    author: names the ledger's entries that this run of the supervisor makes.
+    author: identifies this run of the supervisor in the ids of the ledger's entries.
     handicap: None if this host has no receiver of messages. The master with the lowest handicap sends.
     """
 
@@ -75,7 +76,10 @@ def first_state(host: str, author: str, path: Path) -> State:
 
 
 def save_ledger(path: Path, ledger: Ledger) -> None:
-    """Write the ledger if it has changed in more than its ages. After a failure, the next call tries again."""
+    """Write the ledger if it has changed. After a failure, the next call tries again.
+
+    Ages count as changed only in steps of SAVED_AGE_STEP_SECONDS.
+    """
     saved = read_ledger(path)
     if saved is not None and _with_coarse_ages(ledger) == _with_coarse_ages(saved):
         return

@@ -1,4 +1,4 @@
-"""Sends an HTTP request, or runs a command, within a time limit. No error repeats a URL or what a receiver has said."""
+"""Sends an HTTP request, or runs a command, within a time limit. Errors never quote a URL or a receiver's response."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def request(method: str, url: SplitResult, body: Body | None = None) -> Response
     except (OSError, HTTPException, ValueError) as error:
         cause = error.reason if isinstance(error, URLError) and isinstance(error.reason, OSError) else error
         why = describe_failure(cause).replace(f"'{url.hostname}'", "its name")
-        if str(cause).startswith("Tunnel connection failed"):  # http.client's words
+        if str(cause).startswith("Tunnel connection failed"):  # http.client's message for a failed CONNECT
             why = "the proxy refuses the connection"
         elif proxy_of_environment(url.geturl()):
             why += " (through the proxy)"

@@ -10,8 +10,9 @@ from knarr.cluster.notifications.faults import NO_MAJORITY, NOT_CHECKED, Fault, 
 
 CONFIRM_SECONDS: Final = 10.0  # A fault must show in two checks that are at least this far apart.
 CANDIDATE_SECONDS_MAX: Final = 300.0  # The two checks may be this far apart, unless the fault is cured in between.
-GAP_CONFIRM_SECONDS: Final = 55.0  # Reads also fail for a moment when nothing is wrong, as in an election.
-SETTLE_SECONDS: Final = 40.0  # A host's pods need time after its start.
+# Reads must fail for this long to be reported. They also fail briefly when nothing is wrong, as in an election.
+GAP_CONFIRM_SECONDS: Final = 55.0
+SETTLE_SECONDS: Final = 40.0  # No fault is confirmed for this long after a start, because the pods need time.
 END_SECONDS: Final = 70.0  # A fault is over when it has been gone for this long.
 FLAPPING_END_SECONDS: Final = 900.0
 FLAPPING_ENDS: Final = 2  # A fault flaps if it has ended this often, and returned each time within RELAPSE_SECONDS.
@@ -19,13 +20,13 @@ RELAPSE_SECONDS: Final = 600.0
 
 
 class Track(NamedTuple):
-    """The course of a fault.
+    """The history of one fault across checks.
 
-    age: the seconds since it first showed.
-    gone: the seconds for which it has been proven absent; None if it showed in the last check.
-    gaps: what could not be read when it last showed. Such gaps do not hide it.
-    ends: how often it has ended and returned.
-    is_counting: whether the last check proved it absent.
+    age: the seconds since the fault was first seen.
+    gone: the seconds for which the fault has been proven absent; None if the last check saw it.
+    gaps: what could not be read when the fault was last seen. It was visible then, so these gaps cannot hide it.
+    ends: how often the fault has ended and returned.
+    is_counting: whether the last check proved the fault absent.
     """
 
     age: float = 0.0
@@ -42,7 +43,7 @@ class Track(NamedTuple):
 
 @dataclass(frozen=True, slots=True)
 class Watch:
-    """The courses of the faults that this master has seen.
+    """The histories of the faults that this master has seen.
 
     tracks: by `Fault.track`. ended: the tracks of reported faults that are over, while they may relapse.
     """
@@ -97,8 +98,8 @@ def _with_more_absence(track: Track, seconds: float) -> Track:
 def _unsettled_tracks(sighting: Sighting, reported: Iterable[Fault]) -> set[str]:
     """The tracks of the faults that do not show as lasting, but are not cured either.
 
-    A workload with a warning is not cured, because a container that is killed again and again has only a warning while
-    it runs. But a disk's fault counts as cured once it is only a warning.
+    A workload with a warning is not cured, because a container that is killed repeatedly shows only a warning between
+    the kills. But a disk's fault counts as cured once it is only a warning.
     """
     reported_keys = {each.key for each in reported}
     reported_tracks = {each.track for each in reported}

@@ -27,8 +27,11 @@ P256_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 
 @dataclass(frozen=True, slots=True)
 class DerivedAuthority:
-    """A CA that lasts as long as the cluster's. Each master signs its own copy of the certificate; the copies have the
-    same name and key, and so trust the same certificates."""
+    """A CA whose key is derived from the key of the cluster's CA, and which is valid for as long as that CA.
+
+    Each master signs its own copy of the certificate. The copies have the same name and key, so they verify the same
+    certificates.
+    """
 
     file: str
     name: str

@@ -89,9 +89,10 @@ def _check_master(config: Config) -> None:
 
 
 def _check_ca_file(config: Config) -> None:
-    """Check ca.crt, which running processes read. After a rotation, the other checks use the rotation state instead.
+    """Check ca.crt on a host that has a rotation state.
 
-    Only the signing CA is required, because the file is written a moment after the state changes.
+    On such a host the other checks read the CAs from that state, but running processes still read ca.crt.
+    Only the signing CA must be in the file, because the file is written a moment after the state changes.
     """
     pki = config.paths.pki
     if rotation_state.read_local(pki) is None:
@@ -111,7 +112,8 @@ def _check_ca_file(config: Config) -> None:
 def _is_whole_bundle(text: str) -> bool:
     """Whether a bundle is complete.
 
-    It counts the entries, because `cryptography` skips a truncated last one, while TLS libraries reject the file.
+    This counts the entries, because `cryptography` silently skips a truncated last entry. TLS libraries reject such a
+    file.
     """
     try:
         return len(x509.load_pem_x509_certificates(text.encode())) == text.count("-----BEGIN")
@@ -124,7 +126,8 @@ def _check_renewable(config: Config) -> None:
     _check_ca_file(config)
     try:
         for name in MASTER_FILES:
-            if name != "raft" or exists(pki / "raft-ca.crt"):  # a server of an earlier release may still run
+            # A server of an earlier release may still run, and has no files of the Raft CA.
+            if name != "raft" or exists(pki / "raft-ca.crt"):
                 _read_key_pair(pki, name)
     except Refusal as refusal:
         raise Refusal(refusal.message, RENEW) from None

@@ -1,7 +1,8 @@
 """Extends the dates of the cluster's CA, and brings the extended copy to all hosts and pods.
 
-A master may be stopped when it extends the CA, so it only leaves a mark. Its server later publishes the copy as the
-next rotation state, with the same keys and stage. Hosts and controllers follow that as they follow a rotation.
+A master's server may not be running when the CA is extended, so the extension leaves a marker file. The server later
+publishes the extended CA as the next rotation state, with the same keys and stage. Hosts and controllers follow that
+state as in any rotation.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ def extend_authority(pki: Path) -> None:
 
 
 def unpublished_state(pki: Path) -> Rotation | None:
-    """The successor of this master's state, with its extended CA; None if the state already has that CA.
+    """The next rotation state, which has this master's extended CA; None if the current state already has that CA.
 
     Raises Refusal, OSError.
     """

@@ -1,7 +1,7 @@
 """The cluster's certificates: a CA, which is created at the first start, and the certificates that it signs.
 
-A master has the CA's key and signs its own certificates. A node does not have the key. Here it only checks the
-certificates that it got when it joined; it asks a master to renew them (renewal.py).
+A master has the CA's key and signs its own certificates. A node does not have the key. On a node, this module only
+checks the certificates from the join. The node asks a master to renew them (renewal.py).
 
 The certificates for the Raft port (raft_ca.py) and for aggregated API servers have CAs of their own. Each master
 derives their keys from the key of the cluster's CA, so they are never stored or sent.
@@ -52,7 +52,7 @@ from knarr.kits.system.presence import exists
 
 JOINED_FILE = "joined"  # This file holds the NAME:TIME that identifies a master in its certificates.
 REPLACED_ADMIN_FILE = "admin.replaced"
-# Other programs verify these certificates, and may know only an earlier CA.
+# These certificates carry the chain of cross-signed CAs, because other programs may know only an earlier CA.
 CHAINED_CERTIFICATES = ("apiserver", "kubelet", "kubelet-client")
 # Entries of a data directory that are written only after the CA and the token key.
 CLUSTER_MARKERS = ("store", "config.json", "group.json", "masters.json", "invitation", "admin.conf", "agent.conf")
@@ -114,7 +114,10 @@ def member_certificate_spec(config: Config, file: str) -> CertificateSpec:
 
 
 def is_renewal_due(config: Config) -> bool:
-    """Whether a node's certificates expire soon, were issued for an earlier address, or cannot be revoked yet."""
+    """Whether a node's certificates expire soon, were issued for an earlier address, or lack the host's NAME:TIME.
+
+    Without NAME:TIME, a certificate cannot be revoked.
+    """
     own = {name: read_certificate(config.paths.pki / f"{name}.crt") for name in credentials.NODE_FILES}
     if not host_of(own["proxy"]) or not has_names(own["kubelet"], (config.node_ip,)):
         return True
@@ -189,8 +192,10 @@ def ensure_front_proxy(
     anew: bool = False,
     also_trusted: Sequence[str] = (),
 ) -> None:
-    """Issue the client certificate that lets a master name the user to aggregated API servers. It has its own CA, or
-    any holder of a client certificate could impersonate every user."""
+    """Issue the client certificate with which a master passes the user's identity to aggregated API servers.
+
+    It has its own CA. Otherwise any holder of a client certificate could impersonate every user.
+    """
     issuer, key = FRONT_PROXY.ensure(folder, authority, authority_key, also_trusted)
     ensure_certificate(folder, CertificateSpec("front-proxy-client", "front-proxy-client"), issuer, key, anew)
 

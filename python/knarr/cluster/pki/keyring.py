@@ -2,7 +2,7 @@
 
 Only the holder of a trusted CA's key can write a state that hosts follow. The old CA also signs the new CA's key, and
 servers send that cross-signed certificate after their own. So a client that read the old CA once, as client-go does,
-still trusts them. The reverse does not hold: the new CA does not sign the old CA's key.
+still trusts the servers. The reverse does not hold: the new CA does not sign the old CA's key.
 """
 
 from __future__ import annotations
@@ -56,9 +56,10 @@ from knarr.kits.system.presence import exists
 if TYPE_CHECKING:
     from knarr.cluster.documents import SignedRotation
 
-CHAIN_MAX = 4  # How many rotations a client of the first CA survives. rustls follows at most six intermediates.
+# A client that trusts only an old CA keeps working for this many rotations. rustls follows at most six intermediates.
+CHAIN_MAX = 4
 SEAL_LABEL = b"knarr rotation seal 1"
-SIGNATURE_PREFIX = b"knarr rotation state 1\n"  # Keeps the signature from being valid for a certificate.
+SIGNATURE_PREFIX = b"knarr rotation state 1\n"  # Domain separation: a state's signature never fits a certificate.
 NONCE_BYTES = 12
 ECDSA = ec.ECDSA(hashes.SHA256())
 
@@ -72,7 +73,7 @@ def first_stage(pki: Path, keys: Sequence[str], before: Rotation | None) -> Rota
     old_key = read_key(pki / "ca.key")
     secrets = {}
     bundle = (pki / "ca.crt").read_text()
-    if before is not None:  # this master may not have followed its last stage yet
+    if before is not None:  # ca.crt may still list CAs that the previous rotation has retired.
         bundle = without_retired_cas(bundle, before)
     state = Rotation(
         serial=serial_after(before),
@@ -221,8 +222,10 @@ def _unlisted_key_files(pki: Path, state: Rotation) -> list[str]:
 
 
 def apply_local_state(pki: Path, is_master: bool) -> Rotation | None:
-    """Write the CAs and keys of this host's copy of the state, and return it. Each write leaves usable files. Raises
-    Refusal, OSError."""
+    """Write the CA and key files from this host's copy of the rotation state, and return that state.
+
+    The files are usable after each single write. Raises Refusal, OSError.
+    """
     state = read_local(pki)
     if state is None:
         return None

@@ -26,8 +26,10 @@ def write_all(config: Config) -> None:
 
 
 def write_exported(config: Config, path: Path) -> None:
-    """Update knarr's entries in the file of the setting `kubeconfig`. If the user has put another file there, it stays,
-    and the host starts all the same."""
+    """Update knarr's entries in the file that the setting `kubeconfig` names.
+
+    If the user has put an unrelated file there, this only warns, and the host still starts.
+    """
     from knarr.cluster.settings import exported_kubeconfig
 
     present = path.read_bytes() if is_file(path) else b""
@@ -42,8 +44,11 @@ def write_exported(config: Config, path: Path) -> None:
 
 
 def write_admin(config: Config) -> None:
-    """The administrator's kubeconfig on this host. It names the only master, or else this host's forwarder. It never
-    names the virtual address, which may have no holder just when the administrator needs the API."""
+    """Write the administrator's kubeconfig on this host.
+
+    It names the master if there is only one, and otherwise this host's forwarder. It never names the virtual address,
+    which may have no holder just when the administrator needs the API.
+    """
     several = len(known_addresses(config)) > 1
     server = forwarder_lines(config) if several else f"server: {config.server_url}"
     write_standalone_kubeconfig(config, config.paths.admin_kubeconfig, server)

@@ -46,8 +46,10 @@ PARTIAL_START_FILES = re.compile(
 
 
 def prepare(config: Config) -> None:
-    """Create the data directory and everything that the roles need in it. Raises Refusal, and then removes what it has
-    created for a new cluster."""
+    """Create the data directory and everything that the roles need in it. Raises Refusal.
+
+    If this fails for a new cluster, whatever was created is removed again.
+    """
     paths = config.paths
     existed = exists(paths.data_dir)
     make_data_dir(paths)

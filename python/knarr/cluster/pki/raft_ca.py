@@ -1,8 +1,8 @@
 """Which certificates a master uses and accepts on the Raft port (docs/maintainers/decisions/0023-raft-ca.md).
 
 Masters authenticate each other with certificates of the Raft CA. Masters of feature level 4 know only the cluster's
-CA, so a master also keeps a legacy certificate of that CA until all masters are upgraded. The store trusts the
-cluster's CA only while the file of that certificate exists.
+CA, so until all masters are upgraded, each also keeps a legacy certificate that the cluster's CA has signed. The store
+trusts the cluster's CA only while the legacy certificate's file exists.
 """
 
 from __future__ import annotations

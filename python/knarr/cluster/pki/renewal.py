@@ -1,7 +1,8 @@
 """`knarr certs`: shows when this host's certificates expire, and renews them.
 
-A master signs its own certificates. A node asks a master, and authenticates with its current certificate. It keeps
-its private keys, so a key and its certificate match at any moment. Running processes load new files by themselves.
+A master signs its own certificates. A node asks a master, and authenticates with its current certificate. A renewal
+reuses the node's private keys, so each key always matches its certificate. Running processes load new files by
+themselves.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ def list_certificates(config: Config) -> list[Certificate]:
 def renew(config: Config, due: bool) -> list[str]:
     """Renew all certificates or, with `due`, only those that need it. Returns their names. Raises Refusal."""
     with lock_directory(config.paths.data_dir):
-        # Repair ca.crt only on request: the owner may have just copied another CA file here, to join again.
+        # Do not repair ca.crt in a routine renewal: the owner may have just copied another CA file here, to join again.
         if not due:
             keyring.apply_local_state(config.paths.pki, config.master)
         before = {path: path.read_bytes() for path in glob(config.paths.pki, "*.crt")}

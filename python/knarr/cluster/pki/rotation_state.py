@@ -6,8 +6,8 @@
                           new keys too        the new keys        new credentials     are rejected
 
 The state is one signed document in the Secret kube-system/knarr-keys. A stage begins with one write, and only when all
-hosts have followed the one before. Each host copies the document to its `pki`, and derives its files from that copy
-(keyring.py), so it finishes after a crash without the cluster. This module loads no cryptography.
+hosts have reached the previous stage. Each host copies the document to its `pki`, and derives its files from that copy
+(keyring.py). So after a crash, a host can finish its stage without the cluster. This module loads no cryptography.
 """
 
 from __future__ import annotations
@@ -89,6 +89,9 @@ def read_local(pki: Path) -> Rotation | None:
 
 
 def is_switching_keys(pki: Path) -> bool:
-    """Whether the masters may have different private keys now, because this master can be one stage behind."""
+    """Whether the masters may have different private keys right now.
+
+    They switch keys in the stage `signing`. The stage `trusted` counts too, because this master can be a stage behind.
+    """
     state = read_local(pki)
     return state is not None and state.stage in (TRUSTED, SIGNING)

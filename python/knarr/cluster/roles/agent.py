@@ -37,7 +37,8 @@ def run_for_cluster(config: Config) -> None:
     paths = config.paths
     dns = config.service_address(10)
     thresholds = node_settings.parse_thresholds(config.eviction_hard)
-    # Hollow nodes and those at 127.0.0.2 and the like share their host with other nodes.
+    # Hollow nodes, and nodes at addresses such as 127.0.0.2, share their host with other nodes. So they do not listen
+    # on the fixed loopback ports.
     has_loopback_ports = config.real and (config.node_ip == "127.0.0.1" or not config.node_ip.startswith("127."))
     agent = AgentConfig(
         kubeconfig=paths.kubeconfig("agent"),

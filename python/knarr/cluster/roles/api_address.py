@@ -30,7 +30,10 @@ class ApiAddress:
         self._held = threading.Event()
 
     def start(self) -> None:
-        """Become a candidate. The only master waits for the address, because its join commands name it."""
+        """Become a candidate for holding the address.
+
+        A sole master waits until it holds the address, because its join commands contain that address.
+        """
         config = self._config
         if not config.api_address:
             return
@@ -50,7 +53,7 @@ class ApiAddress:
             self._held.wait(START_SECONDS_MAX)
 
     def follow(self) -> None:
-        """Apply a changed setting, beginning with the certificate and the file of `kubeconfig`."""
+        """Apply a changed `api-address`. First update the certificate and the exported kubeconfig, then switch."""
         if self._server.settings.get("api_address", "") == self._config.api_address:
             return
         try:

@@ -54,7 +54,8 @@ def _run_config(config: Config, serial: int) -> RunConfig:
             "server_url": config.external_url,
             "old_token_keys": rotation.old_token_keys if rotation else [],
             "restored_group": record.group.id if record and record.group.recoveries else "",
-            "is_on_etcd": bool(config.store),  # etcd's own tools can restore the store, which leaves no record.
+            # On etcd, a restore must always be assumed: etcd's own tools can restore the store, and leave no record.
+            "is_on_etcd": bool(config.store),
         },
     )
 
@@ -73,7 +74,7 @@ def run_for_kubeconfig(kubeconfig: str, root_ca: str | None) -> None:
 
 
 async def _await_change(config: Config, serial: int) -> None:
-    """Wait until this master's server has loaded a rotation state with a different serial, or other settings."""
+    """Wait until this master's server loads a rotation state with another serial, or the synced settings change."""
     while key_followers.loaded_serial(config, "server") == serial:
         changes = synced.read_copy(config.paths)
         if changes and settings_followers.with_changes(config, changes) != config:

@@ -27,7 +27,10 @@ log = logging.getLogger(__name__)
 
 
 class GroupWatch:
-    """Monitors this master's group, and sets `stop` when it must end. Create it before serving. Raises OSError."""
+    """Monitors this master's group, and sets `stop` when the server must end.
+
+    Create this object before serving. Raises OSError.
+    """
 
     def __init__(self, config: Config, store: _core.Store, gateway: _core.Gateway, stop: threading.Event) -> None:
         self._config = config
@@ -99,7 +102,7 @@ class GroupWatch:
                     self._save()
 
     def _save(self) -> None:
-        """Replace the record only if more than the index has changed. Raises OSError."""
+        """Save the record. If only the applied index has changed, write just the progress file. Raises OSError."""
         record, saved = self._record, self._saved
         self._saved = None
         if saved and record == dataclasses.replace(saved, applied=record.applied):
@@ -122,7 +125,7 @@ class GroupWatch:
     def _record_progress(self) -> None:
         standing, members = self._store.standing(), self._store.members()[1]
         listed = {each["name"]: masters.api_address(each["address"]) for each in members if each["address"]}
-        if self._config.store:  # etcd lists only the masters that run
+        if self._config.store:  # etcd lists only the running masters, so keep the recorded ones too.
             self._update_record(masters=self._record.masters | listed)
             return
         # The member list may be outdated: a new member replays the group's log, in which it is not a member at first.
@@ -176,7 +179,7 @@ class GroupWatch:
         try:
             self._gateway.stop()
             self._config.paths.store.mkdir(mode=0o700, exist_ok=True)
-            # Write the label first: a running `rm -r` cannot remove a directory that has a new file.
+            # Write the label file first, so that an `rm -r` that is still running cannot remove the directory.
             group_record.write_label(self._config.paths.store, self._record.group)
             self._store.save(copy)
             (self._config.paths.store / store_guard.RESCUE_MARKER).touch()
@@ -213,7 +216,7 @@ class GroupWatch:
                 self._announce_group()
 
     def _notify_stale_master(self, address: str) -> None:
-        """Announce this group to a master of an earlier group, which may not know this address."""
+        """Announce this group to a master of an earlier group, because that master may not know this host's address."""
         from knarr.client.errors import ApiError
         from knarr.cluster.api.admin_client import call_at
 

@@ -155,7 +155,10 @@ class ServerKeyFollower:
             self._publish_extended_ca()
 
     def _publish_extended_ca(self) -> None:
-        """Write the Secret, unless it has a state that this master has not loaded. A concurrent write wins."""
+        """Publish this master's extended CA in the Secret.
+
+        Does nothing if the Secret has a state that this master has not loaded yet. A concurrent write wins.
+        """
         from knarr.cluster.pki import extension, keyring
 
         pki, secret = self._config.paths.pki, self._read_secret()

@@ -1,4 +1,4 @@
-"""Gives a master's Node its role label, the taint of `--control-plane-only`, and on etcd its port.
+"""Sets the role label and the `--control-plane-only` taint on a master's Node. On etcd, also records the master's port.
 
 The master's server does this, because NodeRestriction lets no node choose its role or change its taints.
 """

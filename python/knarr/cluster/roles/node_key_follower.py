@@ -78,7 +78,7 @@ async def _follow_document(config: Config, companion: Companion, document: str) 
     if state is None:
         return
     companion.credentials.reload()
-    if state.stage != SIGNING:  # until that stage is over, some masters sign with the old key
+    if state.stage != SIGNING:  # Renew no tokens in that stage, because some masters still sign with the old key.
         companion.credentials.renew_tokens(key_id(state.token_keys[0]))
     if state.stage == RENEWED and SERVICE_ACCOUNT in state.keys:
         await companion.credentials.wait_for_renewed_tokens(key_id(state.token_keys[0]))

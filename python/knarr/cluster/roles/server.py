@@ -214,7 +214,7 @@ def history_options(config: Config) -> HistoryOptions:
 
 
 def label_new_node(server: ApiServer, config: Config, stop: threading.Event) -> None:
-    """Label the Node if it appears soon; otherwise the regular checks do it."""
+    """Wait briefly for this master's Node, and label it. If the Node appears later, the periodic checks label it."""
     end = time.monotonic() + REGISTRATION_SECONDS_MAX
     while not master_node.reconcile(server.local, config) and time.monotonic() < end:
         if stop.wait(REGISTRATION_POLL_SECONDS):
@@ -260,7 +260,7 @@ def certificate_mtimes(config: Config) -> list[int]:
 
 
 def try_reload_certificates(server: ApiServer, options: Options) -> bool:
-    """Load the current certificate files; returns False if they do not match because a key is just being written."""
+    """Load the current certificate files; returns False if a key that is being replaced does not match yet."""
     try:
         server.reload_certificates(options)
     except (OSError, ValueError) as error:

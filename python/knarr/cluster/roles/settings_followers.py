@@ -39,7 +39,7 @@ RECHECK_SECONDS: Final = 30.0
 
 
 def with_changes(config: Config, changes: synced.Changes) -> Config:
-    """The settings with those changes applied that are newer than the settings' own values.
+    """A copy of `config` with `changes` applied. A change is skipped unless it is newer than the value in `config`.
 
     Raises Refusal for an invalid value.
     """
@@ -120,7 +120,8 @@ class ServerSettingsFollower:
 
 
 class AgentSettingsFollower:
-    """Saves the settings, restarts the agent if they concern it, and shows in the Node which ones are in effect."""
+    """Saves the synced settings, and restarts the agent if a change affects it. Labels the Node with the fingerprint
+    of the settings in effect."""
 
     def __init__(self, config: Config) -> None:
         from knarr.kits.tasks import Latch  # The server needs no event loop.

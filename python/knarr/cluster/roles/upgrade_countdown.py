@@ -4,10 +4,10 @@ The leader adds up the time by its monotonic clock. So a wrong date cannot short
 cluster is off does not count. The leader saves the sum in steps, so a restart or a change of leader loses only the
 current step.
 
-The countdown restarts after a master is downgraded. Usually the other masters see the downgrade. Otherwise the master
-notices it once it runs the new release again, because the older release has dropped the installation's id from the
-group record. Releases up to 0.3 have no group record. But each start of a single master uses up a Raft term, so a
-skipped term reveals the downgrade.
+The countdown restarts after a master is downgraded. Usually the other masters see the downgrade. Otherwise the
+downgraded master detects it when the new release runs again: the older release has dropped the installation's id from
+the group record. Releases up to 0.3 have no group record. For them, a skipped Raft term reveals the downgrade, because
+each start of a single master uses up a term.
 """
 
 from __future__ import annotations

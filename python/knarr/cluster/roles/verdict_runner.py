@@ -1,4 +1,4 @@
-"""Computes verdicts for the server's route. A child does the work, so that the server needs none of its memory."""
+"""Computes verdicts for the server's route. A child process does the work, so that the server's memory stays small."""
 
 from __future__ import annotations
 

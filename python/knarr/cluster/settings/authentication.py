@@ -167,9 +167,9 @@ def with_reserved_names(configuration: bytes) -> bytes:
 
 
 def issuers_with_open_names(configuration: bytes) -> list[str]:
-    """The providers whose users may rely on a name that `with_reserved_names` rejects.
+    """The issuer URLs of the providers whose tokens could have a name that `with_reserved_names` rejects.
 
-    An email address is never such a name.
+    Names that are mapped from an email address do not count, because an email address is never a reserved name.
     """
     return [
         provider["issuer"]["url"]

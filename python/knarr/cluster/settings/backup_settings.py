@@ -45,7 +45,7 @@ def is_scheduled(config: Config) -> bool:
 
 
 def directory(config: Config) -> Path:
-    """The local directory of backups. With S3 it is the default one, which may have earlier backups."""
+    """The local directory of backups. With S3, this is the default directory, which may hold earlier backups."""
     return Path(config.snapshot_dir) if config.snapshot_dir and not bucket_prefix(config) else config.paths.backups
 
 
@@ -61,8 +61,8 @@ def target(config: Config) -> str:
 
 
 def require_space(config: Config, target: Path, size: int) -> None:
-    """Raises Refusal unless a snapshot of this size fits into `target`, and its trial restore into the data directory.
-    Raises OSError."""
+    """Raises Refusal unless `target` has room for a snapshot of this size, and the data directory has room for a trial
+    restore. Raises OSError."""
     data_dir = config.paths.data_dir
     needed = {data_dir: 3 * size + STORE_RESERVE_BYTES}
     if os.stat(target).st_dev == os.stat(data_dir).st_dev:
@@ -81,8 +81,10 @@ def require_free_bytes(path: Path, count: int) -> None:
 
 
 def check_key_exposure(config: Config, uploading: bool = False) -> None:
-    """Raises Refusal if the key of Secrets is kept outside the data directory, and an unencrypted backup or an upload's
-    temporary file would copy the key into the data directory."""
+    """Raises Refusal if a backup would copy the Secrets' key into the data directory, although it is kept elsewhere.
+
+    An unencrypted backup does that if it is stored in the data directory, or is staged there for an upload.
+    """
     key, data_dir = config.encryption_provider_config, config.paths.data_dir.resolve()
     moved = key is not None and not Path(key).resolve().is_relative_to(data_dir)
     if moved and not config.snapshot_recipients and (uploading or directory(config).resolve().is_relative_to(data_dir)):

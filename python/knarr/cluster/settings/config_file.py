@@ -29,7 +29,7 @@ BYTES_MAX = 1 << 20
 KEYS = {each.key: each for each in (location_flags.DATA_DIR, *location_flags.JOIN, *declarations.HOST)}
 SECTION = "logs"
 COMMAND_LINE_ONLY = ("config", "detach", "take-over", "output")
-# The names of some settings in other programs. For these, the most similar key would be a wrong suggestion.
+# Maps other programs' names for settings to knarr's keys. For these names, the most similar key is the wrong hint.
 FOREIGN_KEYS = {
     "node-labels": "labels",
     "logs.enabled": "logs-collect",
@@ -231,7 +231,7 @@ def parse_log_endpoint(setting: Setting, node: YamlNode, directory: str) -> str:
             name = scalar_text(f"a key of {key}", name_node)
             if name in options:
                 raise ValueError(f"{name} is given twice")
-            # an unknown option is reported as such, whatever its value
+            # Do not parse an unknown option's value, so that the error is about the option's name.
             options[name] = scalar_text(name, value) if name in ("url", *OPTIONS) and not is_null(value) else ""
         if "url" not in options:
             raise ValueError("url is missing")

@@ -511,7 +511,7 @@ class Config(RecordedFields):
 
     @property
     def external_url(self) -> str:
-        """The URL for other hosts: the load balancer in front of the masters, else their virtual address, if any."""
+        """The URL for other hosts: the masters' load balancer, else their virtual address, else `server_url`."""
         endpoint = self.control_plane_endpoint or (self.api_address and f"{self.api_address}:{self.port}")
         return f"https://{endpoint}" if endpoint else self.server_url
 

@@ -119,7 +119,7 @@ def validate(config: Config) -> Config:
 
 
 def _check_completeness(config: Config) -> None:
-    if config.join:  # The host inherits what it lacks.
+    if config.join:  # A joining host inherits a missing range from the cluster.
         return
     for has, lacks in (_RANGE_FIELDS, _RANGE_FIELDS[::-1]):
         if getattr(config, IPV6_FIELDS[has]) and not getattr(config, IPV6_FIELDS[lacks]):

@@ -1,6 +1,6 @@
 """The file of the setting `kubeconfig`. It is outside the data directory, so it may hold what knarr did not write.
 
-knarr knows its entries by their names. Their certificates are no proof, because a reset or a new CA changes them.
+knarr recognizes its entries by name. It cannot use their certificates, because a reset or a new CA changes those.
 """
 
 from __future__ import annotations
@@ -47,9 +47,9 @@ def updated(present: bytes, wanted: bytes) -> bytes | None:
 
 
 def copy_path(path: Path, present: bytes, wanted: bytes) -> Path | None:
-    """Where to back up the file if its entries belong to another cluster, before `updated` replaces them; else None.
+    """The path for a backup of the file, before `updated` replaces its entries; None if no backup is needed.
 
-    The cluster counts as another one if it has no CA in common with `wanted`.
+    A backup is needed if the entries belong to another cluster, that is, if they share no CA with `wanted`.
     """
     before = _authorities(present)
     if not before or not before.isdisjoint(_authorities(wanted)):

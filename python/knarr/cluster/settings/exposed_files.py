@@ -42,7 +42,7 @@ def _readable_secrets(config: Config) -> list[str]:
 
 
 def _describe_exposure(path: Path) -> str:
-    with suppress(OSError):  # The reader of a file reports that it is missing.
+    with suppress(OSError):  # A missing file is reported by the code that reads it.
         for name in ["", *sorted(os.listdir(path) if is_dir(path) else ())]:
             if why := find_exposure(path, name):
                 return why

@@ -28,7 +28,7 @@ class RecordedFields:
     # The synced settings that this host was last given, as FIELD=JSON. Giving the same value again changes nothing.
     last_given: tuple[str, ...] = field(default=(), compare=False, repr=False)
     node_ip_detected: bool = field(default=False, compare=False, repr=False)
-    # Whether this host has joined with an address on a VPN. If so, it waits for that link, and uses no other address.
+    # Whether this host has joined with an address on a VPN. If so, it waits for the VPN, and uses no other address.
     node_ip_on_vpn: bool = field(default=False, compare=False, repr=False)
     # Set until the server has confirmed a new service_cidr (service_range.py). It is "" if the old value was lost.
     previous_service_cidr: str | None = field(default=None, compare=False, repr=False)

@@ -66,8 +66,8 @@ def changed_files(config: Config) -> list[str]:
 
 
 def shared_settings(config: Config) -> dict[str, Any]:
-    """What a joining master inherits, by key: the values that are set. A file is given by its content, and a path in
-    the data directory is relative to it. Raises Refusal."""
+    """What a joining master inherits, by key: the values that are set. A file is given by its content. A path inside
+    the data directory is given relative to that directory. Raises Refusal."""
     shared = {}
     files: dict[str, str] = dict(saved_file_contents(config).items())
     for setting in SECURITY:
@@ -87,7 +87,7 @@ def fingerprints(values: Mapping[str, Any]) -> dict[str, str]:
     own_paths = {each.key for each in SECURITY if each.type == "path" and each.field not in READERS}
 
     def digest(key: str, value: Any) -> str:
-        if key == "service-account-issuer":  # The first issuer is special, because new tokens name it.
+        if key == "service-account-issuer":  # Keep the order, because new tokens name the first issuer.
             value = ",".join(value)
         unordered = sorted(set(value)) if isinstance(value, list | tuple) else value
         return hashlib.sha256(json.dumps(unordered).encode()).hexdigest()

@@ -38,7 +38,8 @@ class Setting(NamedTuple):
     choices: tuple[str, ...] = ()
     maximum: int | None = None  # The number must be between 0 and this.
     accepts_auto: bool = False  # The number may also be given as AUTO.
-    separator: str = ""  # Joins the name and the value of a list's item. The file may then have a mapping.
+    # Separates name and value in a list's item. If it is set, the configuration file may give the list as a mapping.
+    separator: str = ""
     scope: Scope = "host"
     sticky: bool = False  # Data or pods depend on the value, so it stays when its key is removed from the file.
 

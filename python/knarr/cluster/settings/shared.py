@@ -22,7 +22,8 @@ def published_values(config: Config) -> dict[str, str]:
         value: Any = config.node_prefix if field == "node_cidr_mask_size" else getattr(config, field)
         if value and setting.type in _ADDRESS_OF_RECEIVER:
             urls = [value] if isinstance(value, str) else value
-            # Options and logins may differ from host to host, and a fingerprint would let one guess a password.
+            # Strip the options and logins before hashing. They may differ from host to host, and a hash of a password
+            # would let its readers guess the password.
             value = "fingerprint " + short_id(*sorted(each.partition(",")[0].rpartition("@")[2] for each in urls))
         values[setting.key] = str(value or "none")
     return values

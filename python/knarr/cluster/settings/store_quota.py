@@ -26,7 +26,7 @@ knarr does not read the real value.
 
 
 def quota_bytes(config: Config) -> int:
-    """The quota that this master allows. Call it in the server's process, whose limits count."""
+    """The quota that this master allows. Call this in the server, because the default follows its memory limit."""
     from knarr.kits.system.memory_limit import memory_limit
     from knarr.kits.text.quantity import quantity, whole_value
 

@@ -89,7 +89,7 @@ def etcd_connection_settings(config: Config) -> dict[str, Any]:
 
 
 def check_etcd(config: Config) -> None:
-    """Report an etcd that cannot be used before anything is written. Raises Refusal."""
+    """Check that etcd is usable, before anything is written. Raises Refusal."""
     if not config.store or not config.master:
         return
 

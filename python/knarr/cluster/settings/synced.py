@@ -104,7 +104,7 @@ def save_copy(config: Config) -> None:
 
 
 def changed_since(saved: Mapping[str, Any], path: str) -> set[str]:
-    """The fields that were changed after the last edit of a file."""
+    """The synced fields that were changed after the file at `path` was last edited."""
     edited_ms, now_ms = (os.stat(path).st_ctime + 1) * 1000, time.time() * 1000  # File times may be rounded.
     return {name for name, change in changes_in(saved).items() if edited_ms < change.time_ms <= now_ms}
 

@@ -83,7 +83,7 @@ def check_lease_interval(config: Config) -> None:
             f"--node-lease-interval {interval} is out of range",
             f"use {node_leases.USUAL_INTERVAL_SECONDS} to {node_leases.LONGEST_INTERVAL_SECONDS}",
         )
-    if grace != node_leases.USUAL_GRACE_SECONDS:  # The default needs no check: it grows with the interval.
+    if grace != node_leases.USUAL_GRACE_SECONDS:  # The default grace period always fits: it grows with the interval.
         check_grace_fits(interval, grace)
 
 

@@ -27,7 +27,7 @@ ADDRESS_NOT_HELD: Final = FaultType("VirtualAddressNotHeld", explained_by=("Node
 
 
 def status(config: Config, is_ready: bool) -> list[VirtualAddress]:
-    """All addresses in use. A node, or a master without the API, knows only those that it holds."""
+    """All addresses in use. A node, or a master whose API is down, lists only the addresses that it holds."""
     if not config.has_virtual_addresses:
         return []
     if not (config.master and is_ready):
@@ -50,7 +50,7 @@ def _service_entries(service: dict[str, Any]) -> Iterator[VirtualAddress]:
         if condition := find_condition(service.get("status", {}).get("conditions"), name):
             address, nodes = parse_assignment(service, family)
             entry = _entry(address, "Service {namespace}/{name}".format_map(service["metadata"]), list(nodes))
-            # An address without nodes is only waiting, not a fault of the cluster, because a tenant can cause that.
+            # Show an address without nodes as waiting. It is no fault of the cluster, because a tenant can cause it.
             if not nodes:
                 entry["waiting"] = condition["message"]
             yield entry
@@ -85,9 +85,10 @@ def _find_holders(config: Config, entries: list[VirtualAddress]) -> None:
 
 
 def _is_current(config: Config, address: str, name: str, candidates: dict[str, Record]) -> bool:
-    """Whether to believe a Lease that has not changed. A dead host's Lease still has its claims."""
+    """Whether a host's unchanged Lease is still accurate. It may be stale, because a dead host's Lease keeps its
+    claims to addresses."""
     record = candidates[name]
-    if not record.beacon:  # An earlier release has no beacon, and keeps writing its Lease.
+    if not record.beacon:  # An earlier release has no beacon. It rewrites its Lease, so an unchanged Lease is stale.
         return False
     if name == config.node_name:
         return record.holds(address) == (address in virtual_addresses())

@@ -74,7 +74,8 @@ def unscheduled(survey: Survey) -> list[Finding]:
 
 
 def unusable_backups(survey: Survey) -> list[Finding]:
-    """The faults that keep the recorded backups from being restored. They would otherwise show only at the next backup.
+    """The faults that would prevent a restore of the recorded backups. Without this check, only the next backup would
+    reveal them.
     Raises ApiError, Refusal.
     """
     if not survey.is_ready_master or not survey.config.volume_backup_dir:

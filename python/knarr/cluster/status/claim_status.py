@@ -18,8 +18,11 @@ _DELETED: Final = "Finalizer"
 
 
 def faults(survey: VolumeSurvey) -> list[Finding]:
-    """All faults of volumes, for a master. Deleted claims come first, because fixing another fault may stop their pods.
-    A deletion that endangers no data is left to `knarr why`."""
+    """All faults of volumes, as a master reports them.
+
+    A deleted claim that is still in use loses its data when its pod is deleted. Fixing another fault may delete that
+    pod, so such claims come first. A deleted claim whose volume is retained is left to `knarr why`.
+    """
     deleted = [each for each in survey.findings if each.fields.get("losesData") == "true"]
     others = [each for each in survey.findings if each.reason != _DELETED]
     return [*deleted, *others]

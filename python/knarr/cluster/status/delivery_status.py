@@ -27,7 +27,7 @@ NOTIFIER_STALLED: Final = FaultType("NotifierStalled")
 class Failure(NamedTuple):
     """Why a receiver does not work.
 
-    error: never has a part of the setting's value.
+    error: the message, which never quotes the setting's value.
     seconds: the time from the first failed attempt to the last.
     has_rejected: a real message has failed. Only a delivered message clears this, and a probe does not.
     """
@@ -57,7 +57,7 @@ class DeliveryReport:
 
 def delivery_findings(config: Config) -> list[Finding]:
     supervisor = supervisor_of(config) if config.notifies else None
-    if supervisor is None:  # A supervisor that has ended is a fault of its own.
+    if supervisor is None:  # A stopped supervisor is reported as a separate fault.
         return []
     if content := notifier_memory.read_of_host(config):
         report = DeliveryReport.from_dict(json.loads(content)["report"])

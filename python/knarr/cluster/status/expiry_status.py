@@ -32,7 +32,8 @@ from knarr.kits.text.timestamps import format_time, parse_time
 if TYPE_CHECKING:
     from knarr.cluster.status.document import Count, Expiring
 
-SAFE_PAUSE: Final = timedelta(days=LEAF_DAYS // 3)  # A running node's certificates have at least this much left.
+# A node can safely be off for this long, because a running node's certificates have at least this much time left.
+SAFE_PAUSE: Final = timedelta(days=LEAF_DAYS // 3)
 WARNING_TIME: Final = timedelta(days=60)  # the notice for items that a person has to replace
 FAILURE_TIME: Final = timedelta(days=14)
 SHOWN_MAX: Final = 5
@@ -43,7 +44,7 @@ EXPIRING: Final = FaultType("Expiring")
 
 @dataclass(frozen=True, slots=True)
 class Notice:
-    """How long before an expiry the status warns, and how long before it fails."""
+    """The lead times before an expiry at which `knarr status` begins to warn, and begins to fail."""
 
     warning: timedelta
     failure: timedelta | None  # None if knarr cannot see a renewal. The warning then stops at the expiry.

@@ -130,7 +130,7 @@ def processes(survey: Survey) -> Iterator[Finding]:
         message = f"{', '.join(down)} {'is' if len(down) == 1 else 'are'} not running"
         yield NOT_RUNNING.finding(host, message, START_HINT if "supervisor" in down else f"see {logs}")
     for name, role in roles.items():
-        if "starting" in role:  # The Node may still be Ready from an earlier run.
+        if "starting" in role:  # Report this here, because the Node may still show Ready from an earlier run.
             yield STARTING.finding(host, f"{name} is starting: {role['starting']}", f"wait, or see {logs}/{name}.log")
     yield from stuck_controllers(survey.config, roles.get("controllers"))
 

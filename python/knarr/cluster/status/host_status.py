@@ -87,7 +87,8 @@ def problem(verdict: Diagnosis) -> Refusal | None:
     """The error of `knarr status`, with a line for each fault, the most basic first. Warnings do not fail it."""
     groups: dict[object, list[Finding]] = {}
     for index, each in enumerate(verdict.findings):
-        if each.severity != "warning":  # The volumes of one absent node have the same cure, and get one line.
+        if each.severity != "warning":
+            # The volumes of one absent node have the same fix, so group them into one line.
             groups.setdefault((each.reason, each.hint) if each.reason in _STRANDED else index, []).append(each)
     errors = [(_describe_group(group), group[0].hint) for group in groups.values()]
     if not errors:

@@ -105,7 +105,7 @@ def faults(ingress: IngressStatus) -> Iterator[Finding]:
 def outdated_faults(ingress: IngressStatus, is_upgrade_held: bool) -> Iterator[Finding]:
     """The fault of an outdated Traefik.
 
-    An old Traefik is only a warning if its image was chosen, or while the upgrade can still be rolled back.
+    The fault is only a warning if the user has pinned the image, or while knarr's upgrade can still be rolled back.
     """
     if outdated := ingress.get("outdated"):
         fault = INGRESS_WARNING if outdated["isPinned"] or is_upgrade_held else INGRESS_OUTDATED

@@ -12,7 +12,7 @@ from knarr.kits.system.presence import exists
 
 
 def last_copy_in_memory(config: Config) -> Refusal | None:
-    """The problem of the only master, if it runs although its key file is gone. It could not start again."""
+    """The problem to report if a sole master is running while its key file is gone. That master could not restart."""
     file = key_file(config)
     expected = config.paths.pki / encryption_file.EXPECTED
     if not config.master or exists(file.path) or not exists(expected) or len(masters.known_addresses(config)) > 1:

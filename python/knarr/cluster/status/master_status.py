@@ -29,7 +29,8 @@ if TYPE_CHECKING:
 
 PATH: Final = "/knarr/v1/masters"
 CLOCK_SECONDS_MAX: Final = 60.0  # A join has the same limit.
-CLOCK_RESPONSE_SECONDS_MAX: Final = 6.0  # Longer than the timeout of `peers.probe`, so that it finds slow masters.
+# Longer than the timeout of `peers.probe`, so that a master that is too slow for that probe still responds here.
+CLOCK_RESPONSE_SECONDS_MAX: Final = 6.0
 JOIN_GRACE_SECONDS: Final = 300.0  # A new master copies the store before it serves.
 SET_CLOCK: Final = "set the clock that is wrong, preferably with NTP on all hosts"
 MASTER_DOWN: Final = FaultType("MasterDown")
@@ -70,7 +71,7 @@ def faults(probed: Sequence[Master], has_volumes: Callable[[str], bool] = lambda
 
 def is_joining(config: Config, name: str, node: Object, now: float) -> bool:
     """Whether a master has just joined, and has not started yet. Its agent starts only once its server is ready.
-    node: empty if there is none. Raises ApiError, Refusal, ValueError."""
+    node: the master's Node; empty if there is none. Raises ApiError, Refusal, ValueError."""
     from knarr.apiserver import hosts  # `knarr status` starts faster without this import
 
     record = find(config, SECRETS.path(hosts.NAMESPACE, hosts.SECRET_PREFIX + name))
@@ -121,9 +122,9 @@ def group_problem(config: Config) -> Refusal | None:
 
 
 def clock_problem(config: Config) -> Refusal | None:
-    """Reports a clock that differs from those of all other masters that respond.
+    """The problem to report if this host's clock differs from the clock of every other master that responds.
 
-    If any master agrees, another host has the wrong clock.
+    If any master agrees with this host, then the wrong clock is on another host.
     """
     others = [
         each for each in masters.known_addresses(config) if not config.master or f"https://{each}" != config.server_url
