@@ -1,7 +1,7 @@
 """`knarr store copy`: moves a cluster between its embedded store and an external etcd.
 
 The command runs on one stopped master, and changes that master's settings at the end. Until then, the old data stays
-where it was. Afterwards it is still kept: embedded data in `store.old`, and data in etcd under its prefix.
+where it was. The old data is also kept afterwards: an embedded store moves to `store.old`, and etcd keeps its keys.
 """
 
 from __future__ import annotations
@@ -30,8 +30,10 @@ from knarr.kits.system.presence import exists, is_dir
 
 
 def copy(source: str, target: str, given: Mapping[str, Any], say: Say) -> None:
-    """Move a cluster. One of source and target is a data directory, the other one an etcd. given: the flags
-    `--store-...`. Raises Refusal."""
+    """Move a cluster's data from a data directory to an etcd, or the reverse.
+
+    given: the flags `--store-...`. Raises Refusal.
+    """
     if source.startswith(store_settings.SCHEME) == target.startswith(store_settings.SCHEME):
         raise Refusal(
             "one of --from and --to must be a data directory, and the other one etcd://HOST:PORT", "see --help"
@@ -49,7 +51,7 @@ def copy(source: str, target: str, given: Mapping[str, Any], say: Say) -> None:
 
 
 def copy_to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say) -> None:
-    """Copy the embedded store of `config` into etcd, and use that from now on."""
+    """Copy the embedded store of `config` into etcd, and switch the master to etcd."""
     from knarr import _core
 
     if config.store:
@@ -86,7 +88,7 @@ def copy_to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say
 
 
 def copy_from_etcd(config: Config, source: str, given: Mapping[str, Any], say: Say) -> None:
-    """Copy the data of `config` from etcd into its data directory, and use that from now on."""
+    """Copy the data of `config` from etcd into its data directory, and switch the master to the embedded store."""
     from knarr import _core
 
     if not config.store:

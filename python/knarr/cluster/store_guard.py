@@ -47,7 +47,7 @@ class StoreFiles:
 
     def can_follow(self, earlier: StoreFiles) -> bool:
         """Whether normal operation can turn the `earlier` files into these. The store replaces a snapshot only by a
-        later one, and removes only its oldest segments, once it has a snapshot."""
+        later one. It removes segments only when it has a snapshot, and always the oldest first."""
         if earlier.snapshot is not None and (self.snapshot is None or self.snapshot < earlier.snapshot):
             return False
         if not earlier.segments:
@@ -97,12 +97,12 @@ def local_file_problem(config: Config) -> Refusal | None:
         return removed_error()
     if config.store:
         return None
-    if record is None:  # a directory of an earlier release, or one that has lost its record too
+    if record is None:  # The directory is from an earlier release, or the group record was lost along with the data.
         has_served = exists(paths.agent) or (exists(paths.masters) and not exists(paths.invitation))
         is_lost = has_served and not has_log(config)
     elif record.member:
         is_lost = not has_data(config)
-    else:  # a master that has only just joined has no store yet, and so no label
+    else:  # A master that has only just joined has no store yet. The label file shows whether a store ever existed.
         is_lost = exists(paths.store / group_record.LABEL_FILE) and not has_log(config)
     if is_lost:
         what = "its files log-*.seg are" if exists(paths.store) else "it is"
@@ -121,7 +121,8 @@ def superseded_error(record: GroupRecord) -> Refusal:
 
 
 def check(config: Config) -> None:
-    """Before a start: check this master's files, then ask the others. Raises Refusal."""
+    """Before a start: check this master's files, then ask the other masters whether this master has been superseded
+    or duplicated. Raises Refusal."""
     if problem := local_file_problem(config):
         raise problem
     record = group_record.read(config) if config.master else None

@@ -1,7 +1,7 @@
 """Finds the loaded images that no workload names, and takes them off the cluster's list. The nodes then delete them.
 
-A loaded image may exist nowhere else. So an image counts as used if any pod template or custom resource names it. That
-includes workloads without pods, and kept revisions. Nothing is removed unless all these objects could be read.
+A loaded image may exist nowhere else. So an image counts as used if any pod template or custom resource names it, even
+in a workload without pods or in an old revision. Nothing is removed unless all these objects could be read.
 """
 
 from __future__ import annotations
@@ -23,7 +23,8 @@ from knarr.containerd import full_name
 from knarr.conventions.loaded_images import pinned_name
 from knarr.kits.objects import at, name_of, namespace_of
 
-_WORKLOADS: Final = (  # Pods come first: they are many, and the templates should be read just before the removal.
+# Listing the many pods is slow, so they come first. The templates are then read just before the images are removed.
+_WORKLOADS: Final = (
     resources.PODS,
     resources.POD_TEMPLATES,
     resources.CONTROLLER_REVISIONS,
@@ -47,7 +48,7 @@ class UnusedImages:
 
 
 async def find(client: HttpClient) -> UnusedImages:
-    """Raises ApiError."""
+    """Find the loaded images that no workload or custom resource names. Raises ApiError."""
     try:
         image_list = await client.get(resources.CONFIG_MAPS, LIST, NAMESPACE)
     except NotFound:
@@ -79,7 +80,7 @@ async def users_of(client: HttpClient, images: Collection[Entry]) -> dict[Entry,
 
 
 async def _custom_resources(client: HttpClient) -> list[Resource]:
-    """The served custom kinds. The version that is stored comes first, because it needs no conversion."""
+    """The served custom kinds. Each is in its storage version if possible, because that needs no conversion."""
     found = []
     async for definition in list_objects(client, resources.CUSTOM_RESOURCE_DEFINITIONS):
         spec = definition["spec"]
@@ -115,7 +116,7 @@ def classify(image_list: Object, references: Collection[str]) -> UnusedImages:
     last = {repository_of(entry.name): entry for entry in listed}
     superseded, last_builds = [], []
     for entry in listed:
-        # A Compose file names the tag, and its workloads name the pinned tag.
+        # Check both names: a Compose file has the plain tag, but the workloads made from it have the pinned tag.
         is_named = entry.name in used or pinned_name(entry.name, entry.digest) in used
         if is_named or entry.digest in digests or _is_sandbox_image(entry):
             continue
@@ -158,8 +159,9 @@ def _image_references(value: Any) -> Iterator[str]:
 
 
 def _is_sandbox_image(entry: Entry) -> bool:
-    """Whether this is the sandbox image, which only the runtime's configuration names, such as registry.k8s.io/pause or
-    rancher/mirrored-pause.
+    """Whether this is a sandbox image, such as registry.k8s.io/pause or rancher/mirrored-pause.
+
+    No workload names a sandbox image. Only the runtime's configuration does.
     """
     return "pause" in repository_of(entry.name).rpartition("/")[2].split("-")
 

@@ -9,7 +9,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.kits.deadline import Deadline
 
 POLL_SECONDS_MIN, POLL_SECONDS_MAX = 0.02, 2.0
-POLL_SHARE = 0.03  # The interval is this share of the time waited, so long waits do not load a slow host.
+POLL_SHARE = 0.03  # The poll interval is this share of the time waited so far, so long waits do not load a slow host.
 REPORT_SECONDS = 15.0
 
 Say = Callable[[str], None]  # Prints one line of progress.

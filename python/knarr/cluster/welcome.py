@@ -34,7 +34,7 @@ def next_steps(config: Config) -> Iterator[str]:
 
 
 def _kubeconfig_warning(config: Config, variable: str, home: str) -> str:
-    """A warning if $KUBECONFIG or, without it, the kubeconfig in a home directory is not for this cluster."""
+    """A warning if the user's kubeconfig ($KUBECONFIG, or else the file in `home`) is not for this cluster."""
     name = f"KUBECONFIG={variable}" if variable else os.path.expanduser(f"{home}/.kube/config")
     if not variable and not os.path.isfile(name):
         return ""
@@ -42,7 +42,7 @@ def _kubeconfig_warning(config: Config, variable: str, home: str) -> str:
         selected = load_kubeconfig(None if variable else Path(name))
     except ConfigError, OSError:
         return f"warning: {name} selects no usable cluster, so commands that read it do not reach this one"
-    # Compare the CAs: a cluster has many addresses, and an earlier one may have had the same address.
+    # Compare CAs, not addresses: a cluster has many addresses, and an earlier cluster may have had the same one.
     ours, theirs = (config.paths.pki / "ca.crt").read_bytes().strip(), selected.ca.strip()
     is_ours = (
         (theirs in ours or ours in theirs)

@@ -13,7 +13,7 @@ from knarr.diagnosis.balancer_ports import balancer_addresses
 from knarr.kits.objects import Object, at, name_of
 from knarr.releasing.problems import Clock
 
-#: `why` is asked this often whether waiting for a certificate still makes sense.
+#: While a certificate is awaited, `knarr why` diagnoses the Ingress this often. A fault ends the wait.
 ASK_SECONDS: Final = 5.0
 CERTIFICATE_SECONDS: Final = 60.0
 _ADDRESSES_SHOWN_MAX: Final = 3
@@ -26,7 +26,7 @@ class Addresses:
         self._clock = clock
 
     def of(self, component: Component) -> list[str]:
-        """Raises ApiError."""
+        """The URLs and published addresses of a service. Raises ApiError."""
         if component.workload["spec"].get("replicas") == 0:
             return []
         addresses = [self._wait_for_site_url(each) for each in component.routes if each["kind"] == "Ingress"]

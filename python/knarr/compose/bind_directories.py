@@ -18,8 +18,8 @@ _CREATED: Final = "DirectoryOrCreate"
 def have_changed(workload: Object, present: Object | None) -> bool:
     """Whether a mounted directory was replaced, as by a new checkout. The containers then still see the old one.
 
-    This also records the directories' inodes in `workload`. A directory that the node has created keeps its hostPath
-    `type`, so that the workload does not change just because the directory exists now.
+    This also records the directories' inodes in `workload`. If the node has created a directory, `workload` keeps that
+    volume's earlier hostPath `type`. Otherwise the workload would change just because the directory exists now.
     """
     created = {each["path"] for each in _directories(present) if each["type"] == _CREATED} if present else set()
     inodes = {}

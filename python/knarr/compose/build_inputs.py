@@ -22,12 +22,12 @@ _NOTHING: Final = "(?!)"
 
 
 def dockerfile_of(build: Build) -> str:
-    """Raises OSError."""
+    """The text of the build's Dockerfile. Raises OSError."""
     return build.inline or Path(build.file).read_text(errors="replace")
 
 
 def inputs_digest(build: Build) -> str | None:
-    """The digest of a build's inputs. None if equal inputs need not give an equal image, or if they cannot be read."""
+    """The digest of a build's inputs. None if the build is not reproducible, or if the inputs cannot be read."""
     contexts = [each.split("=", 2)[2] for each in build.flags if each.startswith("--build-context=")]
     if any(each in _UNREPEATABLE_FLAGS for each in build.flags) or not all(map(os.path.isdir, contexts)):
         return None
@@ -57,7 +57,8 @@ def _describe(path: str) -> tuple[int, int, int, str]:
 
 
 def _ignore_lines(build: Build) -> list[str]:
-    """The lines of .dockerignore. Empty if a builder might prefer another file, or if a pattern is unusual."""
+    """The lines of .dockerignore. Empty if a builder might use another ignore file, or if an exception (`!`) has
+    a character class or an escape."""
     file = Path(build.folder, ".dockerignore")
     rivals = (f"{build.folder}/.containerignore", f"{build.file}.dockerignore", f"{build.file}.containerignore")
     if not is_file(file) or any(map(os.path.exists, rivals)):
@@ -82,7 +83,7 @@ class _Context:
         self._ignored = _compile([each for each in ignore_lines if not each.startswith("!")])
 
     def paths(self, directory: str = "") -> Iterator[str]:
-        """Raises OSError."""
+        """The paths below `directory` that are not ignored, at any depth. Raises OSError."""
         for entry in sorted(os.scandir(os.path.join(self._folder, directory)), key=lambda each: each.name):
             name = posixpath.join(directory, entry.name)
             is_ignored = self._ignored.fullmatch(name) and not self._excepted.fullmatch(name)

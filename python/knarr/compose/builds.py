@@ -1,4 +1,4 @@
-"""What `build` asks for."""
+"""The settings of a service's `build` key."""
 
 from __future__ import annotations
 

@@ -17,14 +17,15 @@ from knarr.compose.removal import CLAIM
 from knarr.compose.stored import MANAGED, Stored
 from knarr.kits.objects import Object, name_of
 
-#: These refusals of a dry run do not apply to the real pod, which a controller creates in place of a running one.
+#: These refusals of a pod's dry run are ignored. They do not apply to the real pod, because a controller creates that
+#: pod with its own rights, and in place of a running pod.
 _UNRELATED_REFUSAL: Final = re.compile(
     r"exceeded quota|status unknown for quota|service ?account|cannot create resource"
 )
 
 
 def has_namespace(stored: Stored) -> bool:
-    """Whether the project's namespace exists. Raises Refusal if it is being deleted, and ApiError."""
+    """Whether the project's namespace exists. Raises Refusal if it is being deleted. Also raises ApiError."""
     try:
         namespace = finish(stored.client.get(resources.NAMESPACES, stored.namespace))
     except Forbidden:  # The user may still have rights inside the namespace.
@@ -37,7 +38,7 @@ def has_namespace(stored: Stored) -> bool:
 
 
 def create_namespace(stored: Stored) -> None:
-    """Raises Refusal, ApiError."""
+    """Create the project's namespace, unless it exists. Raises Refusal, ApiError."""
     try:
         finish(stored.client.create(resources.NAMESPACES, {"metadata": {"name": stored.namespace}}))
     except AlreadyExists as error:  # In a plan, a namespace that is gone from the copy may still be terminating.

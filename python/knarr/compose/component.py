@@ -18,14 +18,15 @@ from knarr.compose.variables import Variables
 from knarr.conventions.docker_habits import FILL_VOLUMES, USER_NAME
 from knarr.kits.objects import Object, at, name_of
 
-#: A mount keeps showing the old file after an editor replaces it. With the inode in the pod's template, `up` restarts
-#: the pod.
+#: In the pod's template: the inodes of the mounted files. A mount keeps showing the old file after an editor replaces
+#: it. The new inode changes the template, so `up` restarts the pod.
 MOUNTED_FILES: Final = "knarr.dev/mounted-inodes"
 #: Without a health check, a container counts as working once it has run for this long.
 SETTLE_SECONDS: Final = 3
 #: In a rolling update, an old pod serves for this long, until the proxies have dropped it.
 DRAIN_SECONDS: Final = 3
-#: With 0, a pod leaves the API before its container has ended, and its successor would write to the same volume.
+#: With a grace period of 0, a pod would leave the API before its container has ended. Its successor could then write to
+#: the same volume at the same time.
 GRACE_SECONDS_MIN: Final = 1
 
 
@@ -88,10 +89,10 @@ def dependencies_of(service: Service) -> list[Dependency]:
 def convert_service(service: Service, awaited: set[str]) -> Component:
     """Convert one service.
 
-    awaited: the conditions for which other services wait.
+    awaited: the `depends_on` conditions that other services require of this service.
     """
     keys = service.keys
-    keys.get("profiles")  # Compose has applied the profiles.
+    keys.get("profiles")  # Only mark the key as read, because Compose has already applied the profiles.
     replicas = _replicas(keys)
     variables = Variables(service)
     mounts = Mounts(service, replicas)
@@ -119,7 +120,7 @@ def convert_service(service: Service, awaited: set[str]) -> Component:
     is_inner_server = bool(declared or awaited) and not (restarts.is_job or is_exclusive)
     if is_inner_server and not _sets_update_order(
         keys
-    ):  # The release drains such a server, so its template needs no pause.
+    ):  # The release itself drains such a server, so its template needs no preStop sleep.
         updates = updates._replace(starts_first=True)
     main = {"name": service.name, **container.image_fields(service), **container.command_fields(service, variables)}
     main |= variables.container_fields() | without_empty(
@@ -224,7 +225,7 @@ def _name_services(service: Service) -> list[Object]:
 
 
 def _names(service: Service) -> Iterator[tuple[Keys, str, str]]:
-    """Each name by which Docker's DNS finds the service, as the Compose mapping, the key in it, and the name."""
+    """The service's names in Docker's DNS. Yields (Compose mapping, key that sets the name, name) for each."""
     keys = service.keys
     yield keys, "", service.title
     if name := keys.get("container_name"):

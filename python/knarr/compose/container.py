@@ -91,7 +91,7 @@ class HealthCheck:
 
 
 def health_check(service: Service, variables: Variables, *, is_awaited: bool) -> HealthCheck | None:
-    """A readiness probe, because Docker restarts no container for being unhealthy.
+    """Convert the health check to a readiness probe, not a liveness probe: Docker restarts no unhealthy container.
 
     Each key that is missing or zero comes from the image. is_awaited: whether a service waits for service_healthy.
     """

@@ -34,7 +34,7 @@ class Application:
 
 
 def convert(project: Project, target: Target) -> Application:
-    """Raises Refusal with every key that cannot work."""
+    """Convert a project into its objects. Raises one Refusal that lists every key that cannot work."""
     report = Report(list(project.warnings))
     context = Context(project, target, Keys(project.config, "", report))
     context.top.get("name")

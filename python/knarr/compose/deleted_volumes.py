@@ -34,7 +34,7 @@ class Binned(NamedTuple):
 
 
 def find(client: HttpClient, namespace: str, new_claims: Sequence[str], warn: Callable[[str], object]) -> Binned:
-    """The namespace's claims that have data in a bin; none without `new_claims`. The client must be a blocking one.
+    """The namespace's claims that have data in a bin; none if `new_claims` is empty. The client must be a blocking one.
 
     A bin that cannot be read causes only a warning, because a refusal would block every new volume of a tenant.
     Raises ApiError.
@@ -71,7 +71,7 @@ def _read_bins(client: HttpClient, namespace: str) -> tuple[Binned, str]:
 
 
 def _creation_time(client: HttpClient, namespace: str) -> float:
-    """0 if the namespace does not exist, or the user may not read it. Raises ApiError."""
+    """When the namespace was created; 0 if it does not exist, or the user may not read it. Raises ApiError."""
     try:
         return seconds_or_zero(finish(client.get(NAMESPACES, namespace))["metadata"]["creationTimestamp"])
     except Forbidden, NotFound:

@@ -57,7 +57,7 @@ class Deployed:
         self.workloads = {name_of(each): each for each in stored.own(*WORKLOADS) if not is_terminating(each)}
 
     def title(self, name: str) -> str:
-        """The name in the Compose file."""
+        """The name in the Compose file of the service whose workload is called `name`."""
         return self._titles.get(name, name)
 
     def select(self, titles: Sequence[str], *, may_be_absent: bool = False) -> list[Object]:

@@ -100,7 +100,7 @@ class Differences:
             item["metadata"]["namespace"] = self._stored.namespace
 
     def _is_leaving(self, item: Object) -> bool:
-        """Whether an object is to be deleted. With named services, only their own objects go."""
+        """Whether an object is to be deleted. If the user has named services, only their objects are deleted."""
         if service_of(item) in self.untouched:
             return False
         if self._request.services and service_of(item) not in {each.name for each in self.components}:
@@ -130,9 +130,9 @@ class Differences:
                 self.replaced.add(component.title)
 
     def _earlier_form(self, component: Component) -> Component | None:
-        """The component with the placement and the image name that it runs with now.
+        """A copy of the component with its running workload's placement and image name.
 
-        A difference in these causes no restart.
+        The copy is compared with the cluster, so that a change of only the placement or the name causes no restart.
         """
         earlier = self.placements.earlier_form(component)
         return (self._images and self._images.earlier_form(earlier or component)) or earlier
@@ -158,9 +158,9 @@ class Differences:
     def _must_run_again(self, component: Component, job: Object, changed: set[str]) -> bool:
         """Whether a Job that has ended runs again.
 
-        It does if it failed, is a server, was named, or may be affected by a change.
+        It does if it failed, if it is a server, if the user has named it, or if a change may affect it.
 
-        A suspended Job, which an undo may bring back, also runs again, because it would never end.
+        An undo may bring back a suspended Job. That Job also runs again, because it would otherwise never end.
         """
         ends = {each["type"] for each in at(job, "status", "conditions") or () if each["status"] == "True"}
         if "Complete" not in ends:

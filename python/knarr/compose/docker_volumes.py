@@ -20,7 +20,9 @@ _HOW_TO_COPY: Final = 'To copy that, see "Data from Docker" in docs/start/compos
 
 
 def find(project: Project, new_claims: Collection[str], warn: Callable[[str], object]) -> dict[str, str]:
-    """An objection to each new claim whose Docker volume has files, unless a service bind-mounts them to copy them.
+    """An objection to each new claim whose Docker volume has files.
+
+    A volume is skipped if a service bind-mounts its directory, because that is how users copy the files.
 
     warn: is told about the volumes that this user may not read.
     """

@@ -30,13 +30,13 @@ class Copy(NamedTuple):
 
 
 def read_copy(path: Path, target: str) -> Copy:
-    """Raises OSError."""
+    """Read a file that is to be copied to `target` in the container. Raises OSError."""
     status = path.stat()
     with path.open("rb") as file:
         data = file.read(COPIES_BYTES_MAX + 1)
     mode = stat.S_IMODE(status.st_mode) & 0o777
     is_private = not mode & stat.S_IROTH or ".env" in path.name or b"PRIVATE KEY" in data
-    # The copy belongs to root, so the original's owner can use it only through the permissions for others.
+    # The copy belongs to root. So open it to all users, or the original's owner could not use it.
     if status.st_uid != 0:
         mode |= _READABLE | (_EXECUTABLE if mode & stat.S_IXUSR else 0)
     return Copy(target, data, mode, is_private)
@@ -87,7 +87,8 @@ class Files:
             return
         mode = use.get("mode", copy.mode)
         mode = (int(mode, 8) if isinstance(mode, str) else mode) & 0o777
-        if source.get("file"):  # Docker mounts the file itself, so whoever could read it still can.
+        # Keep the file's own read and execute bits, because Docker mounts the original file with its permissions.
+        if source.get("file"):
             mode |= copy.mode & (_READABLE | _EXECUTABLE)
         for key in ("uid", "gid"):
             if use.get(key, "0") != "0":
@@ -102,7 +103,7 @@ class Files:
 
     def _read_source(self, source: Keys, target: str) -> Copy | None:
         project = self._service.context.project
-        source.get("name")  # Only other projects could use this name.
+        source.get("name")  # Only mark the key as read, because the name matters only to other projects.
         if file := source.get("file"):
             try:
                 return read_copy(Path(file), target)

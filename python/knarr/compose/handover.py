@@ -1,4 +1,4 @@
-"""What lets the old and the new version of a project work side by side, and what forbids that. Pure."""
+"""Lets a project's old and new versions run side by side, and finds the conflicts that prevent that. Pure."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from knarr.kits.objects import Object, at, name_of
 
 
 def keep_port_names(component: Component, present: Mapping[str, Object]) -> None:
-    """Keep the port names that the present Services send to, because the Services change last."""
+    """Give the new pods the port names that the present Services target, because the Services are updated last."""
     taken = {each.get("name") for each in component.container.get("ports", ())}
     wanted = [(new["targetPort"], old["targetPort"]) for new, old in _same_ports(component, present)]
     settled = {new for new, old in wanted if new == old}
@@ -58,8 +58,8 @@ def widened(policy: Object, present: Object | None) -> Object:
 def predecessors(component: Component, present: Object | None, leaving: Sequence[Object]) -> list[Object]:
     """The leaving workloads that must stop before a component starts, as when a service with a volume is renamed.
 
-    A volume or port that the component already shares with a leaving workload is no conflict. Nor is the volume of a
-    task, because a task shares it with running services anyway.
+    A volume or port that the component already shares with a leaving workload is no conflict. A task's volume is no
+    conflict either, because a task shares its volumes with running services anyway.
     """
     is_task = component.restarts.is_job and not component.restarts.serves
     gained = (
@@ -72,7 +72,7 @@ def predecessors(component: Component, present: Object | None, leaving: Sequence
 
 
 def _exclusive_resources(workload: Object) -> set[tuple[str, object]]:
-    """The things in a workload that only one service at a time should have."""
+    """What only one service at a time should use: the host's network, host ports, and writable volumes."""
     spec = workload["spec"]["template"]["spec"]
     container = spec["containers"][0]
     written = {each["name"] for each in container.get("volumeMounts") or () if not each.get("readOnly")}
@@ -85,7 +85,7 @@ def _exclusive_resources(workload: Object) -> set[tuple[str, object]]:
 
 
 def public_addresses(route: Object | None) -> set[object]:
-    """The published ports or host names, which only one object can have."""
+    """A route's published ports or host names. Each of them can belong to only one object."""
     if at(route, "kind") == "Ingress":
         return {each.get("host") for each in at(route, "spec", "rules") or ()}
     if at(route, "spec", "type") == "LoadBalancer":

@@ -24,7 +24,8 @@ FILES: Final = "knarr.dev/compose-files"
 def check_directory(stored: Stored, directory: Path | None) -> None:
     """Raises Refusal if the project belongs to another directory. Also raises ApiError.
 
-    A project that has moved, or was started on another machine, counts as the same.
+    If the earlier directory does not exist here, the project has moved or was started on another machine. It then
+    counts as the same project.
     """
     for policy in stored.own("NetworkPolicy") if directory else ():
         earlier = (policy["metadata"].get("annotations") or {}).get(DIRECTORY)
@@ -52,7 +53,7 @@ def files_annotation(files: Sequence[Path]) -> dict[str, str]:
 
 
 def check_files(stored: Stored, application: Application, files: Sequence[Path], inactive: Collection[str]) -> None:
-    """Raises Refusal if `up` would remove a server or an address while a file of the last `up` is left out."""
+    """Raises Refusal if `up` lacks a Compose file that the last `up` read, and would remove a server or an address."""
     recorded = (annotations_of(each).get(FILES, "[]") for each in stored.own("NetworkPolicy"))
     earlier = [Path(name) for each in recorded for name in json.loads(each)]
     names = {each.name for each in files}  # A new checkout has the same files in another directory.

@@ -1,8 +1,8 @@
-"""Moves what a running container has in its image's VOLUME into the claim that the service now gets for it.
+"""Moves a running container's files from its image's VOLUME path into the service's new claim for that path.
 
 Release 0.5 gave such a path no claim. The service restarts once, in its present version and with the claim, and its
-node moves the files meanwhile (agent/volumes/handover.py). The move is a separate entry of the history, so a release
-that is taken back afterwards returns to a version that has the data. Each step can be repeated.
+node moves the files meanwhile (agent/volumes/handover.py). The move is a separate entry of the history, so rolling
+back the following release returns to a version that has the data. Each step can be repeated.
 """
 
 from __future__ import annotations
@@ -48,7 +48,7 @@ from knarr.kits.objects import (
 )
 from knarr.releasing.images import ImageFinder
 
-#: An annotation on a claim, until the files are in it.
+#: An annotation that a claim has until the files have been moved into the claim.
 AWAITS_FILES: Final = "knarr.dev/awaits-files"
 _READY_SECONDS: Final = 60.0
 
@@ -62,7 +62,7 @@ class Move(NamedTuple):
     claims: dict[str, Object]
 
     def moved_workload(self) -> Object:
-        """The workload as it is afterwards, for a plan to compare the release with."""
+        """The workload as it will be after the move. A plan compares the release with this form."""
         template = _with_claims(copy.deepcopy(self.workload["spec"]["template"]), self)
         return self.workload | {"spec": self.workload["spec"] | {"template": template}}
 
@@ -75,7 +75,7 @@ class Move(NamedTuple):
 def find_moves(stored: Stored, application: Application, real: HttpClient | None = None) -> list[Move]:
     """Find the image data that must move, without changing anything.
 
-    real: reaches the nodes, if `stored` is a plan's copy. Raises Refusal, ApiError.
+    real: a client of the real cluster, to reach the nodes if `stored` is a plan's copy. Raises Refusal, ApiError.
     """
     http = real or stored.client
     workloads = {service_of(each): each for each in stored.own(*WORKLOADS)}
@@ -87,7 +87,7 @@ def find_moves(stored: Stored, application: Application, real: HttpClient | None
     for component in application.components:
         workload = workloads.get(component.name)
         own = [each for each in pods if service_of(each) == component.name and controller_uid(each)]
-        # A task's files are meant to end with it.
+        # A task's files are not moved, because they are meant to be deleted when the task ends.
         is_task = component.restarts.is_job and not component.restarts.serves
         if workload is None or not own or is_task:
             continue
@@ -220,7 +220,7 @@ def _carry_out_move(stored: Stored, move: Move, seconds: float) -> None:
     for claim in claims.values():
         stored.patch(claim, {"metadata": {"annotations": {AWAITS_FILES: None}}})
     if is_ready(move.pod):
-        with suppress(Refusal):  # The release then finds the pod unready, and may repair it.
+        with suppress(Refusal):  # Ignore a timeout: the release will find the pod unready, and may repair it.
             deadline = Deadline(min(seconds, _READY_SECONDS))
             wait_until(title, lambda: "" if is_available() else title, deadline, "")
 
@@ -228,7 +228,7 @@ def _carry_out_move(stored: Stored, move: Move, seconds: float) -> None:
 def _replace(stored: Stored, move: Move, seconds: float) -> None:
     """Replace the service's pod.
 
-    The old pod must have ended before the new one starts, and nothing may roll back to it automatically.
+    The old pod must have ended before the new pod starts, and nothing may roll back to the old version automatically.
     """
     workload = move.workload
     annotations = {key: text for key, text in annotations_of(workload).items() if key != ROLLBACK_ON_FAILURE}
@@ -251,7 +251,7 @@ def _replace(stored: Stored, move: Move, seconds: float) -> None:
 
 
 def _running_template(stored: Stored, move: Move) -> Object:
-    """The template of the running pod. After a failed release, the Deployment's template differs from it."""
+    """The template of the running pod. After a failed release, this is not the Deployment's current template."""
     owners = (each for each in stored.replica_sets() if uid_of(each) == controller_uid(move.pod))
     template: Object = copy.deepcopy(next(owners, move.workload)["spec"]["template"])
     template["metadata"]["labels"].pop("pod-template-hash", None)

@@ -1,6 +1,6 @@
 """What is known about a service's image, and its record on the workload. Pure.
 
-The record keeps a service on its digest until the user pulls. It also describes the image while no node can.
+The record keeps a service on its digest until the user pulls. It also describes the image while no node can read it.
 """
 
 from __future__ import annotations
@@ -17,8 +17,8 @@ RECORD: Final = "knarr.dev/image"
 class KnownImage(NamedTuple):
     """An image and what is known about it.
 
-    name: as the file or the build gives it. reference: a name that always means the same image, if there is one.
-
+    name: the name from the Compose file or the build.
+    reference: a name that always means the same image, if there is one.
     config: None if the image could not be read. id: the id of a loaded image, which has no digest.
     """
 
@@ -28,7 +28,7 @@ class KnownImage(NamedTuple):
     id: str = ""
 
     def is_run_by(self, pod: Object) -> bool:
-        """Whether the pod has this very image, or none yet."""
+        """Whether the pod runs exactly this image, or reports no image yet."""
         statuses = (pod.get("status") or {}).get("containerStatuses") or ()
         running = {each["imageID"].rpartition("@")[2] for each in statuses if each.get("imageID")}
         return running <= {self.id, self.reference.rpartition("@")[2]}

@@ -2,7 +2,7 @@
 configuration.
 
 A service keeps its recorded digest until its `image` changes, the user pulls, or the tag is loaded again. So neither a
-node's older copy nor another project's pull changes what it runs. All functions raise ApiError.
+node's older copy nor another project's pull changes what the service runs. All functions raise ApiError.
 """
 
 from __future__ import annotations
@@ -35,10 +35,10 @@ class _Choice(NamedTuple):
 
 
 class Images:
-    """The images of a project's services. Set the built images first.
+    """The images of a project's services. The components must already name their built images.
 
     components: all components of the project, because a service may name the image that another one builds.
-    real: reaches the nodes, if `stored` is a plan's copy.
+    real: a client of the real cluster, to reach the nodes if `stored` is a plan's copy.
     """
 
     def __init__(
@@ -135,7 +135,7 @@ class Images:
         with ThreadPoolExecutor(AT_ONCE) as pool:
             try:
                 return list(pool.map(lambda each: self._choose(each, pull, waiting, looks_only), components))
-            finally:  # After Ctrl-C, the pool waits for its threads.
+            finally:  # Tell the threads to stop, because the pool waits for them even after Ctrl-C.
                 waiting.stop.set()
 
     def _policy(self, component: Component, pull: str | None) -> str:

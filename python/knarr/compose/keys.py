@@ -15,7 +15,7 @@ EXTENSION: Final = "x-knarr"
 
 @dataclass(slots=True)
 class Report:
-    """What the user must know about a conversion."""
+    """The warnings and refusals of a conversion."""
 
     warnings: list[str] = field(default_factory=list)
     refusals: dict[str, str] = field(default_factory=dict)  # for each problem, the closest alternative

@@ -92,7 +92,7 @@ class Lifecycle:
         self._bring_up(workloads, replaces=False, until_healthy=until_healthy)
 
     def start_for(self, dependent: str, workloads: Sequence[Object]) -> None:
-        """Start what another container of this service needs. A task that has completed does not run again."""
+        """Start the dependencies of the service `dependent`, for `compose run`. Completed tasks do not run again."""
         wanted = [each for each in workloads if not is_condition_true(each, "Complete")]
         self._bring_up(wanted, replaces=False, until_healthy=False, also_waiting=dependent)
 
@@ -180,7 +180,7 @@ class Lifecycle:
                     self._show(self._title(each), "restarted" if replaces else "started")
 
     def _awaited_conditions(self, workload: Object, starting: Sequence[Object], also_waiting: str) -> set[str]:
-        """The conditions to wait for.
+        """The `depends_on` conditions of a workload that its starting dependents wait for.
 
         Without the Compose file, assume the strictest condition that a dependent can have asked for.
         """

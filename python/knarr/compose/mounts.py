@@ -57,7 +57,8 @@ class Mounts:
     def warn_of_downtime(self, *, stops_first: bool) -> None:
         """Warn that an update interrupts the service.
 
-        stops_first: whether the service has ports, and stops before its successor starts. The file may not show why.
+        The warning is given if the cause is the image's VOLUME, which the Compose file does not show.
+        stops_first: whether the service has ports, and stops before its successor starts.
         """
         keys = self._service.keys
         is_chosen = (keys.values.get("deploy") or {}).get("update_config", {}).get("order")
@@ -81,7 +82,7 @@ class Mounts:
         return [mounts[path] for path in sorted(mounts, key=PurePosixPath)]
 
     def _mount(self, name: str, source: Object, target: str, **options: object) -> str:
-        """Returns the volume's name, which differs from `name` if that is taken."""
+        """Mount `source` at `target`. Returns the volume's name, which differs from `name` if `name` is taken."""
         name = object_name(name)
         while name in ("configs", "secrets") or self._volumes.setdefault(name, source) != source:
             name = object_name(f"{len(self._volumes)}-{name}")
@@ -279,7 +280,10 @@ class Mounts:
 
 
 def _owners_of(service: Service, is_read_only: bool = False) -> Iterator[tuple[Service, bool]]:
-    """The services whose volumes a service gets, with itself last, and whether `volumes_from` makes those read-only."""
+    """The services whose volumes `service` gets, ending with `service` itself.
+
+    Each comes with a flag: whether `volumes_from` makes its volumes read-only.
+    """
     for each in service.keys.get("volumes_from", ()):
         title, _, mode = each.partition(":")
         if title in service.context.top.section("services").values:

@@ -49,7 +49,8 @@ def network_labels(service: Service) -> dict[str, str]:
 def project_policy(context: Context) -> Object:
     """The policy that keeps other namespaces out.
 
-    If the project's networks isolate some services, each service's own policy admits those that share its networks.
+    If the project's networks isolate some services, each service also has a policy of its own. That policy admits the
+    other services on the same networks.
     """
     declared = context.top.section("networks")
     for network in map(declared.section, declared):

@@ -42,7 +42,7 @@ class CannotStart(Refusal):
 
 
 def whole_command(container: Object, image: ImageConfig | None) -> list[str]:
-    """What the container runs, with the image's part filled in. Empty if that is unknown."""
+    """The container's full command line, including what it inherits from the image. Empty if that is unknown."""
     if "command" in container:
         return [*container["command"], *container.get("args", ())]
     if image is None:
@@ -68,13 +68,14 @@ class OneOff:
         container = self._component.container
         for key in ("ports", "readinessProbe", "stdin", "tty"):
             container.pop(key, None)
-        if "sleep" in (at(container, "lifecycle", "preStop") or {}):  # No proxy has to drop this pod first.
+        # Remove the preStop sleep. It only gives proxies time to drop a pod, and no proxy sends to this pod.
+        if "sleep" in (at(container, "lifecycle", "preStop") or {}):
             del container["lifecycle"]["preStop"]
         container |= without_empty(stdin=stdin, stdinOnce=stdin, tty=tty)
         if held_command:
             # Without a terminal, the end of the input means that the client has gone.
-            # The duplicated descriptors keep both outputs open: containerd cuts the input off when one of them is
-            # closed.
+            # The duplicated descriptors keep both outputs open: containerd cuts off stdin as soon as stdout or stderr
+            # is closed.
             script = 'read -r _ ; exec "$@"' if tty else 'read -r _ && exec "$@" 8>&1 9>&2'
             container["command"] = [_SHELL, "-c", script, "sh", *self._restoring_variables(), *held_command]
             container.pop("args", None)
@@ -137,7 +138,7 @@ class OneOff:
             self._stored.delete([self._job])
 
     def await_start(self, deadline: Deadline, say: Say) -> Object:
-        """Returns the pod, whose container runs or has ended. Raises Refusal."""
+        """Wait until the container runs or has ended, and return its pod. Raises Refusal."""
 
         def pending() -> str:
             pod = self._pod()

@@ -51,7 +51,7 @@ class Overrides:
 
 
 def with_overrides(project: Project, title: str, overrides: Overrides) -> Project:
-    """Raises Refusal."""
+    """A copy of the project in which the flags of `compose run` are applied to one service. Raises Refusal."""
     config = copy.deepcopy(dict(project.config))
     keys = config["services"][title]
     if overrides.entrypoint is not None:  # The service's command was meant for its own entry point.
@@ -64,7 +64,8 @@ def with_overrides(project: Project, title: str, overrides: Overrides) -> Projec
     targets = {each["target"] for each in added}
     keys["volumes"] = [*(each for each in keys.get("volumes") or () if each["target"] not in targets), *added]
     written = copy.deepcopy(dict(project.written))
-    # Remove overridden keys from `written`, so that the new words count as coming from outside, and go into a Secret.
+    # Remove overridden keys from `written`. The new arguments then count as values from outside the Compose file, so
+    # they go into a Secret.
     for key in ("command", "entrypoint"):
         if getattr(overrides, key) is not None:
             ((written.get("services") or {}).get(title) or {}).pop(key, None)
@@ -81,7 +82,8 @@ def _parse_volume(text: str, config: dict[str, Any]) -> dict[str, Any]:
         return mount | {"type": "bind", "source": os.path.abspath(os.path.expanduser(source)), "bind": {}}
     declared = config.setdefault("volumes", {})
     key = next((key for key, each in declared.items() if source in (key, each.get("name"))), source)
-    declared.setdefault(key, {"name": source, "external": True})  # A mistyped name must not give an empty volume.
+    # Treat an undeclared volume as external, so that a mistyped name does not create an empty volume.
+    declared.setdefault(key, {"name": source, "external": True})
     return mount | {"type": "volume", "source": key}
 
 
@@ -98,7 +100,7 @@ def _detach_anonymous_volumes(component: Component, project: Project) -> None:
 
 
 def prepare(stored: Stored, project: Project, title: str, request: Request) -> tuple[Component, ImageConfig | None]:
-    """Returns the service with its image on a node and its claims created, and the image's configuration.
+    """Get a service's image onto a node, and create its claims. Returns the service and the image's configuration.
 
     Raises Refusal, ApiError.
     """

@@ -24,11 +24,12 @@ class ProjectChange:
     before: Sequence[Object] = ()
     after: Sequence[Object] = ()
     hidden_data: Sequence[tuple[Object, str]] = ()  # what `up` warns of
-    # The workloads that get a claim for a VOLUME before the release. Only `hidden_data` takes that move into account.
+    # The workloads whose VOLUME data moves into a claim before the release. The plan's own search for hidden data does
+    # not know of that move, so only `hidden_data` counts for these workloads.
     moved: Sequence[str] = ()
 
     def complete(self, report: PlanReport) -> PlanReport:
-        """The report with one harm for each cause."""
+        """Add the harms that only `up` finds to the report, and drop duplicates, so that each cause has one harm."""
         found = [each for each in report.harms if each.type != "data-hidden" or each.name not in self.moved]
         harms = [*self._without_name_services(found), *self._further_hidden_data(found)]
         return replace(report, harms=tuple(sorted(harms)))
@@ -84,7 +85,8 @@ class ProjectChange:
             mentions = rf"\b(Deployment|Job) (?:{re.escape(self.namespace)}/)?([-a-z0-9]++)(?!/)"
             message = re.sub(mentions, as_service, finding.message)
             is_own = finding.kind == "Service" and finding.namespace == self.namespace
-            if is_own and owners.get(("Service", finding.name)) in self.titles:  # The service itself stays.
+            # The Service object is deleted but the Compose service stays, so say that it only loses a name.
+            if is_own and owners.get(("Service", finding.name)) in self.titles:
                 message = message.replace("it is deleted, with its name", f"it loses the name {finding.name}")
             return replace(renamed(finding), message=message)
 

@@ -29,7 +29,7 @@ def is_host_name(text: str) -> bool:
 
 
 def name_service(service: Service, keys: Keys, key: str, name: str) -> Object | None:
-    """A headless Service, so that the name works on every port, and also while no container is healthy."""
+    """The Service for a DNS name. It is headless, so the name works on all ports, even with no healthy container."""
     name = name.lower()
     dashed = name.replace("_", "-")
     if not is_label(dashed):
@@ -77,7 +77,7 @@ def read_ports(service: Service) -> list[Port]:
 
 
 def _merge_families(ports: Sequence[Port]) -> list[Port]:
-    """A port that is published on both 0.0.0.0 and :: is one port."""
+    """Merge the two entries of a port that is published on both 0.0.0.0 and ::."""
     on_ipv4 = {port[:3] for port in ports if not port.address}
     on_both = {port[:3] for port in ports if port.is_dual_stack or port.address == "::"} & on_ipv4
     merged = (
@@ -88,7 +88,7 @@ def _merge_families(ports: Sequence[Port]) -> list[Port]:
 
 
 def exposed_ports(keys: Keys) -> list[Port]:
-    """`expose` only documents ports. A range is left out."""
+    """The ports that `expose` lists. Ranges are left out, because `expose` only documents ports."""
     parts = (str(each).partition("/") for each in keys.get("expose", ()))
     return [Port(int(number), protocol.upper() or "TCP") for number, _, protocol in parts if number.isdigit()]
 
@@ -96,7 +96,7 @@ def exposed_ports(keys: Keys) -> list[Port]:
 def port_names(published: Iterable[Port], site: Site | None) -> PortNames:
     """The names of a service's ports.
 
-    Services send to these names, so old and new pods both serve while a release changes a port.
+    Services target these names instead of numbers, so old and new pods both serve while a release changes a port.
     """
     names = {(site.port.target, "TCP"): "http"} if site else {}
     for port in published:

@@ -13,7 +13,8 @@ def position_of(files: Sequence[Path], title: str, keys: Sequence[str] = ()) -> 
     """The place of a service or key, such as `compose.yaml, line 12`; "" if no file has the service itself, as with
     `include`.
 
-    keys: the path of a key within the service. The last file that sets it counts, or the first that has the service.
+    keys: the path of a key within the service. The last file that sets the key counts. If no file sets it, the first
+    file that has the service counts.
     """
     found = [(lines, file) for file in files if len(lines := list(_lines(file, ["services", title, *keys]))) > 1]
     if not found:

@@ -1,4 +1,4 @@
-"""How far a service is, judged from its workload and its pods. It reads no clock and sends no request."""
+"""The progress of a service's start, judged from its workload and its pods. It reads no clock and sends no request."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def _exit_code(container: Object) -> int | None:
 
 
 def is_backing_off(pod: Object) -> bool:
-    """Whether the node pauses before its next attempt, which may be minutes away."""
+    """Whether the pod's container is in back-off. The node's next attempt to start it may be minutes away."""
     return _waiting_reason(_container(pod)) in _FAILING_REASONS
 
 
@@ -128,7 +128,8 @@ def of_deployment(
     if progress.has_failed or progress.has_exited:
         return progress
     older = [pod for each in owned_by(deployment, replica_sets) if each is not current for pod in owned_by(each, pods)]
-    if any(map(_gets_requests, older)):  # A dependent that starts now would find an old container under its name.
+    # Keep dependents waiting while the service's name still resolves to an old container.
+    if any(map(_gets_requests, older)):
         progress = replace(progress, met=frozenset())
     ready = [pod for pod in own if is_active(pod) and _container(pod).get("ready")]
     if len(ready) < wanted or (current.get("status") or {}).get("availableReplicas", 0) < wanted:

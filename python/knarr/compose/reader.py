@@ -49,7 +49,7 @@ class Selection:
         ]
 
     def naming_directory(self) -> Path | None:
-        """The project's directory, unless the user has given the name."""
+        """The directory that the project may be named after; None if the user has given a project name."""
         return None if self.name else self.project_directory().resolve()
 
     def project_directory(self) -> Path:
@@ -97,7 +97,7 @@ def read_project(selection: Selection, services: Sequence[str] = ()) -> Project:
     titles = frozenset(_output(_config(every_profile, text, "--services")).split())
     if unknown := [each for each in services if each not in titles]:
         raise Refusal(f"no such service: {unknown[0]}", f"the project has {', '.join(sorted(titles))}")
-    # Only YAML has the services' extensions, such as x-knarr.
+    # Read YAML rather than JSON, because only the YAML output has the services' extensions, such as x-knarr.
     result = _config(selection, text)
     config = _parse(result)
     has_all = titles <= (config.get("services") or {}).keys()
@@ -134,7 +134,7 @@ def _with_profiles_of(
 
 
 def _normalized(config: dict[str, Any]) -> dict[str, Any]:
-    """Give the output of an earlier release the form that has the same meaning in Compose 5."""
+    """Convert the output of an earlier Compose release to the equivalent output of Compose 5."""
     for service in (config.get("services") or {}).values():
         if not service.get("networks") and not service.get("network_mode"):
             service["networks"] = {"default": None}
@@ -149,14 +149,14 @@ def _bind_options(service: Mapping[str, Any]) -> Iterator[dict[str, Any]]:
 
 
 def read_project_name(selection: Selection) -> str:
-    """Raises Refusal."""
+    """The name that the user has given, or else the name that Compose gives the project. Raises Refusal."""
     return selection.name or read_project(selection).name
 
 
 def _read_variables(selection: Selection, config: Mapping[str, Any]) -> dict[str, str]:
     """Read the variables that secrets and configs name.
 
-    Compose prints only their names, so it is given a file that asks for their values.
+    Compose prints only the variables' names. To get the values, Compose is run on an extra file that uses them.
     """
     sources = [each for section in ("secrets", "configs") for each in (config.get(section) or {}).values()]
     names = [each["environment"] for each in sources if each.get("environment")]

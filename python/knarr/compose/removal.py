@@ -1,4 +1,4 @@
-"""Removes services: all of them for `down`, and for `up` those that have left the file."""
+"""Removes services. `down` removes all of them, and `up` removes those that are no longer in the Compose file."""
 
 from __future__ import annotations
 
@@ -68,9 +68,9 @@ def down(
     *,
     is_confirmed: bool = False,
 ) -> list[str] | None:
-    """Remove a project, and return the claims that stay; None if it has nothing. Raises Refusal, ApiError.
+    """Remove a project. Returns the claims that stay, or None if the project has no objects. Raises Refusal, ApiError.
 
-    confirm: None keeps the claims. Otherwise it is called with the claims first, and may raise.
+    confirm: is called with the claims before they are deleted, and may raise. If it is None, the claims are kept.
     inactive: the services of other profiles. They stay, and so does each claim that may be theirs.
     is_confirmed: whether to stop even a pod that may hold the last copy of a volume.
     """

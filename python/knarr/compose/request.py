@@ -1,4 +1,4 @@
-"""What the user asks of `up`, and the part of the project that this selects."""
+"""The user's arguments to `up`, and the part of the project that they select."""
 
 from __future__ import annotations
 

@@ -31,8 +31,8 @@ class Restarts(NamedTuple):
 def read_restarts(service: Service, awaited: set[str], serves: bool, is_public: bool) -> Restarts:
     """Read a service's restart policy.
 
-    awaited: the conditions for which other services wait. serves: whether it has ports or a health check.
-    is_public: whether it has a published port or a host name.
+    awaited: the `depends_on` conditions that other services require of this service.
+    serves: whether the service has ports or a health check. is_public: whether it has a published port or a host name.
     """
     keys = service.keys
     policy, _, count = str(keys.get("restart", "")).partition(":")

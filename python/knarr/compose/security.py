@@ -25,7 +25,7 @@ _OPTIONS: Final[dict[tuple[str, str], Object]] = {
 
 
 def user_name(keys: Keys) -> str:
-    """The service's user, if only the image knows its number."""
+    """The name of the service's user, if only the image can resolve that name to a uid; otherwise ""."""
     user = str(keys.get("user", "")).partition(":")[0]
     return "" if user.isdecimal() or user in _IDS else user
 
@@ -83,7 +83,7 @@ def pod_security(keys: Keys, has_host_network: bool) -> Object:
         securityContext=context,
         hostPID=has_host_pids,
         hostIPC=_is_shared_with_host(keys, "ipc"),
-        # The sandbox's process then is the init process, and reaps orphans.
+        # With a shared process namespace, the sandbox's process is the init process, and reaps orphans.
         shareProcessNamespace=keys.get("init") and not has_host_pids,
     )
 

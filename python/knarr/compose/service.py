@@ -1,4 +1,4 @@
-"""A service of the project while it is converted, and what it is converted for."""
+"""A service during its conversion, and the facts about the target cluster that the conversion needs."""
 
 from __future__ import annotations
 

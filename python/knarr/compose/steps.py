@@ -68,7 +68,7 @@ class Steps:
     def _widen_policy(self, policy: Object, *, is_in_use: bool) -> None:
         """Write a policy, widened if it is in use.
 
-        New pods may need the rules that the policy gains, and old pods the rules that it loses.
+        A widened policy has both sets of rules, because new pods may need the new rules, and old pods the old rules.
         """
         self._stored.write(handover.widened(policy, self._differences.present_of(policy)) if is_in_use else policy)
 
@@ -111,7 +111,8 @@ class Steps:
         if title in differences.replaced:
             return
         is_unready = status.get("unavailableReplicas") or status.get("active", 0) > status.get("ready", 0)
-        if is_unready and self._is_copy:  # Only the real container can tell whether it gets ready.
+        # A plan's copy cannot predict whether a real container will get ready, so it does not wait for the service.
+        if is_unready and self._is_copy:
             self._follower.skip(title)
         if status.get("ready"):
             self._follower.count_as_settled(title)
@@ -122,7 +123,7 @@ class Steps:
 
     @property
     def earlier_faults(self) -> list[Fault]:
-        """Why each unchanged service that the release has gone on without does not work."""
+        """The faults of the unchanged services that were already broken. The release did not wait for them."""
         stranded = self._differences.stranded
         down = (
             Fault(
@@ -135,7 +136,7 @@ class Steps:
         return [*down, *self._follower.tolerated_faults]
 
     def _finish_service(self, component: Component) -> None:
-        """Write the Services whose names move to this service from another one.
+        """Write the headless Services for the DNS names that this service takes over from another service.
 
         This must happen before its dependents start.
         """
@@ -156,7 +157,8 @@ class Steps:
     def _stop_predecessors(self, component: Component, present: Object | None) -> bool:
         """Stop the workloads that a service replaces.
 
-        They keep running until all migrations have completed, except migrations that need one of the successors.
+        Those workloads keep running until the migrations have completed. A migration that depends on a replacing
+        service is not awaited.
         """
         if not (predecessors := handover.predecessors(component, present, self._leaving)):
             return True
@@ -176,7 +178,7 @@ class Steps:
         return bool(handover.predecessors(component, differences.present_of(component.workload), differences.leaving))
 
     def _give_up_pods(self, workloads: Sequence[Object]) -> set[str]:
-        """Give up these workloads' pods on silent nodes. Returns the services that keep a pod on a silent node."""
+        """Force-delete these workloads' pods on silent nodes, if safe. Returns the services that keep a pod there."""
         names = set(map(service_of, workloads))
         pods = silent_nodes.cut_off_pods(
             self._stored, [each for each in self._stored.pods() if service_of(each) in names]
@@ -196,7 +198,8 @@ class Steps:
     def route(self) -> None:
         """Write the Services and routes.
 
-        A port must be given up before another Service can have it. Two Ingresses can share a host for a moment.
+        A Service that gives up a port is written or deleted first, because two Services cannot have the same port. An
+        old Ingress is deleted last, because two Ingresses can share a host for a moment.
         """
         differences = self._differences
         routes = [item for each in differences.components for item in (*each.names, *each.routes)]

@@ -40,7 +40,8 @@ STOPPED_REPLICAS: Final = "knarr.dev/stopped-replicas"
 #: A label of the Job and the pod of `compose run`: the name of the service.
 ONE_OFF: Final = "knarr.dev/one-off"
 _WRITE_ATTEMPTS: Final = 10
-#: Annotations that are removed unless the file asks for them. Each `up` is a new attempt after a rollback.
+#: A write removes these annotations unless the Compose file asks for them. That includes the mark of a rollback,
+#: because each `up` is a new attempt.
 _REPLACED: Final = (UNDERSCORE_NAME, ROLLBACK_ON_FAILURE, ROLLED_BACK, STOPPED_REPLICAS)
 
 
@@ -94,11 +95,12 @@ class Stored:
         return self._send("POST", wanted | {"metadata": metadata}, "", dry_run)
 
     def write(self, wanted: Object, *, dry_run: bool = False) -> tuple[Object | None, Object]:
-        """Create an object, or replace its whole spec. Returns it as it was and as it is. Raises Refusal.
+        """Create an object, or replace its whole spec. Returns the object before and after the write. Raises Refusal.
 
-        Server-side apply would keep fields that `rollout undo` or `set env` has written, although the file lacks them.
+        This does not use server-side apply, which would keep the fields that `rollout undo` or `set env` has written
+        even if the Compose file lacks them.
         """
-        for _ in range(_WRITE_ATTEMPTS):  # Controllers write the status meanwhile.
+        for _ in range(_WRITE_ATTEMPTS):  # Retry on a conflict, because controllers update the status meanwhile.
             with suppress(Conflict, AlreadyExists):
                 present = self.find_own(wanted)
                 if present is None:

@@ -1,4 +1,4 @@
-"""Asks the cluster what a conversion depends on."""
+"""Reads from the cluster the facts that a conversion depends on."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def examine(client: HttpClient, project: Project, data_dir: str | None) -> Targe
 def _has_ipv6(client: HttpClient) -> bool | None:
     try:
         ranges = finish(client.list(resources.SERVICE_CIDRS))["items"]
-    except Forbidden, NotFound:  # The API server then refuses a Service that needs IPv6.
+    except Forbidden, NotFound:  # If the cluster lacks IPv6, the API server refuses an IPv6 Service anyway.
         return None
     return any(":" in cidr for each in ranges for cidr in each["spec"]["cidrs"])
 

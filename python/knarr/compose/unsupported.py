@@ -5,7 +5,7 @@ from typing import Final
 EDIT_MANIFESTS: Final = "edit the output of `knarr compose convert`"
 GENERAL_WAY: Final = f"remove it, or {EDIT_MANIFESTS} without it"
 
-#: These values ask for what happens without the key.
+#: The default values of these keys. A key with its default value has no effect.
 DEFAULTS: Final = {"isolation": "default", "pids": -1, "pids_limit": -1, "userns_mode": "host"}
 
 #: An application works without these keys, and is no less safe. They get a warning.

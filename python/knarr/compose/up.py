@@ -41,7 +41,7 @@ from knarr.releasing.writes import is_changed
 if TYPE_CHECKING:
     from knarr.planning.rehearsal import Rehearsal
 
-# How long a sleep lasts while a plan's copy is at rest. The copy's steps take no time.
+# The simulated time that one sleep takes while a plan's copy is idle. While the copy works, no simulated time passes.
 _IDLE_SLEEP_SECONDS: Final = 5.0
 
 
@@ -111,12 +111,16 @@ class Up(Change):
         wanted = set(map(reference_to, differences.objects()))
         leaving = (each for each in differences.leaving if reference_to(each) not in wanted)
         writes += [Write(RESOURCES[each["kind"]], self.namespace, name_of(each), each, None) for each in leaving]
-        # Be strict only if nothing changes, because a dead port must not roll back an unrelated change.
+        # In strict mode, a port that was already dead fails the release. Be strict only if nothing changes, so that
+        # such a port cannot roll back an unrelated change.
         self.is_strict = not any(map(is_changed, writes))
         return writes
 
     def note_earlier_data(self, real: HttpClient) -> None:
-        """Look for the data of the new volumes. real: reaches the nodes, which a plan's copy does not have."""
+        """Look for earlier data of the new volumes, in the bins and in Docker.
+
+        real: a client of the real cluster, because a plan's copy has no nodes.
+        """
         differences = self.differences
         application = differences.application
         new = differences.new_claims()
@@ -130,7 +134,7 @@ class Up(Change):
         self._project.hidden_data = [*differences.hidden_data, *emptied]
 
     def rehearse(self, rehearsal: Rehearsal) -> None:
-        """Raises CommandStuck."""
+        """Run the steps of `up` on a plan's copy. Raises CommandStuck."""
         differences = self.differences
         tasks = [each for each in differences.components if each.restarts.is_job and not each.restarts.serves]
         running = {name_of(each) for each in differences.present.values() if at(each, "status", "active")}
@@ -215,7 +219,7 @@ class Up(Change):
         return next((service_of(each) for each in items if (each["kind"], name_of(each)) == (ref.kind, ref.name)), "")
 
     def must_complete(self, job: Object) -> bool:
-        """Never: `start` has already waited for the Jobs that others need, and the rest may be servers."""
+        """Always false: `start` has already waited for the Jobs that others need, and other Jobs may be servers."""
         return False
 
     def is_migration(self, job: Object) -> bool:
@@ -225,7 +229,7 @@ class Up(Change):
     def may_go_back(self, workload: Object) -> bool:
         """Whether a workload may be rolled back.
 
-        A one-off service has no `failure_action`. It follows the changed services that wait for it.
+        A one-off service has no `failure_action`, so the changed services that depend on it decide.
         """
         if (component := self._components.get(name_of(workload))) is None:
             return False
@@ -286,7 +290,7 @@ class _CopySwitch:
         return item
 
     def check(self, workloads: Sequence[Object]) -> None:
-        """Check nothing: the plan's report has the pods that cannot start."""
+        """Do nothing, because the plan's report already lists the pods that cannot start."""
 
     def sleep(self, seconds: float) -> None:
         finish(self._mirror.sleep(seconds))

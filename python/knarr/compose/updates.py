@@ -22,8 +22,9 @@ class Updates(NamedTuple):
         return {ROLLBACK_ON_FAILURE: "true"} if self.rolls_back else {}
 
     def deadline_fields(self, health_seconds: int) -> Object:
-        """The fields for the progress deadline, so that the start time that the file allows does not count as a
-        failure.
+        """The fields that set the progress deadline.
+
+        The deadline is extended by the start time that the Compose file allows, so that a slow start is no failure.
         """
         if not self.rolls_back and not self.monitor_seconds:
             return {}

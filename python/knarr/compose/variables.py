@@ -43,7 +43,7 @@ class Variables:
                 service.keys.refuse("environment", problem, "rename it, or write its value into the Compose file")
 
     def is_public(self, key: str, text: str) -> bool:
-        """Whether this text is a part of what the Compose file says under the service's key."""
+        """Whether `text` appears literally in the Compose file, in this service's `key` (such as `command`)."""
         return json.dumps(text)[1:-1] in json.dumps(self._service.written(key) or "")
 
     def store_in_secret(self, name: str, text: str) -> str:

@@ -1,4 +1,4 @@
-"""Gives each content of a Secret or ConfigMap an object of its own.
+"""Stores each version of a Secret's or ConfigMap's content in a new object, whose name has a suffix.
 
 So a change restarts the service, and `rollout undo` brings the earlier values back. The suffix is random, because a
 digest in a name would let anyone who sees the name test guesses of a password.
@@ -16,7 +16,10 @@ from knarr.kits.objects import Object, name_of
 
 
 def choose_versions(component: Component, present: Sequence[Object]) -> list[Object]:
-    """Rename the service's Secrets and ConfigMaps, also in its pod. Returns those that do not exist yet."""
+    """Give the service's Secrets and ConfigMaps their versioned names, and update the pod's references to them.
+
+    Returns the versions that do not exist yet.
+    """
     missing = []
     for item in component.data:
         plain = name_of(item)

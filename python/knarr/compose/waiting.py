@@ -68,7 +68,7 @@ class Follower:
     def require_running(self, title: str) -> None:
         """Require a service to keep running.
 
-        It has run until now, so it is no one-off task, and the exit code 0 is a failure too.
+        The service has run until now, so it is not a one-off task. Even an exit with code 0 is then a failure.
         """
         self._required.add(title)
 
@@ -88,7 +88,7 @@ class Follower:
     ) -> None:
         """Start and follow the services.
 
-        start: returns False if it must be called again later. finish: gets a service when it works.
+        start: returns False if it must be called again later. finish: is called with each service once it works.
 
         Raises Fault, ApiError."""
         while True:
@@ -194,7 +194,7 @@ class Follower:
         return self._clock.now() - self._first_seen[container_id]
 
     def _check(self, component: Component, state: Progress) -> None:
-        """Raises Fault."""
+        """Raises Fault if the service has failed, is unhealthy, or cannot start."""
         now = self._clock.now()
         for container_id in state.running:
             self._first_seen.setdefault(container_id, now)

@@ -252,7 +252,7 @@ class Archive:
 
 
 def _open_zstd(file: IO[bytes]) -> zstd.ZstdFile:
-    """Also reads the output of `zstd --long`, whose window is larger than the default limit."""
+    """Open a zstd stream. The window limit is raised, because the output of `zstd --long` exceeds the default."""
     window = zstd.DecompressionParameter.window_log_max
     return zstd.ZstdFile(file, options={window: window.bounds()[1]})
 
@@ -262,7 +262,7 @@ _DECOMPRESSORS: dict[bytes, Any] = {GZIP: gzip.open, b"BZh": bz2.open, b"\xfd7zX
 
 def read(path: Path, *, decompress: bool = True) -> Archive:
     """Open an image archive and read its metadata. Raises ArchiveError, or OSError if the file is unreadable."""
-    import tarfile  # An idle agent does not need it.
+    import tarfile  # Imported late, because an idle agent does not need it.
 
     file: IO[bytes] = open(path, "rb")  # noqa: SIM115  (the Archive closes the file)
     try:
@@ -291,7 +291,8 @@ def _decompress(file: IO[bytes], opened: Any) -> IO[bytes]:
             shutil.copyfileobj(stream, unpacked, 1 << 20)
     except (OSError, EOFError, zlib.error, lzma.LZMAError, zstd.ZstdError) as error:
         unpacked.close()
-        if isinstance(error, OSError) and error.errno:  # gzip and bz2 report bad data without an errno.
+        # An errno means a real I/O error. gzip and bz2 report bad data as an OSError without an errno.
+        if isinstance(error, OSError) and error.errno:
             raise
         raise ArchiveError(f"{file.name} is damaged: {error}", "create it again") from None
     unpacked.seek(0)  # also flushes the write buffer
@@ -299,7 +300,7 @@ def _decompress(file: IO[bytes], opened: Any) -> IO[bytes]:
 
 
 def annotated_image_name(annotations: Mapping[str, str]) -> str:
-    """Return the image name in an index entry's annotations, or "" if they hold only a tag, as some tools write."""
+    """Return the image name in an index entry's annotations. Some tools write only a tag there; then return ""."""
     reference = annotations.get(REF_NAME_ANNOTATION, "")
     return annotations.get(NAME_ANNOTATION) or (reference if "/" in reference or ":" in reference else "")
 

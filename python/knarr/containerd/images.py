@@ -118,8 +118,8 @@ class _BlobUploader:
     ) -> AsyncIterator[content_pb2.WriteContentRequest]:
         """Yield a blob's STAT, WRITE and COMMIT requests. `responses` gets True per response, and False at the end.
 
-        Each request waits for the response to the one before. If containerd ended the call during a write, grpcio would
-        replace its error, such as a full disk, with "Internal error from Core".
+        Each request waits for the previous response. Otherwise containerd could end the call during a write, and grpcio
+        would replace containerd's error, such as a full disk, with "Internal error from Core".
         """
         digest, part = descriptor["digest"], self._archive.blobs[descriptor["digest"]]
         common = {"ref": reference, "total": part.size, "expected": digest}

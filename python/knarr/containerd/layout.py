@@ -14,8 +14,8 @@ END = bytes(2 * BLOCK_BYTES)
 def repack(archive: Archive, images: Sequence[ArchivedImage], piece_bytes: int) -> Iterator[bytes]:
     """Stream a new archive that contains only these images.
 
-    Another program could find different images in the original file than `Archive` did, because an archive has two
-    image lists and a tar may repeat a file name.
+    The original file is not passed on, because another program could find different images in it than `Archive` did.
+    An archive has two image lists, and a tar may repeat a file name.
     """
     yield index_files(images)
     for digest in dict.fromkeys(blob["digest"] for image in images for blob in image.blobs):
@@ -70,7 +70,7 @@ def _blob_path(digest: str) -> str:
 
 
 def _tar_header(name: str, size: int) -> bytes:
-    import tarfile  # An idle agent does not need it.
+    import tarfile  # Imported late, because an idle agent does not need it.
 
     entry = tarfile.TarInfo(name)
     entry.size, entry.mode = size, 0o644

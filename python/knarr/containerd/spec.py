@@ -58,7 +58,7 @@ def build_process(config: Mapping[str, Any], command: Sequence[str], env: Mappin
 
 
 def build_runtime_spec(process: Any, cgroup: str, hostname: str, binds: Mapping[str, str], host_network: bool) -> Any:
-    """Build the runtime specification. `binds` maps container to host paths."""
+    """Build the runtime specification. `binds` maps container paths to host paths."""
     namespaces = ["pid", "ipc", "uts", "mount", *(() if host_network else ("network",))]
     if host_network:
         binds = {"/etc/hosts": "/etc/hosts", "/etc/resolv.conf": "/etc/resolv.conf", **binds}

@@ -32,8 +32,11 @@ def _load_names(names: Iterable[str] | None = None) -> list[Controller]:
 
 @accepts_legacy_signature(_load_names)
 def load(chosen: Iterable[str | Controller] | None = None) -> list[Controller]:
-    """The declarations of these controllers (None: all). Controllers that are not knarr's own are given as
-    declarations. Raises ValueError for an unknown name, or if two built-in controllers declare the same name."""
+    """Load the declarations of the chosen controllers, or of all built-in controllers if `chosen` is None.
+
+    chosen: a name for each built-in controller, and a `Controller` for any other. Raises ValueError for an unknown
+    name, or if two built-in controllers declare the same name.
+    """
     found: list[Controller] = []
     modules_by_name: dict[str, str] = {}
     for each in NAMES if chosen is None else chosen:

@@ -10,7 +10,10 @@ from knarr.controllers.runtime.declare import Question, Views
 
 
 def find_resource(views: Views, reference: Object) -> Resource | None:
-    """The resource of a reference with `apiVersion` and `kind`. Its version may no longer be served."""
+    """The resource of a reference with `apiVersion` and `kind`.
+
+    If the reference's version is no longer served, the group's other versions are tried.
+    """
     # Users write the reference, so quote its parts. Otherwise they could change the URL's path or add a query.
     group, _, version = (quote(part, safe="") for part in reference.get("apiVersion", "").rpartition("/"))
     kind = reference["kind"]

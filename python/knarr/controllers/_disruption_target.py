@@ -19,7 +19,10 @@ class DisruptablePod(ObjectRow):
 def disruption_target(
     pod: DisruptablePod, status: str, reason: str | None, message: str | None, now: datetime
 ) -> Object:
-    """The condition for a strategic merge patch, in which None removes a field. Its time changes with its status."""
+    """Build the condition for a strategic merge patch, in which None removes a field.
+
+    `lastTransitionTime` is set only if the status changes.
+    """
     changed = {} if pod.disrupted == status else {"lastTransitionTime": format_time(now)}
     return {
         "type": "DisruptionTarget",

@@ -14,13 +14,13 @@ from knarr.controllers.runtime.wakes import SelectedBy
 
 
 def in_same_namespace[R: ObjectRow](owner: ObjectRow, rows: Iterable[R]) -> list[R]:
-    """The rows in the owner's namespace. Objects elsewhere may refer to the owner, but it does not own them."""
+    """The rows in the owner's namespace. An owner reference from another namespace does not count."""
     return [row for row in rows if row.namespace == owner.namespace]
 
 
 def controlled_rows[R: ObjectRow](views: Views, row: type[R], namespace: str, uid: str) -> list[R]:
     """The rows in a namespace that an owner controls. Rows in other namespaces are never decoded, because their
-    free-form JSON could make that fail. The controller must also watch the kind as `Identity`."""
+    free-form JSON could fail to decode. The controller must also watch the kind as `Identity`."""
     names = (each.name for each in views[Identity].controlled_by(uid) if each.namespace == namespace)
     return [found for name in names if (found := views[row].get(namespace, name)) is not None]
 
@@ -30,8 +30,8 @@ def confirm_adoptable[R: ObjectRow](
 ) -> list[R]:
     """Return the orphans once the server confirms that the owner exists and is not being deleted.
 
-    The view may be stale, and the garbage collector would delete what a deleted owner adopts. Raises Outdated if the
-    owner is gone or terminating, and ApiError if the check fails.
+    The view may be stale. If a deleted owner adopted the orphans, the garbage collector would delete them. Raises
+    Outdated if the owner is gone or terminating, and ApiError if the check fails.
     """
     rows = list(orphans)
     if not rows:

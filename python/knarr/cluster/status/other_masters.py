@@ -19,7 +19,7 @@ _SECONDS_MAX: Final = 40.0  # The master that is asked starts a process, which m
 
 
 def faults(survey: Survey) -> Iterator[Finding]:
-    """The other masters' faults. A master that is down is not asked, because that is a fault of its own."""
+    """The other masters' faults. A master that is down is not asked, because its absence is already a fault."""
     others = {each["name"]: each for each in survey.masters if each["name"] != survey.host.name and not each["problem"]}
     with ThreadPoolExecutor(len(others) or 1) as pool:
         path = f"{VERDICT_PATH}?scope=host"

@@ -128,13 +128,13 @@ def lines(parts: Parts) -> Iterator[str]:
 
 
 def _describe_conflict(parts: Parts, part: str) -> tuple[str, str]:
-    """The message, and the hint if a part can be turned off."""
+    """The message and the hint for a part's conflict. The hint is empty unless the part can be turned off."""
     is_on = part in PARTS and part not in parts["disabled"]
     return f"{part}: {parts['conflicts'][part]}", f"add {part} to the setting `disable`" if is_on else ""
 
 
 def faults(parts: Parts, host: ObjectRef) -> Iterator[Finding]:
-    """The faults of the built-in parts. The pods' traffic is left to the Nodes' findings."""
+    """The faults of the built-in parts. Faults of pod traffic are omitted, because the Nodes' findings cover them."""
     for part in parts["conflicts"]:
         yield PART_REPLACED.finding(CLUSTER, *_describe_conflict(parts, part), fields={"part": part})
     if parts["tooOld"]:

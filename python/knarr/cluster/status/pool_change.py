@@ -29,7 +29,10 @@ def report(config: Config, former_pool: tuple[str, ...], say: Say) -> None:
 
 
 def lost_addresses(services: Iterable[Object], before: Collection[str], after: Collection[str]) -> list[str]:
-    """The Services whose address is only in the pool `before`. The controller may already have moved some of them."""
+    """The Services whose address is in the pool `before`, but not in the pool `after`.
+
+    The controller may already have given a Service a new address, so former addresses count too.
+    """
     lost = []
     for service in services:
         former = former_addresses(service.get("status", {}).get("conditions"))

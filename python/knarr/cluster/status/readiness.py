@@ -1,4 +1,4 @@
-"""Waits until a host that starts in the background serves, and says what it still lacks."""
+"""Waits for a host to become ready after a start in the background, and reports what is still pending."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from knarr.conventions.node_readiness import NO_POD_NETWORK
 from knarr.kits.deadline import Deadline
 from knarr.kits.system.process import Process
 
-# The limit for each step. It exceeds the supervisor's, so that the supervisor's error arrives first.
+# The timeout of each step. It exceeds the supervisor's timeout, so that the supervisor's error arrives first.
 STALL_SECONDS_MAX = 120.0
 REJECTION_CHECK_SECONDS = 3.0
 _REJECTION_CHECK_SECONDS_MAX = 30.0
@@ -53,7 +53,8 @@ def await_ready(
     def node() -> str:
         nonlocal checked_at, needs_add_on, pause
         if cause := next(filter(None, map(starting, config.processes)), ""):
-            if time.monotonic() - checked_at > pause:  # A rejected agent would wait forever.
+            # Check whether the masters reject this host, because its agent would then wait forever.
+            if time.monotonic() - checked_at > pause:
                 _check_access(config)
                 checked_at = time.monotonic()
                 pause = min(2 * pause, _REJECTION_CHECK_SECONDS_MAX)
@@ -61,7 +62,8 @@ def await_ready(
         if not announced():
             return "the supervisor is starting"
         ready = ready_condition(config)
-        needs_add_on = ready.get("reason") == NO_POD_NETWORK  # An add-on can only be installed once the cluster runs.
+        # Do not wait for the pod network: its add-on can only be installed once the cluster runs.
+        needs_add_on = ready.get("reason") == NO_POD_NETWORK
         return "" if needs_add_on else why_not_ready(ready)
 
     starting = partial(_why_starting, config)
@@ -77,7 +79,7 @@ def await_ready(
 
 
 def _check_access(config: Config) -> None:
-    """Raises Refusal if this host's clock or certificates keep it from the masters.
+    """Raises Refusal if this host's clock or certificates prevent it from connecting to the masters.
 
     The host's roles go on trying, and so recover when the clock is set.
     """

@@ -79,7 +79,8 @@ def faults(compared: SecurityStatus, host: ObjectRef) -> Iterator[Finding]:
 
 
 def _fetch_fingerprints(config: Config, member: Member) -> dict[str, str] | None:
-    if member["lag"] is not None and not member["heard"]:  # only the leader knows the lag, and who is silent
+    # Skip a silent member. Only the leader knows who is silent, and `lag` is set only in the leader's report.
+    if member["lag"] is not None and not member["heard"]:
         return None
     try:
         address = api_address(member["address"])

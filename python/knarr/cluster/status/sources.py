@@ -1,6 +1,6 @@
 """The list of all sources of faults, shared by `knarr status`, `knarr check`, the dashboard and notifications.
 
-`knarr why` works on any cluster, with a kubeconfig alone. All that it finds is one source here, `_objects`.
+`knarr why` works on any cluster, with a kubeconfig alone. Its findings form a single source here, `_objects`.
 """
 
 from __future__ import annotations
@@ -45,8 +45,8 @@ from knarr.conventions.node_faults import PODS_UNREACHABLE, node_findings
 from knarr.kits.objects import name_of
 
 _LIST_SECONDS_MAX: Final = 30.0  # for each request of `why`
-#: The GC threshold. A page of pods has fewer Python objects than this, and no reference cycles. At Python's default
-#: threshold, a third of the CPU time goes to GC.
+#: The raised GC threshold. At Python's default, a third of the CPU time goes to GC. A page of pods needs no GC, because
+#: it has no reference cycles, and its Python objects number fewer than this threshold.
 _ALLOCATIONS_BETWEEN_COLLECTIONS: Final = 200_000
 
 
@@ -66,7 +66,7 @@ class Source(NamedTuple):
     """A source of faults.
 
     subject: its name in the list of what was "not checked".
-    checks: its checks for `knarr check`, by name. That command has settings, but perhaps no running host to survey.
+    checks: its checks for `knarr check`, by name. They take only the settings, because the host may be stopped.
     covered_by: for a source that `knarr status --all` skips, the sources that report the same faults in its place.
     """
 
@@ -78,7 +78,7 @@ class Source(NamedTuple):
 
 
 def _nodes(survey: Survey) -> Iterator[Finding]:
-    """All faults of this host's Node. A broken path between pods concerns every host, whichever reports it."""
+    """All faults of this host's Node, plus other Nodes' reports of unreachable pods, which concern every host."""
     if not survey.is_ready:
         return
     now = time.time()
@@ -125,7 +125,7 @@ _HOST: Final = Scope.STATUS | Scope.ALL | Scope.PEER
 _CLUSTER: Final = Scope.STATUS | Scope.ALL
 #: Causes come before their effects. Where two sources report the same fault, the first counts.
 SOURCES: Final = (
-    Source(  # These checks predict from the settings. A failed start and the node's probes show the real outcome.
+    Source(  # These checks only predict. `knarr status` reports the actual failed starts and probes instead.
         "what this host needs to start",
         Scope.CHECK,
         checks=lambda config: select_checks(config, starting=False),

@@ -66,7 +66,8 @@ class Survey:
         self.node: Object | None = None  # empty if the Node does not exist, and None if that is unknown
         if not self.why_not_ready:
             self.node = self.attempt("this host's Node", lambda: find(config, NODES.path("", config.node_name)), None)
-            if self.node is None or condition(self.node, "Ready", "Unknown"):  # The majority may just have been lost.
+            # Probe again, because the store may have lost its majority a moment ago.
+            if self.node is None or condition(self.node, "Ready", "Unknown"):
                 self.why_not_ready = self._probe_api()
         self.is_ready = not self.why_not_ready
         self.is_ready_master = self.is_ready and config.master
@@ -78,7 +79,7 @@ class Survey:
         return "" if body == b"ok" else why or "/readyz is not ok"
 
     def attempt[T](self, what: str, work: Callable[[], T], otherwise: Any) -> T:
-        """The result of `work`. If that fails, `what` is recorded as unchecked."""
+        """The result of `work`. If `work` fails, records `what` as unchecked and returns `otherwise`."""
         try:
             return work()
         except (ApiError, Refusal, OSError, ValueError) as error:
@@ -100,7 +101,7 @@ class Survey:
             return self.attempt(what, work, otherwise)
         try:
             return work()
-        except ApiError, Refusal:  # `unchecked` already covers all of the API.
+        except ApiError, Refusal:  # Not recorded, because `unchecked` already says that the API is not ready.
             return cast("T", otherwise)
 
     @cached_property

@@ -1,4 +1,4 @@
-"""An unfinished upgrade in `knarr status`. It is no fault."""
+"""How `knarr status` shows an unfinished upgrade, which does not count as a fault."""
 
 from __future__ import annotations
 

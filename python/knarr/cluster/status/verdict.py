@@ -68,9 +68,9 @@ def _list_findings(source: Source, survey: Survey) -> list[Finding]:
 
 
 def _without_consequences(findings: Sequence[Finding]) -> list[Finding]:
-    """Leave out the findings that another fault of the same host or of the cluster explains.
+    """Leave out the findings that are consequences of another fault, on the same host or in the whole cluster.
 
-    Their hints would not help.
+    The hints of these findings would not help.
     """
     present = {(each.reason, each.object) for each in findings}
 
@@ -84,7 +84,8 @@ def _without_consequences(findings: Sequence[Finding]) -> list[Finding]:
 def _stopped_masters(survey: Survey) -> set[ObjectRef]:
     """The masters that were stopped on purpose a moment ago.
 
-    Call this before the masters are probed: one that comes back during the verdict loses its annotation.
+    Call this before the masters are probed. Otherwise a master could fail the probe, then come back and lose its
+    planned-stop annotation before this function reads it.
     """
     if not survey.is_ready_master:
         return set()
@@ -94,7 +95,7 @@ def _stopped_masters(survey: Survey) -> set[ObjectRef]:
 
 
 def _stopped_hosts(survey: Survey, findings: Sequence[Finding]) -> set[ObjectRef]:
-    """The hosts whose absence is no fault: those stopped on purpose, joining masters, and nodes that are back."""
+    """The hosts whose absence is no fault: hosts stopped on purpose, joining masters, and nodes that are back."""
 
     def is_planned(host: ObjectRef) -> bool:
         node = find(survey.config, NODES.path("", host.name))

@@ -42,8 +42,9 @@ _COUNTED_AS: Final = {
 
 
 def status(config: Config, masters: Sequence[Master], survey: VolumeSurvey) -> VolumeBackups:
-    """Counts by verdict, and the most urgent volumes; empty if there are no volumes. masters: as from `master_status`.
-    Raises ApiError, Refusal.
+    """Summarize the backups: the number of volumes per verdict, and the most urgent volumes.
+
+    Empty if there are no volumes. masters: the masters as `master_status` describes them. Raises ApiError, Refusal.
     """
     now = time.time()
     states = sorted(_states(survey, now), key=VolumeBackupState.urgency)
@@ -70,7 +71,7 @@ def status(config: Config, masters: Sequence[Master], survey: VolumeSurvey) -> V
 
 
 def stopped_backups(config: Config, survey: VolumeSurvey) -> list[Finding]:
-    """The fault for when all masters that made backups have left the cluster. Raises ApiError, Refusal."""
+    """Report a fault if every master that made backups has left the cluster. Raises ApiError, Refusal."""
     if config.volume_backup_dir or not _expects_backups(config, _states(survey, time.time())):
         return []
     owners = _masters_that_back_up(config)
@@ -88,7 +89,8 @@ def _states(survey: VolumeSurvey, now: float) -> list[VolumeBackupState]:
 def _expects_backups(config: Config, states: Sequence[VolumeBackupState]) -> bool:
     """Whether any backup is scheduled.
 
-    A restored copy of a cluster has the schedule `none`, and its volumes still have the original's due times.
+    The volumes' due times are not enough to tell: a restored copy of a cluster keeps the original's due times, although
+    its schedule is `none`.
     """
     return config.volume_backup_schedule_cron != NEVER and any(each.due for each in states)
 

@@ -1,4 +1,4 @@
-"""What the parts of `knarr status` about volumes have in common, so that one run reads each list once."""
+"""The data that the volume sections of `knarr status` share, so that one run reads each list only once."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _METADATA: Final = "application/json;as=PartialObjectMetadataList;v=v1;g=meta.k8
 
 
 class VolumeSurvey:
-    """Reads on first use. Each property raises ApiError or Refusal."""
+    """Volumes, Nodes and volume faults, each read on first use. Each property raises ApiError or Refusal."""
 
     def __init__(self, config: Config) -> None:
         self._config = config
@@ -36,7 +36,7 @@ class VolumeSurvey:
 
     @cached_property
     def nodes(self) -> list[Object]:
-        """The Nodes. Without any volumes, only their metadata."""
+        """The Nodes. If the cluster has no volumes, only the Nodes' metadata is fetched."""
         return self._list(NODES.path(), accept="application/json" if self.volumes else _METADATA)
 
     @cached_property

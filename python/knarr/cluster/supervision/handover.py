@@ -16,7 +16,7 @@ from knarr.kits.deadline import Deadline
 from knarr.kits.system.process import Process
 
 SIGNAL = signal.SIGUSR1
-SECONDS_MAX = 60.0  # This exceeds the server's own limits.
+SECONDS_MAX = 60.0  # This exceeds the server's own timeouts for a hand-over.
 SILENCE_SECONDS_MAX = 10.0  # The server touches the file while it works.
 POLL_SECONDS = 0.02
 PROGRESS_POLL_SECONDS = 0.2

@@ -1,6 +1,6 @@
 """Notices that the host's address or wall clock has changed while its roles run.
 
-The supervisor asks every few seconds. While nothing changes, that costs one bind(2) and two readings of clocks.
+The supervisor polls every few seconds. While nothing changes, a poll costs one bind(2) and two clock reads.
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ class ClockWatch:
         self.offset = time.time() - time.monotonic()
 
     def jump_seconds(self) -> float:
-        """How far the clock has jumped since the last jump, negative if back; 0 if it has not. Small steps add up."""
+        """How far the wall clock has shifted since the last reported jump; negative if it went back.
+
+        Returns 0 until the total shift reaches JUMP_SECONDS_MIN, so small steps add up.
+        """
         jump = time.time() - time.monotonic() - self.offset
         if abs(jump) < JUMP_SECONDS_MIN:
             return 0.0
@@ -36,7 +39,7 @@ class ClockWatch:
 
 
 class AddressWatch:
-    """Decides when a host with a detected address moves to another one."""
+    """Decides when a host switches to a new address. Only an auto-detected address is ever replaced."""
 
     def __init__(self) -> None:
         self.earlier: set[str] = set()

@@ -1,6 +1,6 @@
 """Changes the log level of a running host. The level is written to a file that each of its processes polls.
 
-It overrides the setting `log-level` until the host starts again, so a role that restarts keeps it.
+The file overrides the setting `log-level` until the host starts again, so a role that restarts keeps the level.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ _NAME: Final = "knarr-notifier"
 
 
 def create() -> int:
-    """Returns the descriptor. Raises OSError."""
+    """Create the in-memory file, and return its descriptor. Raises OSError."""
     return create_memory_file(_NAME)
 
 
@@ -37,7 +37,7 @@ def find(config: Config) -> Path | None:
 
 
 def read(path: Path) -> bytes:
-    """Raises OSError."""
+    """Read the state under a shared lock. Raises OSError."""
     with path.open("rb") as file:
         fcntl.flock(file, fcntl.LOCK_SH)
         return file.read()
@@ -53,7 +53,7 @@ def read_of_host(config: Config) -> bytes:
 
 
 def write(path: Path, content: bytes) -> None:
-    """Raises OSError."""
+    """Replace the state under an exclusive lock. Raises OSError."""
     with path.open("r+b") as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         file.write(content)

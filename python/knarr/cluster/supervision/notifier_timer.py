@@ -1,4 +1,4 @@
-"""Starts the notifier's checks (cluster/notifications). It runs in the supervisor, which outlives a failing server.
+"""Starts the notifier's checks (cluster/notifications). The timer runs in the supervisor, which outlives the server.
 
 Each check is a process of its own, so the supervisor loads none of the notifier's libraries. The check gets the
 notifier's state as its standard input, and prints the seconds until the next check.
@@ -17,13 +17,13 @@ from knarr.cluster.supervision import notifier_memory
 FIRST_CHECK_SECONDS: Final = 3.0
 START_SECONDS_MAX: Final = 120.0  # A host that takes longer to start is checked anyway.
 RETRY_SECONDS: Final = 45.0
-CHECK_SECONDS_MAX: Final = 300.0  # This exceeds the sum of the check's own limits.
+CHECK_SECONDS_MAX: Final = 300.0  # This exceeds the sum of the check's own timeouts.
 INTERRUPT_SECONDS_MAX: Final = 1.0
 log = logging.getLogger("knarr.supervisor")
 
 
 class NotifierTimer:
-    """The supervisor calls `poll` every few seconds. Nothing here waits for a check."""
+    """Starts each check when it is due, and never waits for one. The supervisor calls `poll` every few seconds."""
 
     def __init__(self, data_dir: str) -> None:
         self.command = [sys.executable, "-P", "-m", "knarr.cluster.notifications", data_dir]
@@ -54,7 +54,7 @@ class NotifierTimer:
         try:
             child.communicate(timeout=INTERRUPT_SECONDS_MAX)
         except subprocess.TimeoutExpired:
-            child.kill()  # There is no wait, because a process on a hanging disk does not end. Python reaps it later.
+            child.kill()  # Do not wait: a process that is stuck on a disk does not exit. Python reaps it later.
 
     def _start(self, now: float) -> None:
         self.due_at = now + CHECK_SECONDS_MAX

@@ -24,7 +24,7 @@ STOP_SECONDS_MAX = {"server": 20.0, "controllers": 10.0, "agent": 20.0}
 
 
 def knarr_command() -> list[str]:
-    """The command of this installation: the script in the same environment, so that process lists show `knarr ROLE`."""
+    """The command that runs this installation. It prefers the `knarr` script, so that `ps` shows `knarr ROLE`."""
     script = os.path.join(os.path.dirname(sys.executable), "knarr")
     return [sys.executable, script] if os.path.exists(script) else [sys.executable, "-m", "knarr"]
 
@@ -55,7 +55,7 @@ def containerd_of(config: Config) -> Process | None:
 
 
 def containerd_and_shims(config: Config) -> list[Process]:
-    """The processes of the node's own containerd. Shims cannot be restarted without their containers."""
+    """The node's own containerd and its shims. A shim cannot be restarted without restarting its containers."""
     directory = socket_dir(containerd_dir(config), "containerd.sock.ttrpc", Path("/run"))
     return [
         *filter(None, [containerd_of(config)]),
@@ -69,8 +69,10 @@ def role_process(config: Config, role: str) -> Process | None:
 
 
 def find_by_command_line(role: str, directory: str) -> list[Process]:
-    """The processes `knarr ROLE ... --data-dir DIRECTORY`, except this one, whether they are in the state file or
-    not. A knarr in a system container on this host has its own directory of that name, and is left out."""
+    """Find the other processes that run `knarr ROLE ... --data-dir DIRECTORY`, even if the state file lacks them.
+
+    Processes in a system container on this host are left out, because the same path is a different directory there.
+    """
     processes = []
     for entry in filter(str.isdigit, os.listdir("/proc")):
         try:
@@ -91,8 +93,11 @@ def find_by_command_line(role: str, directory: str) -> list[Process]:
 
 
 def stop_unrecorded_roles(config: Config) -> None:
-    """Stop roles that a supervisor of this data directory started but did not record: it was killed before it could, or
-    the file was lost. The caller must hold the directory's lock."""
+    """Stop the roles that a supervisor of this data directory started, but that are missing from the state file.
+
+    That happens if the supervisor was killed before it saved the file, or if the file was lost. The caller must hold
+    the directory's lock.
+    """
     for name in reversed(ROLES):
         known = role_process(config, name)
         for process in find_by_command_line(name, config.data_dir):
@@ -101,8 +106,10 @@ def stop_unrecorded_roles(config: Config) -> None:
 
 
 def try_lock(config: Config) -> int | None:
-    """The lock of the data directory as a descriptor, or None if another process holds it. The kernel releases it when
-    the process ends."""
+    """Try to lock the data directory. Returns the lock's descriptor, or None if another process holds the lock.
+
+    The kernel releases the lock when its holder exits.
+    """
     paths = config.paths
     paths.run.mkdir(mode=0o700, parents=True, exist_ok=True)
     descriptor = os.open(paths.lock, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)

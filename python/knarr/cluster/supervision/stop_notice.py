@@ -18,7 +18,8 @@ log = logging.getLogger(__name__)
 def announce(config: Config) -> None:
     """Announce a planned stop on the Node.
 
-    Nothing may keep the host from stopping. Without the notice, the host's absence counts as a fault at once.
+    A failure is only logged, because it must not keep the host from stopping. Without the notice, the host's absence
+    counts as a fault at once.
     """
     try:
         run_in_child(partial(_annotate_node, config), "the Node could not be annotated")

@@ -15,7 +15,7 @@ When the host's address or clock changes (host_watch.py), all roles restart, and
 The first roles are forked without exec, to share the supervisor's modules. Every restart runs the installed program,
 whose files an upgrade may have replaced since.
 
-Pods survive the roles. Only when the machine shuts down is the agent first told to stop them.
+Pods survive the roles. The exception is a shutdown of the machine, when the agent is first told to stop its pods.
 """
 
 from __future__ import annotations
@@ -99,8 +99,8 @@ class Role:
 class Supervisor:
     """Runs the roles of one data directory. on_ready is called once, when all of them serve.
 
-    If a role refuses to start before that, everything stops, because the user is waiting for the result. Later it is
-    retried like a role that ended, so that the others are not affected.
+    If a role refuses to start before that, everything stops, because the user is waiting for the result. After
+    on_ready, a role that refuses is retried like a role that ended, so that the other roles are not affected.
     """
 
     def __init__(self, config: Config, on_ready: Callable[[], None] = lambda: None) -> None:
@@ -179,11 +179,12 @@ class Supervisor:
     def adopt(self, own_cgroup_only: bool = False) -> None:
         """Adopt the roles that survived an earlier supervisor; stop those that were started with other settings.
 
-        own_cgroup_only: also stop those outside this unit, which lack its limits and end with their login session.
+        own_cgroup_only: also stop the roles outside this systemd unit, because they lack the unit's limits and would
+        end with their login session.
         """
         state = read_state(self.config)
         same = state.get("config") == repr(self.config)
-        # The last supervisor's server may have begun a hand-over, which cannot be undone.
+        # If the last supervisor was stopping, restart the server: it may have begun an irreversible hand-over.
         was_stopping = state.get("stopping", False)
         for name, role in reversed(self.roles.items()):
             entry = state.get("roles", {}).get(name, {})
@@ -215,7 +216,7 @@ class Supervisor:
             log.warning("pods may not get their grace period at shutdown", extra={"error": str(cause)})
 
     def start_in_order(self, fork: bool = False) -> None:
-        """Start all roles, but hold the others until the server is ready. fork: without exec."""
+        """Start all roles. The other roles are held until the server is ready. fork: fork the roles without exec."""
         server = self.roles.get("server")
         self.holding = server is not None and not server.ready
         release_memory()
@@ -227,7 +228,7 @@ class Supervisor:
         self.announce()
 
     def release_held_roles(self) -> None:
-        """Let the held roles continue once the server is ready, or without the server if its restart has failed."""
+        """Let the held roles continue once the server is ready, or once its restart has failed."""
         server = self.roles.get("server")
         if not self.holding or server is None or not (server.ready or (self.announced and server.process is None)):
             return
@@ -249,7 +250,8 @@ class Supervisor:
             log.warning("the clock has jumped, restarting the roles", extra={"seconds": round(jump)})
         self.stop_renewal()
         self.stop_roles()
-        if jump and self.config.master:  # the server would refuse a CA that is not valid at the new time
+        # Renew first, because the server would refuse a CA that is not valid at the new time.
+        if jump and self.config.master:
             self.renewal_at = 0.0
             self.renew()
             with suppress(subprocess.TimeoutExpired):

@@ -56,8 +56,8 @@ class Unit:
     def stop_before_containers(self) -> None:
         """Make systemd leave containers alone at shutdown until this unit has stopped. Raises OSError too.
 
-        With the cgroup driver systemd, each container is a scope. systemd stops it together with its slice, by sending
-        SIGTERM to all of its processes, which would overtake preStop hooks.
+        With the cgroup driver systemd, each container is a scope, which systemd stops together with the scope's slice.
+        systemd would send SIGTERM to all of the container's processes before the preStop hooks have run.
         """
         paths = [RUNTIME_UNITS / f"{scope}.d" / f"{self.name}.conf" for scope in CONTAINER_SCOPES]
         if all(exists(path) for path in paths):
@@ -90,7 +90,7 @@ def installed_unit(data_dir: str) -> Unit | None:
 
 
 def unit_of(process: Process | None) -> Unit | None:
-    """The service whose main process this is, whatever its name. Raises Refusal."""
+    """The service that has `process` as its main process. The service may have any name. Raises Refusal."""
     if process is None or not is_available():
         return None
     unit = Unit(os.path.basename(cgroup_of(process.pid)))

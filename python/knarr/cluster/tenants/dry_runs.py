@@ -20,7 +20,7 @@ _ALLOCATED_FIELDS: Final = ("clusterIP", "clusterIPs", "healthCheckNodePort")
 
 
 def _refusal(client: HttpClient, resource: Resource, namespace: str, body: Object) -> str:
-    """Why the server would not create this object; "" if it would, or if only its name is taken."""
+    """Why the server would refuse to create this object; "" if it would accept it. A name conflict does not count."""
     try:
         finish(client.call("POST", resource.path(namespace), {"dryRun": "All"}, body))
     except AlreadyExists:
@@ -37,9 +37,9 @@ def enforces_hosts(client: HttpClient, namespace: str) -> bool:
 
 
 def pod_enforcement_problem(client: HttpClient, tenant: Tenant) -> str:
-    """A sentence that names a restriction of pods which the server does not enforce; "" if it enforces all.
+    """Test that the server enforces the restrictions on pods. Returns the first problem as a sentence, or "".
 
-    A master's settings can switch each one off.
+    A master's settings can switch off each restriction.
     """
     security = {
         "runAsNonRoot": True,
@@ -88,7 +88,7 @@ def _as_new(resource: Resource, existing: Object) -> Object:
 def _new_pod_spec(existing: Object) -> Object:
     """The spec of a new pod like an existing one.
 
-    A new pod has no node yet, and cannot have ephemeral containers, so these are checked as ordinary containers.
+    A new pod has no node yet. It cannot have ephemeral containers either, so they become ordinary containers.
     """
     spec = {key: value for key, value in existing.items() if key not in ("nodeName", "ephemeralContainers")}
     debuggers = [dict(each) for each in existing.get("ephemeralContainers") or ()]

@@ -1,4 +1,4 @@
-"""Makes a namespace a tenant's: first the guards, then the checks, and only then the access. It can be repeated."""
+"""Sets up a tenant's namespace: applies the guards, checks them, and only then grants access. Safe to repeat."""
 
 from __future__ import annotations
 
@@ -43,8 +43,8 @@ _RESOURCES: Final = {
 def install(client: HttpClient, name: str, changes: Mapping[str, Any]) -> tuple[Tenant, list[str]]:
     """Install a tenant. Returns the tenant, and the problems that make its namespace unsafe.
 
-    If there are problems, nobody has gained access. A namespace that had no tenant before then gets no guards either,
-    because they would reject its own pods and certificates.
+    If there are problems, nobody has gained access. If the namespace had no tenant before, the guards are removed too,
+    because they would reject the pods and certificates that it already has.
 
     Options that are not in `changes` keep their values. The client must be a blocking one. Raises Refusal, ApiError.
     """
@@ -155,7 +155,7 @@ def _remove_guards(client: HttpClient, tenant: Tenant, before: Object) -> None:
 def _without_new_people(client: HttpClient, tenant: Tenant, stored: Tenant) -> Tenant:
     """The tenant without its new users and groups.
 
-    Naming them in the Namespace opens the history to them, so that must wait until they get access.
+    Anybody who is named in the Namespace can read its history, so new people are named only when they get access.
     """
     binding = _find(client, ROLE_BINDINGS, NAME, tenant.namespace) or {}
     bound = {(each["kind"], each["name"]) for each in binding.get("subjects") or ()}

@@ -1,6 +1,6 @@
 """The objects that confine a tenant, and those that give it access. No I/O.
 
-Each tenant has its own copy of every object, so deleting one tenant's manifests takes no guard from another.
+Each tenant has its own copy of every object, so deleting one tenant's manifests does not affect another tenant.
 """
 
 from __future__ import annotations
@@ -106,7 +106,7 @@ def namespace(tenant: Tenant) -> Object:
 
 
 def policies(tenant: Tenant) -> list[Object]:
-    """Policies and their bindings, against settings that Pod Security allows but that harm other users' pods."""
+    """Admission policies and their bindings. They forbid what Pod Security allows but could harm other users' pods."""
     name = f"{NAME}-{tenant.namespace}"
     of_pods, binding = _policy(name, tenant, PODS, _POD_RULES)
     of_pods["spec"]["paramKind"] = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass"}
@@ -116,9 +116,10 @@ def policies(tenant: Tenant) -> list[Object]:
 
 
 def _volume_policy(name: str, tenant: Tenant) -> list[Object]:
-    """A policy against claims of local volumes. Unlike the quota, it also covers the StorageClasses that come later.
+    """A policy that forbids claims of local volumes. Unlike the quota, it also covers StorageClasses created later.
 
-    It exists even if such claims are allowed, so that applying a tenant's objects replaces the stricter version.
+    If the tenant may use local volumes, the policy still exists but admits everything. Applying it then overwrites an
+    earlier, stricter version.
     """
     expression = (
         f"params.provisioner != '{PROVISIONED_BY[1]}' || {_storage_class('object')} != params.metadata.name"
@@ -192,7 +193,7 @@ def quotas(tenant: Tenant, local_classes: Iterable[str] = ()) -> list[Object]:
         "type": "Container",
         "default": {"memory": _share(tenant.memory, 512), "ephemeral-storage": _share(tenant.ephemeral_storage, 1024)},
         "defaultRequest": {"cpu": "10m", "memory": "16Mi", "ephemeral-storage": "16Mi"},
-        # A limit of 0 would mean no limit, and cost no quota.
+        # Require a minimum, because a limit of 0 would mean no limit and would cost no quota.
         "min": {"memory": "1Mi", "ephemeral-storage": "1Mi"},
     }
     return [

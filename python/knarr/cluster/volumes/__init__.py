@@ -1,7 +1,7 @@
 """Backups, restores and moves of local volumes: what `knarr volume` and the masters do.
 
     knarr volume ..., or the schedule --> a task: a ConfigMap --> one master's service starts a runner for it
-    the runner --> jobs on the nodes' agents (agent/volume_jobs), restic's REST protocol for them, writes to the API
+    the runner --> runs jobs on the agents (agent/volume_jobs), serves them restic's REST protocol, writes to the API
 
 A task records each step before a later one depends on it, so another runner can continue it. Start reading at tasks.py
 and runner.py. docs/maintainers/decisions/0032-volume-tasks.md has the reasons.

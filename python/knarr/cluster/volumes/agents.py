@@ -18,7 +18,7 @@ from knarr.kits.objects import name_of
 if TYPE_CHECKING:
     from knarr.agent.volume_jobs import messages
 
-# A job sends a line every five seconds. After this much silence, it is started again.
+# A job sends a line every five seconds. After this much silence, the job is started again.
 SILENCE_SECONDS_MAX: Final = 120.0
 BUFFER_BYTES: Final = 1 << 20
 

@@ -74,7 +74,7 @@ async def back_up(context: Context) -> None:
 def _require_own_location(config: Config) -> None:
     """Refuse to back up into the original cluster's location.
 
-    A restored copy may only read those backups, to try them.
+    A restored copy of a cluster may read the original's backups to test them, but must not write there.
     """
     is_inherited = "volume_backup_dir" in config.file_fields and config.volume_backup_schedule_cron == NEVER
     if is_inherited and identity.cluster_id(config).startswith(identity.COPY_PREFIX):
@@ -155,7 +155,8 @@ class _GroupBackup:
     def _was_checked_recently(self, target: Target) -> bool:
         """Whether the repositories were checked recently.
 
-        The whole group gets one answer, so that the backups of one moment expire together.
+        The retention is applied after each check. So the whole group is checked at once, and backups that were made
+        together also expire together.
         """
         results = (BackupResult.of(self._volumes[claim]) for claim in self._repositories)
         return all(
@@ -189,7 +190,7 @@ class _GroupBackup:
         return repository
 
     async def _run_job(self, agent: Agent, target: Target) -> tuple[BackupOutcome, dict[str, str]]:
-        """Returns the job's result, and the id of each claim's stored snapshot."""
+        """Run the backup job on the agent. Returns the job's result, and the id of each claim's stored snapshot."""
         token = secrets.token_hex(16)
         shown = ", ".join(self._repositories)
         names = {name_of(self._volumes[claim]): claim for claim in self._repositories}
@@ -290,7 +291,7 @@ class _GroupBackup:
             yield
         except Refusal as refusal:
             message = f"old backups were not deleted: {refusal.message}"
-            # Another restic has the lock. A killed one keeps it for half an hour.
+            # Another restic process holds the lock. The lock of a killed process lasts for half an hour.
             if "already locked" in refusal.message:
                 self._context.say(f"{claim}: old backups are deleted next time, because its repository is locked")
             else:

@@ -1,7 +1,8 @@
 """Finds the newest backup of data that came back from the bin, for `knarr volume list` and `knarr host remove`.
 
-The bin must work while the backups cannot be read. So a volume keeps an annotation with the source of its data until
-the lookup has succeeded, and the scheduler repeats the lookup with the option `lookup` of the task `list-backups`.
+A restore from the bin must work even while the backups cannot be read. So the restored volume gets an annotation with
+the source of its data, and keeps it until the lookup succeeds. The scheduler retries the lookup by starting the task
+`list-backups` with the option `lookup`.
 """
 
 from __future__ import annotations
@@ -29,7 +30,7 @@ SECONDS_MAX: Final = 20.0
 
 
 async def request_for(context: Context, source: Source) -> str | None:
-    """The annotation for a volume with this source; None if the cluster makes no backups. Raises ApiError."""
+    """The annotation that requests a lookup for `source`; None if the cluster makes no backups. Raises ApiError."""
     has_backups = context.config.volume_backup_dir or await unreachable_backups(context.client, context.config)
     return json.dumps(source.saved()) if has_backups else None
 
@@ -43,7 +44,7 @@ async def look_up_claims(context: Context) -> None:
 async def look_up(context: Context, name: str) -> None:
     """Record the backup of a volume's source on the volume. Raises ApiError.
 
-    The result names no target, so the next backup comes as soon as it would for a new volume.
+    The recorded result has no target id, so the volume's next backup is scheduled as if the volume were new.
     """
     volume = await objects.find(context.client, PERSISTENT_VOLUMES, name)
     if volume is None or LOOKUP_ANNOTATION not in annotations_of(volume):

@@ -40,7 +40,7 @@ async def require_restorable(client: Client, claim: Object) -> None:
 
 
 async def ensure_claim(client: Client, claim: str, source: Source, volume_name: str) -> Object:
-    """Return the claim, after making it name its volume.
+    """Make sure that the claim exists and has a `spec.volumeName`, and return the claim.
 
     A missing or unbound claim gets `volume_name`, which also keeps the provisioner from giving it an empty volume.
     Raises Refusal, ApiError.
@@ -83,7 +83,7 @@ def _claim_spec(source: Source, volume_name: str) -> Object:
 
 
 async def new_volume(client: Client, claim: Object, policy: str) -> Object:
-    """The PersistentVolume for a claim that names a missing one, without its node."""
+    """Build the PersistentVolume that a claim names but that does not exist yet. The result has no node affinity."""
     spec, metadata = claim["spec"], claim["metadata"]
     storage_class = await _find_class(client, spec.get("storageClassName")) or {}
     annotations = dict([PROVISIONED_BY])
@@ -120,7 +120,7 @@ def placed_on(volume: Object, node: Object) -> Object:
 
 
 def note_left_behind(placed: Object, old: Object, backup_time: float) -> None:
-    """Record on the result of `placed_on` that the host of the `old` volume keeps its directory."""
+    """Record on `placed`, a result of `placed_on`, that the `old` volume's directory stays on its former host."""
     hosts = left_behind(old) | {objects.host_of(old): backup_time}
     placed["metadata"]["annotations"][LEFT_BEHIND_ANNOTATION] = json.dumps(hosts)
 
@@ -128,7 +128,7 @@ def note_left_behind(placed: Object, old: Object, backup_time: float) -> None:
 async def unlist_left_behind(client: Client, volume: Object) -> None:
     """Take a published volume off the lists of the nodes that keep an old directory of it.
 
-    Their agents then mark that directory as unconfirmed, and report its last write. Raises ApiError.
+    Those nodes' agents then mark the directory as unconfirmed, and report its last write. Raises ApiError.
     """
     for host in left_behind(volume).keys() - {objects.host_of(volume)}:
         while (node := await objects.node_with_host_name(client, host)) is not None:
@@ -174,7 +174,7 @@ async def delete_keeping_directory(client: Client, volume: Object) -> None:
 
 
 async def remove_unclaimed_volume(client: Client, name: str, node: Object) -> None:
-    """Delete the PersistentVolume of a directory that no claim had, after the directory was taken away."""
+    """Delete the PersistentVolume of an unclaimed directory, after a restore or a discard has taken the directory."""
     existing = await objects.find(client, PERSISTENT_VOLUMES, name)
     if existing is not None and not objects.claim_of(existing) and objects.host_of(existing) == objects.host_name(node):
         with suppress(NotFound, Conflict):

@@ -31,7 +31,7 @@ OLD_MASTER: Final = (
 
 
 async def run(client: Client, request: Request, agrees: Callable[[str], bool] | None = None) -> None:
-    """Run a task for a command. agrees(question): asks the user. Without it, a task's question is a refusal."""
+    """Run a task for a command. agrees(question): asks the user. Without `agrees`, a question raises Refusal."""
     while True:
         task = await follow.run_to_end(client, request)
         if request.operation == "restore" and task.state.error:
@@ -66,7 +66,7 @@ async def list_volumes(client: Client, claim: str, namespace: str) -> Listing:
 
 
 async def list_backups(client: Client, claim: str, namespace: str, show: Callable[[list[BackupRow]], None]) -> None:
-    """Show what can be read, even if a repository cannot."""
+    """List backups. If a repository is unreadable, the other backups are shown before the error is raised."""
     options: Options = {"claim": claim, "prefix": f"{namespace}/" if namespace else ""}
     task = await follow.run_to_end(client, Request("list-backups", [], options))
     if task.state.result or not task.state.error:
@@ -105,7 +105,8 @@ async def move(
     under_way = {
         claim for task in await tasks.list_tasks(client) if not task.has_ended for claim in task.request.claims
     }
-    for claim in set(claims) - under_way:  # A volume does not exist for a moment during its move.
+    # Skip the claims that a task is working on, because a PersistentVolume is briefly absent during its move.
+    for claim in set(claims) - under_way:
         await objects.require_volume(client, claim)
     candidates = set(await objects.local_claims(client)) | under_way
     for group in objects.group_by_pods(claims, candidates, await objects.pods_near(client, claims)):
@@ -149,7 +150,8 @@ async def discard(client: Client, name: str, confirm: Callable[[str], None] = la
     if matches[0].get("is_disk_low"):
         print(f"warning: {directory}: {BinProblem('low-disk', matches[0]['node'])}", file=sys.stderr)
         confirm("Delete it?")
-    claims = [matches[0]["claim"]] if matches[0]["claim"] else []  # A move of that claim may be about to use it.
+    # Name the directory's claim, so that this task waits for any move of the claim, which may use the directory.
+    claims = [matches[0]["claim"]] if matches[0]["claim"] else []
     await run(client, Request("discard", claims, {"directory": directory, "node": matches[0]["node"]}))
 
 

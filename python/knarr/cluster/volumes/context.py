@@ -36,8 +36,9 @@ class Context:
         self.state = task.state
         self.options = task.request.options
         self.plan = task.read_plan()
-        self.is_last_attempt = False  # The task fails if a node does not respond now.
-        self.is_switching = False  # A node may be renaming directories, so a cancellation could not know what to undo.
+        self.is_last_attempt = False  # If set, the task fails when a node does not respond, instead of retrying.
+        # Set while a node may be renaming directories. A cancellation must wait, as it could not know what to undo.
+        self.is_switching = False
         self._runner = runner
         self._saving = asyncio.Lock()
         self._recorder = Recorder(client, "knarr-volumes", config.node_name)
@@ -66,7 +67,7 @@ class Context:
             self.is_switching = False
 
     def say(self, message: str) -> None:
-        """Add a line to the output of the command. A repeated step does not repeat it."""
+        """Add a line to the output of the command. A duplicate, as from a retried step, is dropped."""
         if message not in self.state.messages:
             self.state.messages.append(message)
 

@@ -1,4 +1,4 @@
-"""Builds the copy of a volume in the bin of the node that is to get it: from a backup, or from another node."""
+"""Builds a copy of a volume in the bin of the destination node, either from a backup or from another node."""
 
 from __future__ import annotations
 
@@ -30,12 +30,14 @@ SENDER_SECONDS_MAX: Final = 5.0  # How long a failed copy waits to learn whether
 
 
 async def measure(context: Context, source: Source, node: str) -> Amount:
-    """What the copy of a source needs on a node at its peak. Raises Refusal, NodeUnreachable."""
+    """The peak disk space and file count that copying `source` needs on a node. Raises Refusal, NodeUnreachable."""
     if source.kind != "backup":
         measured = await (await context.agent(source.node)).prepare({"source": source.id})
         return Amount(measured["used"], measured.get("files", 0))
     if source.length > source.used:
-        with suppress(Refusal):  # An agent of release 0.5 lacks this job. `fetch` reports a missing restic.
+        # Ignore a refusal: either the agent is of release 0.5 and lacks this job, or restic is missing, which `fetch`
+        # reports later.
+        with suppress(Refusal):
             if not (await (await context.agent(node)).sparse())["keeps_holes"]:
                 return Amount(source.length, source.files)
     return Amount(source.used, source.files)
@@ -43,12 +45,12 @@ async def measure(context: Context, source: Source, node: str) -> Amount:
 
 async def require_restic(context: Context, node: str) -> None:
     """Raises Refusal if a node cannot fetch backups. Also raises NodeUnreachable."""
-    with suppress(UnknownJob):  # On release 0.5, only the fetch itself finds out.
+    with suppress(UnknownJob):  # Release 0.5 lacks this job, so a missing restic shows only during the fetch.
         await (await context.agent(node)).sparse()
 
 
 async def fetch_backup(context: Context, receiver: Agent, source: Source, claim: str, entry: str) -> str:
-    """Returns the id of the target. Raises Refusal, NodeUnreachable."""
+    """Fetch a backup into `entry` of the receiver's bin. Returns the target's id. Raises Refusal, NodeUnreachable."""
     target = await asyncio.to_thread(open_target, context.config, False)
     if target is None:
         raise Refusal(f"{context.config.volume_backup_dir} has no backups", "check volume-backup-dir")
@@ -176,6 +178,6 @@ async def keeping(agent: Agent, entries: Sequence[str]) -> AsyncIterator[None]:
         renewal.cancel()
         await asyncio.wait([renewal])
         for entry in entries:
-            with suppress(NodeUnreachable, Refusal, TimeoutError):  # A hold lapses by itself.
+            with suppress(NodeUnreachable, Refusal, TimeoutError):  # If the release fails, the hold expires anyway.
                 async with asyncio.timeout(SENDER_SECONDS_MAX):
                     await agent.release({"volume": entry, "claim": ""})

@@ -15,8 +15,8 @@ Options = TypedDict(
         "of": str,  # restore: the claim whose data is restored
         "from": str,  # restore
         "stop_pods": bool,  # restore
-        "only": bool,  # restore: without the claims of the same moment. A command of release 0.5 leaves it out.
-        "again": bool,  # restore: even if the last one did the same
+        "only": bool,  # restore: skip the other claims of the same moment. Release 0.5 never sends this key.
+        "again": bool,  # restore: go ahead even if this repeats the last restore
         "lost_host": str,  # restore: only while the volume is still on this host
         "accept": list[str],  # restore, move: see room.py
         "node": str,  # restore, move, discard

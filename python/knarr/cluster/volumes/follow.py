@@ -16,9 +16,9 @@ from knarr.cluster.volumes import tasks
 from knarr.cluster.volumes.tasks import Request, Task
 
 POLL_SECONDS: Final = 0.2
-LOG_SECONDS: Final = 5.0  # Without a terminal, progress gets a line this often.
+LOG_SECONDS: Final = 5.0  # Without a terminal, a line of progress is printed this often.
 UNTAKEN_SECONDS: Final = 10.0
-OVERDUE_SECONDS: Final = 45.0  # Even a busy master starts a task's process sooner.
+OVERDUE_SECONDS: Final = 45.0  # Even a busy master starts a task's process within this time.
 
 
 class _Progress:

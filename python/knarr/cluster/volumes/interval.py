@@ -12,7 +12,8 @@ from knarr.kits.text.human_time import duration
 
 FROZEN_FRACTION_MAX: Final = 0.01
 SECONDS_MAX: Final = 365 * 86400
-TEXT_LENGTH_MAX: Final = 64  # A tenant writes the text, and the controllers' process parses it at every step.
+# The annotation's length is limited, because a tenant writes it and the controllers' process parses it at every step.
+TEXT_LENGTH_MAX: Final = 64
 
 
 class Interval(NamedTuple):

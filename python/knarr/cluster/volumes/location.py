@@ -34,9 +34,7 @@ class Mount(NamedTuple):
 
 
 def holder_of(config: Config) -> str:
-    """The address of the machine that holds this master's backups; "" if that is another machine whose address is
-    unknown.
-    """
+    """The address of the machine that holds this master's backups; "" for a remote machine of unknown address."""
     location = config.volume_backup_dir or ""
     if is_url(location):
         server = urlsplit(config.snapshot_s3_endpoint).hostname or ""

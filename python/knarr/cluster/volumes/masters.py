@@ -1,5 +1,6 @@
 """Which master runs the tasks. Each master with `volume-backup-dir` lists itself in a ConfigMap, and the first of them
-that serves the API acts. If there is none, the leader acts. It can still move volumes and restore from the bin.
+that serves the API acts. If there is none, the leader acts. Even without backups, the leader can move volumes and
+restore from the bin.
 
 Two masters may both act for a moment. That is safe, because a task has one runner at a time.
 """
@@ -28,7 +29,8 @@ if TYPE_CHECKING:
     from knarr.cluster.volumes.documents import MasterEntry
 
 CONFIG_MAP: Final = "knarr-volume-backups"
-_UNKNOWN_TERM: Final = str(1 << 62)  # The server responds at once to a term that is not its own.
+# A term that no server has. The leadership route responds at once if the client's known term differs from the server's.
+_UNKNOWN_TERM: Final = str(1 << 62)
 
 
 async def register(client: Client, config: Config) -> tuple[dict[str, str], bool]:
@@ -39,7 +41,7 @@ async def register(client: Client, config: Config) -> tuple[dict[str, str], bool
     """
     config_map = await objects.find(client, CONFIG_MAPS, CONFIG_MAP, tasks.NAMESPACE)
     listed = (config_map or {}).get("data") or {}
-    # A restore leaves entries of the former masters, and this host may have the address of one of them.
+    # Drop any entry with this host's address. After a cluster restore, a former master's entry may have that address.
     wanted = {name: text for name, text in listed.items() if _field(text, "address") != config.node_ip}
     wanted.pop(config.node_name, None)
     if config.volume_backup_dir:
@@ -76,13 +78,19 @@ def location_of(entry: str) -> str:
 
 
 def same_host_warnings(entries: Mapping[str, str], nodes: Collection[Object], volumes: list[Object]) -> list[Finding]:
-    """The warnings about volumes on the backups' machine, for the first listed master that is still in the cluster."""
+    """Warn about volumes that are on the same machine as their backups.
+
+    The backups' location is taken from the first listed master that is still in the cluster.
+    """
     entry = entries.get(min(entries.keys() & set(map(name_of, nodes)), default=""), "")
     return same_host_findings(_field(entry, "holder"), location_of(entry), nodes, volumes)
 
 
 def policy_of(entry: str) -> dict[str, Any]:
-    """A master's schedule, retention and the like, by field, for its successor. Release 0.5 records none."""
+    """The backup settings in a master's entry, such as schedule and retention, by field name.
+
+    The master's successor takes them over. An entry of release 0.5 has none.
+    """
     with suppress(ValueError, KeyError, TypeError, AttributeError):
         policy = json.loads(entry)["policy"].items()
         return {name: value for name, value in policy if name in POLICY_FIELDS and type(value) is type(DEFAULTS[name])}

@@ -94,7 +94,7 @@ class Move:
         return f"is in the bin of node {node} as {entry_id}"
 
     async def _make_plan(self) -> bool:
-        """Returns False if there is nothing to move."""
+        """Plan the move. Returns False if there is nothing to move."""
         node = await binding.require_volume_node(self._client, self._node)
         volumes = {claim: await objects.require_volume(self._client, claim) for claim in self._claims}
         away = {claim: each for claim, each in volumes.items() if objects.host_of(each) != objects.host_name(node)}
@@ -176,7 +176,10 @@ class Move:
         await room.secure(self._context, need)
 
     async def _install_and_retire(self, old: Agent, new: Agent) -> bool:
-        """Returns whether the old node has given up all volumes, unchanged since the last copy."""
+        """Install the copies on the new node, then retire the directories on the old node.
+
+        Returns False if the old node keeps a volume, because it may have changed since the last copy.
+        """
         context = self._context
         tokens = self._plan.tokens
         assert tokens is not None

@@ -73,7 +73,7 @@ async def find_claim(client: Client, claim: str) -> Object | None:
 
 
 async def find_volume(client: Client, claim: Object | None) -> Object | None:
-    """The volume that a claim names, if that exists. Raises Refusal unless it is a local one of this claim."""
+    """The volume that a claim names, if that exists. Raises Refusal unless it is local and bound to this claim."""
     name = claim["spec"].get("volumeName") if claim else None
     volume = await find(client, PERSISTENT_VOLUMES, name) if name else None
     if claim is None or volume is None:

@@ -1,10 +1,11 @@
 """Finds the data of other claims that is from the same moment as a source, and so must be restored with it.
 
-a backup                  its tags name its group
-a backup of release 0.5   the other claims of its pods, and their backups from the same run
-what a restore replaced   the ids of those entries begin alike
-any other on a node       the other claims of its pods, if the same pod used them last, or they went into the same
-                          bin at that time. The node has recorded that pod, so it need not exist
+the source                its partners
+a backup                  the backups of the group that its tags name
+a backup of release 0.5   the backups from the same run, of the other claims of its pods
+what a restore replaced   the bin entries whose ids have the same prefix
+other data on a node      the data of its pods' other claims, if the same pod used them last, or if they went into the
+                          same bin at the same time. The node has recorded that pod, so the pod need not exist any more
 """
 
 from __future__ import annotations
@@ -22,14 +23,15 @@ from knarr.conventions.volume_backups import DUE_ANNOTATION, EXCLUDED, BackupRes
 from knarr.kits.objects import annotations_of, at
 
 SHARED_ID_CHARACTERS: Final = 6
-BACKUP_GAP_SECONDS_MAX: Final = 3600.0  # One run reads its volumes one after another, unless they are frozen.
+# Backups of one run can be this far apart, because the run reads its volumes one after another unless they are frozen.
+BACKUP_GAP_SECONDS_MAX: Final = 3600.0
 BIN_GAP_SECONDS_MAX: Final = 30.0
 
 
 def replaced_id(first: str, index: int) -> str:
-    """The id of the bin entry for the data that a restore replaces in its claim number `index`.
+    """The id of the bin entry that gets a claim's replaced data during a restore.
 
-    first: the id for index 0.
+    index: the claim's position among the restore's claims. first: the id for index 0.
     """
     return f"{first[:SHARED_ID_CHARACTERS]}{(int(first[SHARED_ID_CHARACTERS:], 16) + index) % 256:02x}"
 
@@ -37,7 +39,7 @@ def replaced_id(first: str, index: int) -> str:
 async def find_partners(context: Context, inventory: Inventory, choice: SourceChoice, source: Source) -> list[Source]:
     """Find the other claims' data that belongs with a source.
 
-    Adds to the warnings of `choice`. Raises Refusal if a part of the group is lost, and ResticError.
+    Adds to the warnings of `choice`. Raises Refusal if a part of the group is lost. Also raises ResticError.
     """
     local_sources = sources.find_local(inventory)
     bound = {objects.claim_of(each): each for each in inventory.volumes if objects.claim_of(each)}
@@ -64,7 +66,7 @@ async def find_partners(context: Context, inventory: Inventory, choice: SourceCh
     unchanged = {each["claim"] for each in inventory.claimed.values() if each.get("pod_uid") == source.group != ""}
     excluded = {claim for claim, each in bound.items() if annotations_of(each).get(DUE_ANNOTATION) == EXCLUDED}
     local = neighbors & {*bound, *(each.claim for each in local_sources)}
-    # A claim in `unchanged` needs no warning: if a later pod had used both claims, the claim would name that pod.
+    # A claim in `unchanged` was last used by the source's own pod. No later pod has used it, so it needs no warning.
     if source.note == "deleted":
         local -= unchanged
     if left := sorted(local - excluded - {each.claim for each in partners}):
@@ -83,8 +85,8 @@ async def _neighbors(context: Context, inventory: Inventory, choice: SourceChoic
         known = (*choice.backups.readable, *local_sources, *map(Source.of_directory, inventory.claimed.values()))
         same_data = (each for each in known if (each.claim, each.origin) == (source.claim, source.origin))
         recorded.update(*(each.group_claims for each in same_data))
-    # If two pods shared a claim, its record names only the later pod. So also look for the earlier pod's other claims,
-    # whose records name the shared claim.
+    # If two pods shared a claim, the claim's record names only the later pod. So also look for the earlier pod's other
+    # claims, whose records name the shared claim.
     near = (each for each in local_sources if _is_same_deletion(source, each))
     return {*group, *recorded, *(each.claim for each in near if source.claim in each.group_claims)} - {source.claim}
 
@@ -124,7 +126,8 @@ def from_same_run(backup: Source, own: Sequence[Source], theirs: Sequence[Source
     def gap(first: Source, second: Source) -> float:
         """The time between two backups.
 
-        Volumes are read in the order of their claims, or all at once if they are frozen.
+        The gap is infinite if the backups cannot be from one run. A run reads its volumes in the order of their claims,
+        or all at once if the volumes are frozen.
         """
         seconds = (second.time - first.time) * (1 if first.claim < second.claim else -1)
         is_alike = (first.node, first.cluster, first.note, first.group) == (

@@ -1,8 +1,8 @@
 """Where the password of the backups of volumes is.
 
-A password that knarr creates stays beside the backups until the owner shows a copy of it: before that, any other place
-could be lost with the cluster, and take every backup with it. Then it moves into a Secret, for all masters. Two files
-in the target tell where it is:
+A password that knarr creates stays beside the backups until the owner has confirmed a copy. Any other place could be
+lost with the cluster, which would make every backup unreadable. After that, the password moves into a Secret that
+all masters read. Two files in the target tell where the password is:
 
     restic.password     the password, until it has moved
     password.json       a `Note`. A target of release 0.5 has none
@@ -66,7 +66,7 @@ def _write_note(storage: Storage, note: Note) -> None:
 def create_password(config: Config, storage: Storage) -> None:
     """Create a target's password.
 
-    A new or emptied target gets the password that the owner has saved, if there is one, so the copy stays valid.
+    A new or emptied target gets the password that the owner has saved, if any, so the owner's copy stays valid.
     """
     if read_note(storage).secret:  # The password can move before the first backup.
         return
@@ -126,7 +126,7 @@ def is_file_beside_backups(config: Config) -> bool:
 def move_to_secret(config: Config, storage: Storage, password: str) -> None:
     """Move the password into a Secret.
 
-    The caller has checked the password. The file goes last, so an interruption loses nothing.
+    The caller has checked the password. The password's file is deleted last, so an interruption loses nothing.
     """
     note = read_note(storage)
     name = note.secret or PASSWORD_SECRET_PREFIX + secrets.token_hex(4)

@@ -30,7 +30,7 @@ def show(config: Config) -> str:
 
 
 def confirm(config: Config, copy: str) -> str:
-    """Take the owner's copy as proof that the password no longer has to be beside the backups. Returns the outcome."""
+    """Verify the owner's copy of the password, then move the password into a Secret. Returns a message for the user."""
     location = _require_location(config)
     storage = open_storage(config, location)
     note, beside = password.read_note(storage), read_or_none(storage, PASSWORD_FILE)

@@ -94,7 +94,8 @@ class ClaimPlan(_Record):
 class RestorePlan(Plan, ClaimPlan):
     """The plan of a restore.
 
-    It is also the first claim's plan, because release 0.5 restores one claim and stores its fields at the top.
+    It is also the first claim's plan, because release 0.5 restores only one claim and stores that claim's fields at the
+    top level.
     """
 
     node: str = ""

@@ -61,7 +61,7 @@ async def hold(agent: Agent, volume: str, claim: str, purpose: str) -> tuple[str
 
 
 async def find_users(context: Context, claim: str, users: Mapping[str, str]) -> list[Object]:
-    """The Pods of a hold's users. A pod that was deleted without a grace period is gone, but may still run."""
+    """The Pod objects of a hold's users. A force-deleted pod has no object and is left out, though it may still run."""
     namespace, _ = objects.split_claim(claim)
     named = [await objects.find(context.client, PODS, name, namespace) for name in users.values()]
     return [pod for pod in named if pod is not None and pod["metadata"]["uid"] in users]
@@ -87,7 +87,8 @@ async def replace_stranded(context: Context, claims: Iterable[str], node: str) -
     """Delete the pods of these claims that are not on their volume's new node."""
     for pod in await objects.pods_of(context.client, claims):
         if (bound_to := pod["spec"].get("nodeName")) and bound_to != node:
-            # A lost node never confirms that its pod has stopped, and a StatefulSet would wait for that.
+            # Force the deletion on a lost node. It never confirms that the pod has stopped, so a StatefulSet would
+            # wait forever.
             is_lost = not is_ready(await objects.find(context.client, NODES, bound_to))
             await delete(context.client, pod, force=is_lost)
 

@@ -81,7 +81,7 @@ class Repository:
         return True
 
     async def create(self) -> None:
-        """Create the repository, if the password is that of the target's other repositories."""
+        """Create the repository, after checking that the password opens the target's other repositories."""
         for claim in await asyncio.to_thread(self._target.claims):
             with suppress(RepositoryDamaged):
                 if claim != self.claim and await (other := Repository(self._config, self._target, claim)).exists():
@@ -102,7 +102,7 @@ class Repository:
         return sorted(map(Snapshot.parse, listed or ()), key=lambda snapshot: snapshot.time)
 
     async def snapshot_ids(self) -> set[str]:
-        """The ids of all snapshots. `snapshots` leaves out those that restic cannot read, and does not fail."""
+        """The ids of all snapshots. Unlike `snapshots`, this includes the snapshots that restic cannot read."""
         names = await asyncio.to_thread(self._target.storage.sizes, f"{self.claim}/snapshots")
         return set(filter(_ID.fullmatch, names))
 
@@ -111,7 +111,7 @@ class Repository:
             await self._restic("unlock")
 
     async def check(self, all_data: bool = False) -> None:
-        """Check that every snapshot has all of its data. It takes no lock, so that a stale lock cannot prevent it."""
+        """Check that every snapshot has all of its data. The check takes no lock, so a stale lock cannot block it."""
         amount = "--read-data" if all_data else f"--read-data-subset={CHECKED_DATA}"
         try:
             await self._restic("check", "--no-lock", "--no-cache", "--quiet", amount)

@@ -1,8 +1,7 @@
 """Serves one repository in restic's REST protocol (version 2), with the layout of restic's own directories and buckets.
 
 A node gets fewer rights than the master's own restic. It can add files, but it cannot change or delete any except its
-locks.
-Its snapshots stay in memory until `commit`, so nothing that it has sent counts as a backup before that.
+locks. The node's snapshots stay in memory until `commit`, so its uploads do not count as a backup before then.
 
 Source: restic's documentation, "REST Backend" and "Repository Layout".
 """
@@ -47,8 +46,8 @@ class RestServer:
         self._own_locks: set[str] = set()
 
     async def serve(self, channel: Channel) -> None:
-        """Answer the requests of one connection. A failure of the storage raises Refusal, and is not sent: restic
-        would retry for a quarter of an hour."""
+        """Answer the requests of one connection. A storage failure raises Refusal. The failure is not sent to restic,
+        because restic would retry for a quarter of an hour."""
         reader, writer = channel
         while (head := await _read_head(reader)) is not None:
             method, path, headers = head

@@ -90,7 +90,8 @@ class Restore:
                     await self._copy(part, agent)
                     part.plan.is_copied = True
                     await context.save()
-            if copied and self._plan.volume is None:  # The disk may have filled during the copy.
+            # Check the space again, because the disk may have filled during the copy.
+            if copied and self._plan.volume is None:
                 await restore_plan.secure_room(context, parts, agent.name, Amount())
             for part in parts:
                 if part.plan.volume is None:
@@ -199,14 +200,18 @@ class Restore:
         for part in parts:
             await annotate(self._client, part.name, await self._annotations(part))
         for part in parts:
-            with suppress(NodeUnreachable, ApiError):  # A hold lapses, and `knarr volume list` shows what is left.
+            # A failure is harmless: the hold expires by itself, and `knarr volume list` shows any leftover directories.
+            with suppress(NodeUnreachable, ApiError):
                 await self._tidy_up(part)
                 await self._report_replaced_data(part, is_alone=len(parts) == 1)
         for part in parts:
             await backup_lookup.look_up(context, part.name)
 
     async def _annotations(self, part: Part) -> dict[str, str | None]:
-        """The annotations of a restored volume. The claim's earlier backups may be of other data than it has now."""
+        """The annotations of a restored volume.
+
+        They replace the last backup's result, because that backup may be of other data than the volume has now.
+        """
         source = part.source
         result = BackupResult()
         lookup = None
@@ -231,7 +236,7 @@ class Restore:
             old = await self._context.agent(part.plan.old_node)
             await old.release({"volume": part.name, "claim": part.claim, "forget": True})
         if source.kind == "directory" and source.node != node:
-            try:  # Otherwise the source directory would stay on its node as an outdated copy of the volume.
+            try:  # Discard the source directory, which would otherwise stay on its node as an outdated copy.
                 await short_tasks.discard_directory(self._context, self._plan, source.id, source.node)
             except Refusal as refusal:
                 self._context.say(f"warning: {source.id} stays on node {source.node}: {refusal.message}")

@@ -43,7 +43,8 @@ class Part:
     def is_renamed_on(self, node: str) -> bool:
         """Whether the source is renamed rather than copied.
 
-        On its own node, an entry of the bin is simply renamed. For another claim it is copied, and so stays in the bin.
+        A bin entry is renamed if it is restored to its own claim on its own node. For another claim, the entry is
+        copied, and so stays in the bin.
         """
         source = self.source
         return source.node == node and (
@@ -107,8 +108,8 @@ async def make_plan(context: Context) -> None:
 
 
 async def secure_room(context: Context, parts: Sequence[Part], node: str, amount: Amount) -> None:
-    """Check the space on the node that gets `amount`, and on each node whose bin gets the data that the restore
-    replaces.
+    """Make room for `amount` on `node`. Also check the space on the claims' old nodes, because their bins get the
+    replaced data.
     """
     client = context.client
     replaced: dict[str, dict[str, str]] = {node: {}}
@@ -125,7 +126,7 @@ async def secure_room(context: Context, parts: Sequence[Part], node: str, amount
         keeps_sources=not any(part.is_renamed_on(node) for part in parts),
         replaced=replaced.pop(node),
     )
-    # The old nodes come first, so that nothing is deleted before the last question.
+    # Only the new node deletes entries to make room. It comes last, so the user has answered every question by then.
     needs = [*(room.Need(node=name, replaced=claims) for name, claims in replaced.items()), own]
     forfeited = [name for need in needs for name in await room.secure(context, need)]
     context.plan_as(RestorePlan).forfeited = sorted(forfeited)
@@ -141,7 +142,7 @@ async def _other_sources(context: Context, inventory: Inventory, choice: SourceC
         return []
     others = await partners.find_partners(context, inventory, choice, first)
     names = [each.claim for each in others]
-    if is_only is None:  # The command is of release 0.5, which cannot answer.
+    if is_only is None:  # The command is of release 0.5, which cannot answer a `Question`.
         if others:
             choice.warnings.append(f"it was backed up together with {', '.join(names)}, which is not restored")
         return []

@@ -1,8 +1,8 @@
 """Which backups stay. Everything here is pure.
 
 With the retention N, a claim keeps its N newest backups. It also keeps the first backup in each of its N newest hours,
-half days and periods of the schedule. Only periods with a backup count, and the present time plays no part. So neither
-a pause in the backups nor a clock that jumps ahead makes more backups expire than any one new backup would.
+half days and periods of the schedule. Only periods with a backup count, and the present time plays no part. So a pause
+in the backups, or a clock that jumps ahead, does not make extra backups expire.
 """
 
 from __future__ import annotations
@@ -38,8 +38,8 @@ def select_expired(
 ) -> list[Snapshot]:
     """The snapshots that expire now that the snapshot `newest` exists.
 
-    Only snapshots similar to `newest` expire: they are of the same series, and agree with it on whether they are empty
-    and whether they are consistent. So backups made after an accident cannot push out those made before.
+    A snapshot expires only if it matches `newest` in three ways: its series, whether it is empty, and whether it is
+    consistent. So backups made after an accident cannot push out the backups made before.
     """
     by_id = {snapshot.id: snapshot for snapshot in snapshots}
     if (made := by_id.pop(newest, None)) is None:
@@ -79,8 +79,8 @@ def select_expired_together(
 
     Snapshots that were made together all stay as long as one of them is kept, because a restore needs them all.
 
-    snapshots: by claim, oldest first. It also covers the other claims that these snapshots name. A claim that is
-    missing from it could not be read, and is assumed to keep all its snapshots.
+    snapshots: by claim, oldest first. The mapping also has the other claims that these snapshots name. If a claim is
+    missing, it could not be read, and is assumed to keep all its snapshots.
     """
     expired = {
         claim: select_expired(own, newest.get(claim) or own[-1].id, retention, periods) if own else []

@@ -4,7 +4,7 @@
     has the user accepted each of those?  no --> end with a question
     delete them, oldest first and only as many as needed, so that the node does not choose others
 
-The option `accept` lists entries of the bin by their ids, and the data that a restore replaces by its claim.
+The option `accept` lists what the user gives up: an id for each bin entry, and a claim's name for its replaced data.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class Need:
 @dataclass(slots=True)
 class Forecast:
     first: list[Entry] = field(default_factory=list)  # the entries that must go before the copy
-    later: dict[str, str] = field(default_factory=dict)  # what the node deletes afterwards, as names and descriptions
+    later: dict[str, str] = field(default_factory=dict)  # what the node deletes afterwards: descriptions by name
     stays_low: bool = False
 
     @property
@@ -84,7 +84,8 @@ def forecast(report: Disks, need: Need, in_use: set[str]) -> Forecast:
         sizes |= {name: amount_of(each) for name, each in later.items() if each.get("disk") == key}
         with_margin = Amount(*(int(each * (1 + MARGIN_FRACTION)) for each in amount))
         lost.update(bin_space.lost_entries(disk, sizes, with_margin))
-        if any(amount):  # Otherwise, the disk loses those entries with or without this task.
+        # Only a disk that this task writes to counts. Any other disk loses its entries with or without the task.
+        if any(amount):
             found.first = [each for each in entries if each["name"] in lost]
             for each in found.first:
                 amount = amount.minus(amount_of(each))
@@ -106,7 +107,7 @@ async def secure(context: Context, need: Need) -> set[str]:
     if not any(need.amount) and not need.replaced:
         return set()
     context.show(f"checking the space on node {need.node}")
-    await context.save()  # Save first: of two tasks that begin together, at least one then sees the other.
+    await context.save()  # Save the reservation first, so that one of two concurrent tasks sees the other.
     tried: set[str] = set()
     while True:
         report = await read_node(context.client, need.node, with_sizes=True)

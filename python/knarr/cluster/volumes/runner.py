@@ -37,7 +37,7 @@ PROGRESS_SECONDS: Final = 1.0
 RETRY_SECONDS: Final = (0.5, 10.0)
 OUTAGE_SECONDS_MAX: Final = 600.0
 """How long a task waits for a node or the API, as for a reboot. A task that can no longer be undone waits for ever."""
-STEADY_SECONDS: Final = 150.0  # An attempt that lasts longer than any timeout has made progress.
+STEADY_SECONDS: Final = 150.0  # This exceeds every timeout, so a longer attempt was not merely waiting.
 UNDO_SECONDS_MAX: Final = 60.0
 FAILURE_REASONS: Final = {"restore": "VolumeRestoreFailed", "move": "VolumeMoveFailed"}
 
@@ -92,7 +92,8 @@ async def run_task(config: Config, client: HttpClient, task_id: str) -> None:
 def _require_current_group(context: Context) -> None:
     """Refuse a task of an earlier group of masters.
 
-    A task in a restored snapshot may have ended long ago, and its data may be newer than the task knows.
+    After the cluster is restored from a snapshot, a task that ended long ago may look unfinished. Running it again
+    could overwrite newer data.
     """
     record = group_record.read(context.config)
     group = record.group.id if record else ""
@@ -142,7 +143,7 @@ async def _run_until_cancelled(context: Context, operation: Operation) -> None:
 
 
 async def _repeat_during_outage(context: Context, step: Callable[[], Awaitable[None]], seconds_max: float) -> None:
-    """Run `step` again while a node or the API does not respond, and show that. Raises Refusal, TaskLost."""
+    """Retry `step` while a node or the API does not respond, and show the reason. Raises Refusal, TaskLost."""
     backoff = Backoff(*RETRY_SECONDS)
     failing_since = None
     context.is_last_attempt = False

@@ -30,7 +30,8 @@ After = Callable[[float], float]
 def with_interval(after: After, interval: Interval) -> After:
     """The schedule of one claim.
 
-    If knarr has lengthened the requested interval, that never delays a backup past the cluster's schedule.
+    knarr may give a claim a longer interval than it asked for. That extra time never delays a backup past the cluster's
+    schedule.
     """
     if not interval.seconds:
         return after
@@ -67,11 +68,12 @@ def start_time(volume: Object, after: After, now: float) -> float:
         return math.inf
     result = BackupResult.of(volume)
     failed = seconds_or_zero(result.failed)
-    # Repeating a backup that was only inconsistent would freeze its pods again and again, in vain.
+    # Do not retry a backup whose only fault is that it is inconsistent. Each retry would freeze the pods in vain.
     is_only_live = result.consistency == "live" and result.id in result.error and due > failed
     if not result.error or failed > now or is_only_live:
         return due
-    if result.is_damaged:  # Damage does not go away, and looking for it again reads the whole repository.
+    # Do not retry early: damage does not go away, and each new check reads the whole repository.
+    if result.is_damaged:
         return after(failed)
     pause = pause_after(result) if BackupInterval.of(volume).seconds else 0  # A retry freezes the pods too.
     return min(failed + max(RETRY_SECONDS, pause), after(failed))

@@ -44,7 +44,8 @@ from knarr.kits.system.paths import read_if_present, short_id
 if TYPE_CHECKING:
     from knarr.cluster.volumes.documents import Options
 
-PRESENCE_SECONDS: Final = 50.0  # a little less than the service's period, so that every round checks
+# How often to check that the backups still exist. It is a little less than the service's period, so every round checks.
+PRESENCE_SECONDS: Final = 50.0
 PRESENCE_WAIT_SECONDS: Final = 1.0
 RETURN_SECONDS: Final = 10.0  # how often the scheduler checks whether an absent node is back
 # Repeat the Event this often, because Events expire after an hour and are all that a tenant can read about a volume.
@@ -71,7 +72,10 @@ class Scheduler:
         self._noticed: dict[tuple[str, str | None, str], float] = {}  # when an Event was last recorded
 
     async def step(self, known: Sequence[Task]) -> tuple[Task | None, float]:
-        """Returns the task that it has created, and the seconds until it has more to do. Raises ApiError."""
+        """Run one round. Returns the task that was created, if any, and the seconds until the next round.
+
+        Raises ApiError.
+        """
         if not all(informer.synced.is_set() for informer in self.informers.values()):
             return None, 1.0
         now = time.time()
@@ -120,7 +124,7 @@ class Scheduler:
         return await tasks.create_task(self._client, Request("list-backups", claims, options))
 
     def _target_id(self) -> str:
-        """The id of this master's target. It is "" for a directory that another master may have used before."""
+        """The id of this master's target. It is "" (unknown) for a directory that another master may have used."""
         target_id, _, location = read_if_present(self._config.paths.volume_backup_target).decode().partition(" ")
         if location == self._config.volume_backup_dir:
             return target_id
@@ -128,7 +132,7 @@ class Scheduler:
         return "new" if location or is_url(self._config.volume_backup_dir or "") else ""
 
     async def _update_annotations(self, target: str, now: float) -> dict[str, Object]:
-        """Returns the bound local volumes, by their claims."""
+        """Update the schedule's annotations on the volumes. Returns the bound local volumes, by their claims."""
         bound = {}
         self._noticed = {key: at for key, at in self._noticed.items() if time.monotonic() - at < NOTICE_SECONDS}
         for volume in [each for each in self._volumes.objects.values() if is_local_path(each)]:
@@ -148,7 +152,7 @@ class Scheduler:
         return bound
 
     async def _interval_of(self, claim: Object, volume: Object) -> Interval:
-        """A claim's backup interval. The claim's owner is told if it differs from the requested interval."""
+        """A claim's backup interval. If it differs from the requested interval, an Event tells the claim's owner."""
         text = None if objects.is_excluded(claim) else annotations_of(claim).get(EVERY_ANNOTATION)
         interval = choose_interval(text, self._floor, BackupResult.of(volume))
         if interval.notice and (key := (claim["metadata"]["uid"], text, interval.hint)) not in self._noticed:

@@ -65,8 +65,8 @@ def select_runnable(known: Sequence[Task]) -> list[Task]:
 def select_expired(config_maps: list[Object], now: float) -> list[str]:
     """The names of the tasks to delete, the earliest first.
 
-    The order matters, because a failed restore must not outlast the restore that resolved it. If a claim has several
-    expired restores that are unresolved, the newest stays.
+    The order matters: a failed restore must be deleted before the restore that resolved it, or it would look unresolved
+    again. If a claim has several expired restores that are unresolved, the newest stays.
     """
     summaries = volume_tasks.summarize(config_maps)
     unresolved = volume_tasks.unresolved_restores(summaries)
@@ -135,7 +135,7 @@ class VolumeService:
             self._start_scheduler()
 
     async def _step(self) -> float:
-        """Returns the seconds until the next step, unless something changes before."""
+        """Run one round. Returns the seconds to wait for the next round. A change ends that wait early."""
         await self._follow_settings()
         known = tasks.in_order(list(self._tasks.objects.values()))
         if self._is_registered and not (known or self._scheduler or self._runners):

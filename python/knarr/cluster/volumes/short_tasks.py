@@ -22,7 +22,7 @@ LISTED_BACKUPS_MAX: Final = 2000  # The result must fit into a ConfigMap.
 
 
 async def list_backups(context: Context) -> None:
-    """List the backups of the claims that begin with the option `prefix`, or of the option `claim`."""
+    """List the backups of one claim (option `claim`), or of all claims with a given prefix (option `prefix`)."""
     config, options = context.config, context.options
     if unreachable := await unreachable_backups(context.client, context.config):
         raise unreachable
@@ -53,7 +53,7 @@ async def list_backups(context: Context) -> None:
 
 
 async def purge(context: Context) -> None:
-    """Delete the entries of the bin that the option `entries` lists by node."""
+    """Delete entries of the bin. The option `entries` lists them for each node."""
     kept = []
     for node, entries in context.options["entries"].items():
         context.show(f"deleting on node {node}")
@@ -69,7 +69,7 @@ async def purge(context: Context) -> None:
 
 
 async def discard(context: Context) -> None:
-    """Put a directory into the bin, unless a claim has got it meanwhile. The options `directory` and `node` name it."""
+    """Put a directory (options `directory` and `node`) into the bin, unless a claim has started to use it."""
     await discard_directory(
         context, context.plan_as(DiscardPlan), context.options["directory"], context.options["node"]
     )

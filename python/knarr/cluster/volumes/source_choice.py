@@ -90,7 +90,7 @@ class SourceChoice:
             self.warnings.append(f"{source.claim} also has data that may be newer, which --from ID takes: {shown}")
 
     def require_no_repetition(self, source: Source) -> None:
-        """Raises Question if the last restore did the same, as when a command is retried after a lost connection."""
+        """Raises Question if this repeats the last restore, as when a command is retried after a lost connection."""
         last = LastRestore.of(self._volume)
         is_same_command = self._wanted == last.wanted and source.time <= last.time
         is_repeated = last.time and (source.id == last.source or is_same_command)

@@ -140,7 +140,10 @@ async def backups_of(config: Config, claim: str) -> Backups:
 
 
 def newest_backup_of(data: Source, backups: Sequence[Source], cluster: str) -> Source | None:
-    """This cluster's newest backup of a directory or an entry of the bin. A claim's other backups are of other data."""
+    """This cluster's newest backup of `data`, which is a directory or an entry of the bin.
+
+    Backups of other data that the same claim once had do not count.
+    """
 
     def is_earlier_state(backup: Source) -> bool:
         return backup.series == data.series or (backup.origin == data.origin and backup.time <= data.time)
@@ -152,8 +155,9 @@ def newest_backup_of(data: Source, backups: Sequence[Source], cluster: str) -> S
 def choose(claim: str, wanted: str, sources: Sequence[Source], cluster: str, present_backup: str = "") -> Source | None:
     """The source that `--from` names, or the newest. None if there is none. Raises Refusal if the user must choose.
 
-    Two kinds of sources are chosen only by their ids. One is data that a restore or a move has put into the bin, so
-    that a repeated restore does not undo itself. The other is backups of the same data by a copy of this `cluster`.
+    Two kinds of sources are never the default, and must be named by id. The first is data that a restore or a move has
+    put into the bin; otherwise a repeated restore would undo itself. The second is backups that a copy of this
+    `cluster` has made of the same data.
     """
     if wanted not in UNSPECIFIC:
         return _find_by_id(claim, wanted, sources)
@@ -192,7 +196,7 @@ def newer_than(chosen: Source, sources: Sequence[Source]) -> list[Source]:
 
 
 def newer_moved_copy(backup: Source, sources: Sequence[Source], restored_at: float) -> Source | None:
-    """The bin entry that a move has left of this backup's data, if it is newer than the backup.
+    """A bin entry that holds a newer version of this backup's data, and was left behind by a move.
 
     restored_at: when the user last replaced that data. Older entries are ignored.
     """

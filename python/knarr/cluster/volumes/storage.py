@@ -38,7 +38,7 @@ class TargetFull(Refusal):
 
 class Storage(Protocol):
     def sizes(self, directory: str) -> dict[str, int]:
-        """The size of each file at any depth below `directory`, by its own name."""
+        """The size of each file at any depth below `directory`, by the file's base name."""
 
     def directories(self, directory: str) -> list[str]: ...
     def size(self, key: str) -> int: ...
@@ -52,7 +52,7 @@ class Storage(Protocol):
 def open_storage(config: Config, location: str, seconds_max: float | None = None) -> Storage:
     """Open a location.
 
-    seconds_max: the timeout of each request to a bucket, which is then not repeated.
+    seconds_max: the timeout of each request to a bucket. If it is given, failed requests are not retried.
     """
     if backup_s3_settings.is_url(location):
         return BucketStorage(backup_s3_settings.parse(location), config, seconds_max)
@@ -165,7 +165,7 @@ class BucketStorage(Bucket):
             self._put(url.key, data, use_multipart=False)
 
     def create(self, key: str, data: bytes) -> None:
-        with suppress(FileNotFoundError):  # Some servers ignore conditional writes, or lack them.
+        with suppress(FileNotFoundError):  # Check first, because some servers ignore or lack conditional writes.
             self.size(key)
             return
         with suppress(ObjectExists):

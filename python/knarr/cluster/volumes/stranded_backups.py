@@ -20,12 +20,16 @@ from knarr.cluster.volumes.target import open_target
 from knarr.conventions.volume_backups import BackupResult
 from knarr.kits.text.timestamps import seconds_or_zero
 
-FULL_READ_BYTES_MAX: Final = 1 << 30  # Reading a larger repository twice would keep its pods down for minutes more.
+# A check reads all data only up to this size. The restore reads the data again, and the pods are down for both reads,
+# which takes minutes for a larger repository.
+FULL_READ_BYTES_MAX: Final = 1 << 30
 
 
 def backups_of_volume(volume: Object, backups: Sequence[Source], cluster: str) -> list[Source]:
-    """The backups of the data that a volume has, the newest first. A claim's name may also have backups of an earlier
-    volume, of data that a restore has replaced, and of a copy of the cluster. Raises Refusal.
+    """The backups of a volume's present data, the newest first. Raises Refusal.
+
+    Other backups under the same claim name are left out. They may be of an earlier volume, of data that a restore has
+    replaced, or from a copy of the cluster.
     """
     result = BackupResult.of(volume)
     recorded = next((each for each in backups if each.short_id == result.id), None)
@@ -53,7 +57,7 @@ def of_one_moment(backups: Mapping[str, Sequence[Source]]) -> dict[str, Source] 
 def as_of(volume: Object, backup: Source) -> tuple[float, bool]:
     """The time up to which a backup has every write, and whether that time is exact.
 
-    An inexact time is restic's start, which is before the freeze.
+    If no exact time was recorded, this is the time when restic started, which is before the pods were frozen.
     """
     result = BackupResult.of(volume)
     exact = seconds_or_zero(result.as_of) if result.id == backup.short_id else 0

@@ -71,7 +71,7 @@ class StrandedPlanner:
         self._plan = StrandedPlan()
 
     async def plan(self, claims: Sequence[str]) -> StrandedPlan:
-        """Raises Refusal, ApiError."""
+        """Plan the restores of these claims. Raises Refusal, ApiError."""
         self._inventory = await read_inventory(self._client, without_host=self._host)
         self._volumes = {objects.claim_of(each): each for each in self._inventory.volumes if objects.claim_of(each)}
         self._pods = [pod for pod in (await self._client.list(PODS))["items"] if not has_ended(pod)]
@@ -118,7 +118,7 @@ class StrandedPlanner:
     async def _choose_backups(self, own: dict[str, list[Source]], restored: Collection[str]) -> dict[str, Source]:
         """Choose a backup for each stranded claim of a group.
 
-        own: the backups of the group's stranded claims. restored: its claims that have left the host already.
+        own: the backups of the group's stranded claims. restored: the group's claims that have already left the host.
         """
         newest = {claim: backups[0] for claim, backups in own.items()}
         earlier = {claim: await self._reader.restored_from(self._volumes[claim]) for claim in restored}

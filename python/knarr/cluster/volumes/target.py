@@ -1,11 +1,12 @@
 """The target of the backups of volumes, which `volume-backup-dir` names.
 
-    knarr.id            a random id. It tells the target from an empty mount point, and from another target
+    knarr.id            a random id. It distinguishes the target from an empty mount point, and from other targets
     replaced.id         the id that this place had before it was emptied
     restic.password, password.json    see password.py
     NAMESPACE/CLAIM/    a repository of restic
 
-No namespace has a dot in its name. Everything here blocks, and raises Refusal.
+These files cannot collide with a namespace's directory, because no namespace has a dot in its name. Everything here
+blocks, and raises Refusal.
 """
 
 from __future__ import annotations

@@ -51,7 +51,7 @@ def check_bind_mounts(survey: Survey, component: Component, this_host: str) -> N
 class Chooser:
     """Chooses the nodes of groups.
 
-    Call `fixed_host` for all groups first, so that `choose` knows how much room they leave.
+    Call `fixed_host` for all groups first, so that `choose` knows how much room the fixed groups leave.
     """
 
     def __init__(self, survey: Survey, this_host: str) -> None:
@@ -99,7 +99,7 @@ class Chooser:
         return f"which the constraints of {member.title} exclude"
 
     def _host_for_volumes(self, allowed: Sequence[str], hosts: dict[str, str]) -> str:
-        """The node that has a group's volumes, or to which they should be moved.
+        """The node that has a group's volumes, or the node that the volumes should move to.
 
         The volumes of a removed node stay where they are, and `why` tells how to restore them.
         """

@@ -38,9 +38,10 @@ class Placements:
             stored.patch(claim, {"metadata": {"annotations": {SELECTED_NODE: node}}})
 
     def earlier_form(self, component: Component) -> Component | None:
-        """The component with the placement fields that it runs with, if they differ from the new ones and still work.
+        """A copy of the component with its running placement fields; None if those are unchanged or no longer work.
 
-        These fields are no reason for a restart: use this form unless the service needs new containers anyway.
+        A change of placement alone must not restart a service. So use this copy unless the service needs new
+        containers anyway.
         """
         if (running := self._running.get(component.title)) is None:
             return None
@@ -49,9 +50,9 @@ class Placements:
 
 
 def place(stored: Stored, application: Application) -> Placements:
-    """Change the application's templates and new claims, but nothing in the cluster. Raises Refusal, ApiError.
+    """Choose each service's nodes, and write the choice into the application's templates and new claims.
 
-    Call it again after a service has got another claim.
+    Nothing in the cluster changes. Call this again after adding a claim to a service. Raises Refusal, ApiError.
     """
     return _Decision(Survey(stored, application.claims), application).make()
 
@@ -115,7 +116,7 @@ class _Decision:
     def _place(self, member: Component, group: Group, whole: Group, host: str) -> None:
         survey = self._survey
         local = sorted(filter(survey.is_local, group.claims))
-        others = group.claims.difference(local)  # Network volumes for one node at a time, or of an unknown kind.
+        others = group.claims.difference(local)  # Single-node network volumes, and volumes of an unknown kind.
         has_bind = any(each.needs_this_machine for each in group.members)
         follows_own_volume = bool(set(member.claims).intersection(local))
         must_pin = member.needs_this_machine or (has_bind and not local)
@@ -124,7 +125,8 @@ class _Decision:
         templates.attract(template, self._label(whole) if others and not local else "")
         if local:
             templates.follow(template, [] if follows_own_volume else local[:1])
-        elif member.restarts.is_job and not member.restarts.serves:  # Pod affinity ignores finished pods.
+        # A task's pod also lists the group's other claims, because pod affinity ignores finished pods.
+        elif member.restarts.is_job and not member.restarts.serves:
             templates.follow(template, sorted(others.difference(member.claims)))
         running = survey.running_template(member)
         if running and self._still_works(running, member, group, whole, host, must_pin):
@@ -135,7 +137,7 @@ class _Decision:
     def _label(self, whole: Group) -> str:
         """The group label that the members already have.
 
-        Keeping it means that a new member changes none of the others.
+        The label is kept so that adding a member does not change the other members' templates.
         """
         labels = {templates.group_label(self._survey.running_template(each)) for each in whole.members}
         return min(labels & whole.claims or whole.claims)

@@ -43,7 +43,7 @@ def replicas_of(component: Component) -> int:
 def local_ports(component: Component) -> list[Object]:
     """The ports that are published on one address, such as 127.0.0.1.
 
-    With several replicas, these ports are on several nodes.
+    Empty for a service with several replicas, because its ports are then on several nodes.
     """
     ports = component.container.get("ports") or ()
     return [each for each in ports if each.get("hostIP")] if replicas_of(component) <= 1 else []
@@ -54,6 +54,9 @@ def is_on_localhost(port: Object) -> bool:
 
 
 def bound_paths(pod_spec: Object) -> list[str]:
-    """The bind mounts that only one machine has. A path that all nodes have gets no `type`."""
+    """The bind mounts that only one machine has.
+
+    They are recognized by their hostPath `type`, because a path that all nodes have gets no `type`.
+    """
     sources = (each.get("hostPath") or {} for each in pod_spec.get("volumes") or ())
     return [each["path"] for each in sources if each.get("type")]

@@ -38,7 +38,10 @@ class Secret(ObjectRow):
 
 
 class ConfigMap(ObjectRow):
-    """A ConfigMap without its signatures: their keys vary, so the view would have to store every ConfigMap's data."""
+    """A ConfigMap without its signatures.
+
+    The signatures' keys vary, so including them would make the view store the whole data of every ConfigMap.
+    """
 
     kubeconfig: Annotated[str | None, "data.kubeconfig"]
 

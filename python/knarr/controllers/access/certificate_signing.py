@@ -86,7 +86,7 @@ def _condition_timestamps(now: datetime) -> Object:
 
 
 def _seconds_until_deletion(csr: Request, now: datetime) -> float | None:
-    """Seconds until the request is deleted, or None if it is kept: it has only unknown conditions."""
+    """Seconds until the request is deleted. None for a request with only unknown conditions, which is kept."""
     periods = [] if csr.conditions else [(time_or_none(csr.created), _PENDING_TTL)]
     for each in csr.conditions or ():
         issued = csr.certificate if each.get("type") == "Approved" else None

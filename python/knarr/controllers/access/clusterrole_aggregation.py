@@ -1,4 +1,4 @@
-"""Fills ClusterRoles that have an aggregationRule with the rules of the ClusterRoles that it selects.
+"""Aggregates ClusterRoles: a role with an aggregationRule gets the rules of all ClusterRoles that match its selectors.
 
 Source: kubernetes `pkg/controller/clusterroleaggregation/clusterroleaggregation_controller.go`.
 """

@@ -1,8 +1,8 @@
 """Fills Secrets of type kubernetes.io/service-account-token with a token for the ServiceAccount in their annotation.
 Deletes these Secrets together with their ServiceAccount, and removes deleted Secrets from the ServiceAccount's list.
 
-The token does not expire, but it is rejected once the Secret is deleted. It is replaced if its key's id is in the
-setting `old_token_keys`. Source: kubernetes `pkg/controller/serviceaccount/tokens_controller.go`.
+The token does not expire, but it is rejected once the Secret is deleted. The token is replaced if the id of its signing
+key is in the setting `old_token_keys`. Source: kubernetes `pkg/controller/serviceaccount/tokens_controller.go`.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             _sync_secret(views, plan, secret)
         except Unanswered as unanswered:
             questions += unanswered.questions
-    views.ask(*dict.fromkeys(questions))  # Ask all questions at once, because each round repeats the reconcile.
+    views.ask(*dict.fromkeys(questions))  # Ask all at once, because each `ask` makes the reconcile run again.
     existing = {secret.name: secret.account for secret in secrets}
     gone = {name: owner for name, owner in views.memory.get(key, {}).items() if name not in existing}
     # Remember a deleted Secret until its ServiceAccount stops listing it, because the write may fail.
@@ -82,7 +82,8 @@ def _remove_secret_reference(views: Views, plan: Plan, owner: tuple[str, str], s
 def _sync_secret(views: Views, plan: Plan, secret: Secret) -> None:
     account = views[ServiceAccount].get(secret.namespace, secret.account or "")
     uid = account.uid if account is not None else ""
-    if not uid or (secret.account_uid and secret.account_uid != uid):  # The view may lack a new account.
+    # Ask the server before deleting the Secret, because the view may not have a new ServiceAccount yet.
+    if not uid or (secret.account_uid and secret.account_uid != uid):
         (found,) = views.ask(Question(SERVICE_ACCOUNTS.path(secret.namespace, secret.account or "")))
         if isinstance(found, ApiError) and not isinstance(found, NotFound):
             plan.requeue_after = _RETRY_SECONDS

@@ -111,7 +111,8 @@ def _delete_if_owners_gone(views: Views, plan: Plan, node: GraphNode, gone: str 
             waiting.append(owner)
         else:
             existing.append(owner)
-    group = 1 if checks else 0  # Group 0 does not wait for other dependents' checks, which may keep failing.
+    # A write without checks is in group 0, so it does not wait for other dependents' checks, which may keep failing.
+    group = 1 if checks else 0
     if existing:
         dropped = {owner["uid"] for owner in (*dangling, *waiting)}
         if dropped:
@@ -213,7 +214,7 @@ def _remove_finalizer(node: GraphNode, finalizer: str) -> Write:
 
 
 def _patch_metadata(node: GraphNode, group: int, **fields: object) -> Write:
-    """Build a merge patch of the metadata. It replaces whole lists, so it is conditional on the revision."""
+    """Build a merge patch of the metadata. A merge patch replaces whole lists, so it is conditional on the revision."""
     resource, row = node
     return patch_object(resource, row, {"metadata": fields}, revision=row.revision, missing_ok=True, group=group)
 

@@ -1,4 +1,4 @@
-"""Namespace: empties a deleted namespace. First its pods are deleted. Once they have terminated, everything else is.
+"""Namespace: empties a deleted namespace. Its pods are deleted first, and the rest after the pods have terminated.
 When the server confirms that nothing is left, the finalizer `kubernetes` is removed, and the namespace disappears.
 
 The conditions say what remains. The catalog of all resources shows what a namespace may contain. The few kinds
@@ -60,7 +60,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             continue
         remaining.append((resource.group_resource, rows))
         if pods_first and resource.group_resource != "pods":
-            # Keep what pods use (Secrets, policies) until they have ended.
+            # Keep what pods use (Secrets, policies) until the pods have ended.
             continue
         waiting = [row for row in rows if row.deleted is None]
         undeleted += len(waiting)

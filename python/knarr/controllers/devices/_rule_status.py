@@ -22,7 +22,7 @@ _PERIOD_SECONDS: Final = 10.0  # Progress is reported at most this often.
 
 
 def update_status(views: Views, rule: Rule, pending: Collection[str], evicted: int, now: datetime) -> Plan:
-    """Update a rule's status. pending: the keys of the pods that are known to wait for their eviction by this rule."""
+    """Update a rule's status. pending: the keys of the pods with a known pending eviction by this rule."""
     old = find_condition(rule.conditions, _TYPE) or {}
     effect = rule.taint["effect"]
     if old.get("observedGeneration") != rule.generation:

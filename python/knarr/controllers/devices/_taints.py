@@ -1,4 +1,4 @@
-"""The NoExecute taints of allocated devices, and until when their claims tolerate them."""
+"""The NoExecute taints of allocated devices, and how long the devices' claims tolerate these taints."""
 
 from __future__ import annotations
 

@@ -1,5 +1,7 @@
-"""Deletes the pods whose devices have a NoExecute taint, from a ResourceSlice or a DeviceTaintRule, once their claims
-no longer tolerate it. `tolerationSeconds` counts from the taint's `timeAdded`, so a restart postpones nothing.
+"""Deletes a pod once its claim no longer tolerates a NoExecute taint on one of its devices.
+
+The taint comes from a ResourceSlice or a DeviceTaintRule. `tolerationSeconds` counts from the taint's `timeAdded`, so
+a restart of the controller postpones nothing.
 
 Source: kubernetes `pkg/controller/devicetainteviction`.
 """
@@ -38,7 +40,7 @@ class Eviction:
 
 @dataclass(slots=True)
 class Progress:
-    """What Events and the rules' statuses report. No eviction depends on this record."""
+    """The pending and completed evictions. This record serves only for Events and the rules' statuses."""
 
     pending: dict[str, Eviction] = field(default_factory=dict)  # By the pod's key.
     pods_by_rule: dict[str, set[str]] = field(default_factory=dict)  # The keys of `pending`, by the rule's key.
@@ -69,7 +71,7 @@ def _progress(views: Views) -> Progress:
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key names a pod, or is `/name` for the status of a rule."""
+    """Evict the pod with the key `namespace/name` when it is due, or update the status of the rule `/name`."""
     namespace, name = split(key)
     if namespace:
         return _reconcile_pod(views, key, now)

@@ -45,7 +45,10 @@ class Namespace(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """Sync the reservations of the claim that the key names. `views.memory` has the uids of just deallocated claims."""
+    """Sync the reservations of the claim that the key names.
+
+    `views.memory` has the uids of the claims that have just been deallocated.
+    """
     plan = Plan()
     claim = views[Claim].get(*split(key))
     deallocated = views.memory.pop(key, None)
@@ -63,13 +66,16 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     elif is_changed:
         plan.writes.append(_write_status(claim, reservedFor=consumers or None))
     elif not consumers and claim.deleted is None and (owner := _owner(views, claim)) and owner.is_done:
-        # If the pod is gone, the garbage collector deletes the claim.
+        # The pod has ended but still exists. Had it been deleted, the garbage collector would delete the claim.
         plan.writes.append(delete_object(RESOURCE_CLAIMS, claim, revision=claim.revision))
     return plan
 
 
 def _remaining_consumers(views: Views, plan: Plan, claim: Claim) -> list[Object]:
-    """The consumers without the pods that have ended. The plan fails if a pod is missing only in the view."""
+    """The claim's consumers, except the pods that have ended or are gone.
+
+    For a pod that the view lacks, this adds a check to the plan. The plan fails if that pod exists on the server.
+    """
     ended = set()
     for uid, name in claim.pods.items():
         pod = views[Pod].of_uid(uid)
@@ -138,8 +144,8 @@ def _may_have_work(views: Views, key: str) -> bool:
 def _claims_of_pod(views: Views, key: str) -> list[str]:
     """The claims to reconcile after a pod has changed.
 
-    These are the claims that the pod needs but has not reserved, and the claims that are no longer needed by the pod or
-    by an earlier pod of the same name.
+    These are the claims that the pod needs but has not reserved, and the claims that it no longer needs. The claims of
+    an earlier pod of the same name are included too.
     """
     namespace, name = split(key)
     pod = views[Pod].get(namespace, name)

@@ -27,7 +27,8 @@ _JOINING_MASTERS: Final = "system:bootstrappers:knarr:masters"  # whoever joins 
 _SIGNATURE, _ENCIPHERMENT = "digital signature", "key encipherment"
 _CLIENT_AUTH, _SERVER_AUTH = "client auth", "server auth"
 _LIFETIME_MIN, _LIFETIME_MAX = timedelta(minutes=10), timedelta(days=LEAF_DAYS)
-_SHORT_LIFETIME: Final = timedelta(hours=8)  # Shorter lifetimes are not reduced to make up for backdating.
+# A certificate is backdated by CLOCK_SKEW. That time counts toward its lifetime, unless the lifetime is below this.
+_SHORT_LIFETIME: Final = timedelta(hours=8)
 _NAME_KINDS: Final[dict[type, str]] = {
     x509.DNSName: "DNS",
     x509.RFC822Name: "Email",
@@ -111,7 +112,7 @@ def _parse_request(spec: Object) -> tuple[x509.Name, list[x509.GeneralName], Cer
 
 
 def _filtered_subject(request: x509.CertificateSigningRequest) -> x509.Name:
-    """The subject with only the attributes that Go parses, because kubectl showed the approver no others."""
+    """The subject, reduced to the attributes that Go parses. The approver saw only these attributes in kubectl."""
     find = request.subject.get_attributes_for_oid
     if len(find(NameOID.COMMON_NAME)) > 1:  # parsers disagree about which common name is the user
         raise SigningRejected("subject has more than one common name")
