@@ -1,7 +1,7 @@
 """Creates a pod's ResourceClaims from their templates, and writes their names into its status.
 
-A claim's name follows from the pod's uid. So the server refuses a second claim, even if the response to the first was
-lost and no view has seen it yet.
+A claim's name is derived from the pod's uid. So the server refuses a duplicate, even if the response to the first
+creation was lost and no view has the claim yet.
 
 Source: kubernetes `pkg/controller/resourceclaim`.
 """
@@ -41,7 +41,10 @@ class Template(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key names a pod. A plan creates at most one claim, because a large template may be named many times."""
+    """Create the next missing claim of the pod that the key names.
+
+    A plan creates at most one claim, because a pod may refer to a large template many times.
+    """
     plan = Plan()
     pod = views[Pod].get(*split(key))
     if pod is None or not pod.is_active:
@@ -97,7 +100,7 @@ def _create_claim(views: Views, plan: Plan, pod: Pod, wanted: PodClaim) -> str |
 def _possible_names(pod: Pod, wanted: PodClaim) -> Iterator[str]:
     """The names that a pod's claim may have.
 
-    The name in the pod's status comes first, because that claim may be missing only in the view.
+    The name in the pod's status comes first, because that claim may exist although the view does not have it yet.
     """
     if wanted.name:
         yield wanted.name
@@ -108,7 +111,7 @@ def _possible_names(pod: Pod, wanted: PodClaim) -> Iterator[str]:
 
 
 def _name_prefix(pod: str, entry: str) -> str:
-    """`POD-ENTRY-`. If that is too long, both parts lose the same fraction."""
+    """The prefix `POD-ENTRY-` of a claim's name. If it is too long, both parts are shortened in proportion."""
     prefix = f"{pod}-{entry}-"
     if len(prefix) <= _PREFIX_LENGTH_MAX:
         return prefix
@@ -122,9 +125,9 @@ def _failure(pod: Pod, wanted: PodClaim, why: str) -> Event:
 
 
 def _has_lost_claim(views: Views, key: str) -> bool:
-    """Whether a pod's generated claim has gone. False for this controller's own writes.
+    """Whether a pod's generated claim has disappeared. A write by this controller never makes this true.
 
-    Also false for a pod without claim statuses, because its first plan is still running or being retried.
+    Returns False for a pod without claim statuses, because its first plan is still running or being retried.
     """
     pod = views[Pod].get(*split(key))
     if pod is None or pod.statuses is None:

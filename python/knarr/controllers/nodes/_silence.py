@@ -1,4 +1,4 @@
-"""Finds the nodes whose Lease is overdue, without any work in Python for the others.
+"""Finds the nodes whose Lease is overdue. Healthy nodes cost no work in Python.
 
 Each sweep records the revision of the Leases' view. A Lease's own revision then tells for how many sweeps it has not
 been renewed. No times are compared, so neither a clock jump nor a stalled process makes a node look silent.
@@ -21,10 +21,11 @@ from knarr.conventions.node_leases import LONGEST_INTERVAL_SECONDS, USUAL_INTERV
 
 _log = logging.getLogger(__name__)
 
-_SWEEPS_PER_GRACE: Final = 10  # By default one in 5 s, which is node-monitor-period in Kubernetes.
+_SWEEPS_PER_GRACE: Final = 10  # By default, a sweep runs every 5 s (node-monitor-period in Kubernetes).
 _OVERDUE_SWEEPS: Final = 6
 _OUTAGE_SECONDS: Final = 5.0  # A server that takes longer to respond has an outage.
-_PAUSE_SECONDS: Final = 25.0  # A timer that is this late shows a pause. A healthy node survives shorter ones.
+# A timer that fires this late means that the process was paused. A shorter pause does not make a healthy node overdue.
+_PAUSE_SECONDS: Final = 25.0
 
 
 class Sweeps:
@@ -42,7 +43,7 @@ class Sweeps:
 
     @property
     def longest_interval(self) -> int:
-        """The longest interval that a node has lately stated.
+        """The longest renewal interval that any node's Lease stated in the recent sweeps.
 
         A node whose Lease was deleted is assumed to have this interval.
         """
@@ -72,7 +73,7 @@ class Outages:
         self._due_at = math.inf
 
     def expect_check(self, seconds: float) -> None:
-        """Record that a timer ends after this time. The monotonic clock is used, so that a jump is not a pause."""
+        """Record when the next check is due. Uses the monotonic clock, so a clock jump does not look like a pause."""
         self._due_at = time.monotonic() + seconds
 
     def begin_request(self, now: datetime) -> None:

@@ -1,11 +1,11 @@
 """Limits, per zone, how fast pods are evicted from nodes that are not ready: many failing nodes often mean a broken
 network.
 
-    zone         nodes that are not ready                  evictions begin at
+    zone         nodes that are not ready                  rate at which evictions begin
     normal       fewer than in partial                     one node in 10 s
     partial      more than 2, and at least 55 %            one in 100 s; none where the zone has 50 nodes or fewer
-    full         all                                       one in 10 s: others are healthy, so the zone is really gone
-    every zone is full: none at all, and those that have begun are cancelled
+    full         all                                       one in 10 s: other zones are healthy, so the outage is real
+    if every zone is in the state "full", no eviction begins, and evictions in progress are cancelled
 
 Source: kubernetes `pkg/controller/nodelifecycle/node_lifecycle_controller.go`, handleDisruption.
 """

@@ -1,15 +1,15 @@
 """PodDisruptionBudget: computes how many of its pods may be evicted now.
 
-    expected pods     what their controllers ask for in all (or how many there are, for a budget in whole pods)
-    desired healthy   minAvailable, or what maxUnavailable leaves of the expected ones
+    expected pods     the total replicas of the pods' controllers; the number of pods if minAvailable is an integer
+    desired healthy   minAvailable, or expected pods - maxUnavailable
     healthy           ready, not deleted, and not about to be evicted
     allowed           healthy - desired healthy
 
 Each eviction decrements `allowed` itself and records the pod in `disruptedPods` (the gateway's `eviction.rs`). A
 pod that still exists two minutes later counts again. Source: kubernetes `pkg/controller/disruption/disruption.go`.
 
-Unlike in Kubernetes, Events are recorded only when the status changes, and all budgets of a shared pod are kept
-current.
+Unlike in Kubernetes, Events are recorded only when the status changes. And if several budgets select the same pod, all
+of them are kept up to date.
 """
 
 from __future__ import annotations
@@ -147,7 +147,8 @@ def _pending_evictions(
             continue
         if created is not None and created > since:
             continue  # A StatefulSet has already replaced the evicted pod under the same name.
-        # Times have whole seconds, so this may be the evicted pod or, if it stays, its replacement.
+        # Timestamps have whole seconds. So a pod created in the second of the eviction may be the evicted pod or its
+        # replacement. If the pod is not deleted soon, it counts as the replacement.
         ambiguous = created == since
         left = (_AMBIGUOUS_SECONDS if ambiguous else _DELETION_TIMEOUT) - (now - since).total_seconds()
         if left < 0 and ambiguous:

@@ -4,15 +4,15 @@
     Lease states a long interval (knarr.conventions.node_leases)
         -> conditions Ready, MemoryPressure, DiskPressure, PIDPressure become Unknown (NodeStatusUnknown);
            its pods become not ready
-    Ready False   -> taints node.kubernetes.io/not-ready NoSchedule, and NoExecute when its zone may (_zones.py)
+    Ready False   -> taints node.kubernetes.io/not-ready NoSchedule, and NoExecute at a limited rate (_zones.py)
     Ready Unknown -> the same with node.kubernetes.io/unreachable
     pressures, network, unschedulable -> their NoSchedule taints
     a namespace beyond its share of the node's disk -> taint knarr.dev/disk-low PreferNoSchedule
     labels kubernetes.io/os and /arch -> copied to their beta names
 
-A heartbeat is dated by when this process sees it change, as kube-controller-manager does: the node's own time does not
-matter. A healthy node that renews its Lease is not reconciled. A sweep wakes it if its Lease is overdue (_silence.py).
-Only the other nodes have a timer. Their last heartbeat is estimated from the difference between two of their
+As in kube-controller-manager, a heartbeat's time is when this process sees it, so the time on the node does not matter.
+A healthy node that renews its Lease has no timer and is not reconciled. A sweep wakes the node if its Lease is overdue
+(_silence.py). Every other node has a timer, and its last heartbeat is estimated from the difference between two of its
 timestamps. Source: kubernetes `pkg/controller/nodelifecycle/node_lifecycle_controller.go`.
 """
 
@@ -128,13 +128,14 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     interval = health[key].interval
     plan.requeue_after = _next_check_seconds(views, left, interval)
     if left < 0 and state != "Unknown":
-        # Taints and pods are handled once the view has this write, because the node may report meanwhile.
+        # Only mark the node Unknown, because it may still report before that write succeeds. Its taints and pods are
+        # updated in a later reconcile, once the view shows the write.
         if _outages(views).occurred_within(_grace_seconds(views, interval), now):
             plan.report.append("the node is silent, but gets more time, because this master was slow or down")
         elif _is_lease_current(views, node):
             plan.writes.append(_mark_unknown(node, now))
         return plan
-    unhealthy = state in ("False", "Unknown")  # a new node has its grace period to report
+    unhealthy = state in ("False", "Unknown")  # A new node has no state yet, and is not unhealthy in its grace period.
     wait = _eviction_delay(views, node, now) if unhealthy else 0.0
     patch: Object = {}
     if (taints := _desired_taints(node, now, evict=wait == 0)) is not None:
@@ -209,7 +210,7 @@ def _renews_lease(views: Views, node: Node) -> bool:
 
 
 def _may_need_write(views: Views, key: str) -> bool:
-    """False for a Ready node that has no timer, and whose taints and labels are right."""
+    """Whether the node needs a reconcile. False if it is Ready, has no timer, and has the right taints and labels."""
     if key in views.memory.get("heartbeats", ()):
         return True
     node = views[Node].get("", key[1:])
@@ -245,7 +246,7 @@ def _beta_labels(node: Node) -> dict[str, str]:
 
 
 def _eviction_delay(views: Views, node: Node, now: datetime) -> float:
-    """Seconds until the pods of a node that is not ready may be evicted. 0: now, or they already are."""
+    """Seconds until the pods of a node that is not ready may be evicted. 0 if eviction may begin or has begun."""
     zones: Zones = views.memory.setdefault("zones", Zones())
     if not zones.fresh(now):
         states = from_all_rows(views, ZoneMember, _zone_and_readiness, tuple)
@@ -278,8 +279,11 @@ def _interval(views: Views, lease: Lease | None, before: NodeHealth | None) -> i
 
 
 def _remaining_grace(views: Views, node: Node, health: dict[str, NodeHealth], key: str, now: datetime) -> float:
-    """Seconds left of the node's grace period; negative once it has expired. First seeing a node counts as a heartbeat,
-    unless it has neither a status nor a Lease, or the sweeps have seen its Lease grow old."""
+    """Seconds left of the node's grace period; negative once it has expired.
+
+    The first check of a node counts as a heartbeat. The exceptions are a node with neither a status nor a Lease, and a
+    node whose Lease was already unchanged in earlier sweeps.
+    """
     lease = views[Lease].get(node_leases.NAMESPACE, node.name)
     ready = find_condition(node.conditions, "Ready") or {}
     before = health[key] if key in health and health[key].uid == node.uid else None

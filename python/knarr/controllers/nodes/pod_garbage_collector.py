@@ -51,7 +51,7 @@ class Pod(DisruptablePod):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """Check all pods. The key of a deleted node only starts its quarantine."""
+    """Check all pods. If the key names a deleted node, only start that node's quarantine."""
     if key != _KEY:
         if _is_node_gone(views, key):
             views.memory.setdefault("missing", {}).setdefault(key[1:], now)

@@ -26,7 +26,7 @@ class Node(ObjectRow):
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """Create the missing classes, whatever the key is."""
     plan, waits = Plan(), []
-    missing_since: dict[str, datetime | None] = views.memory  # Has only the classes that were seen.
+    missing_since: dict[str, datetime | None] = views.memory  # Has entries only for classes that have existed.
     for name, handler in CLASSES.items():
         if views[Identity].get("", name) is not None:
             missing_since[name] = None
@@ -53,7 +53,7 @@ CONTROLLER = Controller(
     name="runtime-class",
     account="runtime-class-controller",
     watches=(
-        # All nodes with such a label wake the key `/true` or `/false`.
+        # A runtime label's value is the key, so all nodes share the two keys `/true` and `/false`.
         Watch(NODES, Node, tuple(map(NamedByField, _PATHS.values())), indexes=tuple(_PATHS.values())),
         Watch(RUNTIME_CLASSES, Identity, (Itself(),)),
     ),

@@ -1,11 +1,11 @@
 """Taint eviction: deletes pods that do not tolerate the NoExecute taints of their node, or only for a limited time.
 
     no toleration for one of the taints  -> at once
-    tolerationSeconds                    -> the shortest of them; other taints or tolerations never postpone that time
-    the taints go before that            -> the pod stays
+    tolerationSeconds                    -> after the shortest one; later changes never postpone that deadline
+    taints removed before the deadline   -> the pod stays
 
 The time counts only while this controller sees the pod and the taint, not while the cluster is switched off.
-A node cannot report its recovery to a master that is slow or down, so it gets a grace period after that.
+A node cannot report its recovery to a master that is slow or down, so the node gets a grace period after an outage.
 
 Source: kubernetes `pkg/controller/tainteviction/taint_eviction.go`.
 

@@ -1,6 +1,7 @@
 """Gradually queues the keys that exist when the controllers begin to act, so that new changes overtake them.
 
-Nearly all of these keys need no write, and the masters are busy at that time, because one of them has just failed."""
+These keys can wait, because nearly all of them need no write. And the masters are busy when the controllers begin to
+act, because a master has just failed."""
 
 from __future__ import annotations
 
@@ -14,7 +15,7 @@ IMMEDIATE_KEYS: Final = 200
 """A subscription with at most this many keys needs no backlog."""
 _BATCH_KEYS: Final = 100
 _CPU_SHARE: Final = 1 / 3
-_PAUSE_MIN, _PAUSE_MAX = 0.005, 0.2  # Seconds. The upper limit lets a busy process finish too.
+_PAUSE_MIN, _PAUSE_MAX = 0.005, 0.2  # Seconds. The upper limit ensures that even a busy process empties its backlog.
 
 Enqueue = Callable[[list[str]], None]
 
@@ -46,7 +47,10 @@ class Backlog:
 
 
 async def work_off(backlogs: Iterable[Backlog]) -> None:
-    """Release all keys, for the controllers in turn. Each pause grows with the CPU time used since the last one."""
+    """Queue all waiting keys in batches, round-robin over the controllers.
+
+    The pause before a batch grows with the CPU time used since the previous pause.
+    """
     turns, before = deque(filter(None, backlogs)), time.thread_time()
     while turns:
         used = time.thread_time() - before

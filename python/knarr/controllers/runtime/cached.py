@@ -33,7 +33,7 @@ class RowSummaries[S]:
     def update[R: ObjectRow](
         self, views: Views, row: type[R], summarize: Callable[[R], S], controller: str | None = None
     ) -> list[S]:
-        """Return all values. controller: limits the rows to those of this uid."""
+        """Return all values. If `controller` is a uid, only the rows with that controlling owner count."""
         try:
             changed, gone = self._tracker.changes(core_lens(views, row), controller)
             self.by_uid.update((each.uid, summarize(each)) for each in changed)
@@ -51,7 +51,7 @@ def from_all_rows[R: ObjectRow, S, T](
     """Return `combine` of the summaries of all rows. A row is summarized again only after a declared field has changed,
     and reconciles share the result until then. The caller must not change it.
 
-    key: identifies the result; by default `combine` does.
+    key: the result's cache key; by default `combine`.
     """
     cache: dict[Hashable, T] = core_lens(views, row).cache()
     if (key := (summarize, key or combine)) not in cache:

@@ -1,5 +1,5 @@
-"""Gives each controller its own user: a ServiceAccount in kube-system, for which the process requests a token with
-its own credentials.
+"""Gives each controller its own user, a ServiceAccount in kube-system. The process uses its own credentials to request
+the accounts' tokens.
 
 This is like kube-controller-manager with --use-service-account-credentials. Tokens are valid for an hour, and
 renewed after four fifths of that time. Deleting an account voids its token, so both are then created again.
@@ -55,7 +55,7 @@ class Credentials:
             self._tasks.append(asyncio.create_task(informer.run()))
         self._deleted.setdefault(account, Latch())
         token, seconds = await self._issue_token(account)
-        if account not in self._clients:  # Another worker may have been faster.
+        if account not in self._clients:  # Another worker may have created the client meanwhile.
             client = HttpClient(self._connection.with_token(token), user_agent=f"knarr-controllers/{account}")
             self._clients[account] = client
             self._tasks.append(asyncio.create_task(self._renew(account, client, seconds)))

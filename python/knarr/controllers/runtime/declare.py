@@ -9,8 +9,8 @@ A controller declares the fields that it reads as NamedTuple classes, one for ea
         revision: int
         phase: Annotated[str | None, "status.phase"]
 
-It gets rows with exactly these fields. Changes of other fields do not trigger it. See knarr._core.View for the
-syntax of paths.
+The controller gets rows with exactly these fields. Changes of other fields do not trigger a reconcile. See
+knarr._core.View for the syntax of paths.
 
 A controller that only needs counts declares the fields by which the view should group the objects:
 
@@ -74,8 +74,8 @@ class Watch:
 
 @dataclass(frozen=True, slots=True)
 class Writes:
-    """The verbs that a controller uses on a resource or a subresource: `Writes(PODS, ("patch",), "status")`. Its
-    roles allow only these."""
+    """The verbs that a controller uses on a resource or a subresource: `Writes(PODS, ("patch",), "status")`. The
+    controller's roles allow only these verbs."""
 
     resource: Resource
     verbs: tuple[str, ...]
@@ -84,7 +84,7 @@ class Writes:
 
     def __post_init__(self) -> None:
         if isinstance(cast(object, self.verbs), str):
-            object.__setattr__(self, "verbs", (self.verbs,))  # `("create")` lacks its comma, but means one verb.
+            object.__setattr__(self, "verbs", (self.verbs,))  # Accept `("create")`, where the comma was forgotten.
 
 
 @dataclass(frozen=True, slots=True)
@@ -233,12 +233,12 @@ class Unanswered(Exception):
 
 
 class Outdated(Exception):
-    """The server has a newer state of the reconciled object. Nothing is done until its watch wakes the key."""
+    """The server has a newer state of the reconciled object. Nothing is done until the watch wakes the key."""
 
 
 class Views:
-    """What one controller reads: `views[Pod]` is the lens of its row class, and `views.counts(Alike)` what the view
-    counts for it.
+    """The data that one controller reads. `views[Pod]` gives the rows of the row class `Pod`. `views.counts(Alike)`
+    gives the numbers of objects, grouped by the fields of `Alike`.
 
     `catalog`: the metadata of every resource, if declared.
     `settings`: values from the start of the process (the root CA, grace periods).
@@ -261,9 +261,10 @@ class Views:
         self._answers: Mapping[Question, Object | ApiError] = {}
 
     def ask(self, *questions: Question) -> list[Object | ApiError]:
-        """The server's response, for data that no watch provides, such as the metrics of metrics.k8s.io. If a response
-        is missing, the reconcile ends here and runs again from its beginning when the response has arrived. So call
-        this before changing `memory`."""
+        """Request data that no watch provides, such as the metrics of metrics.k8s.io, and return the responses.
+
+        If a response is missing, the reconcile ends here and runs again from its beginning when the response has
+        arrived. So call this before changing `memory`."""
         missing = tuple(question for question in questions if question not in self._answers)
         if missing:
             raise Unanswered(missing)
@@ -291,7 +292,7 @@ class Catalog:
     unseen: list[Resource] = field(default_factory=list)  # Resources without a view, such as events.
     complete: bool = False  # Whether discovery succeeded for all groups.
     failures: list[str] = field(default_factory=list)  # The errors that make the catalog incomplete.
-    unlisted: list[str] = field(default_factory=list)  # The errors of resources that could not be listed yet.
+    unlisted: list[str] = field(default_factory=list)  # An error for each resource that could not be listed yet.
     # The last views of resources that are no longer served, by group and kind.
     former: dict[tuple[str, str], tuple[Resource, Lens[Meta]]] = field(default_factory=dict)
     singly_deleted: frozenset[Resource] = frozenset()  # Resources without the verb deletecollection.
@@ -307,7 +308,10 @@ class Catalog:
 
 
 def paths_of(row: type[Any]) -> tuple[str, ...]:
-    """The declared paths of a row class, in order after the fixed fields: these are four, or only `number`."""
+    """The declared paths of a row class, in order.
+
+    The leading fields have no path: namespace, name, uid and revision, or `number` in a class of counts.
+    """
     known = _PATHS.get(row)
     if known is not None:
         return known

@@ -21,8 +21,8 @@ def empty_views(controller: Controller) -> dict[Resource, View]:
 def given(
     controller: Controller, objects: Iterable[Mapping[str, Any]], settings: Mapping[str, Any] | None = None
 ) -> Views:
-    """The objects as `controller` reads them. Missing uids and resourceVersions are generated. Raises ValueError for a
-    kind that it does not watch."""
+    """Build the views in which `controller` reads these objects. Missing uids and resourceVersions are generated.
+    Raises ValueError for a kind that the controller does not watch."""
     views = empty_views(controller)
     kinds = {(resource.api_version, resource.kind): view for resource, view in views.items()}
     for revision, item in enumerate(objects, 1):

@@ -1,4 +1,4 @@
-"""Where `knarr.operators` confines and observes the runtime. The built-in controllers use the defaults."""
+"""Hooks that let `knarr.operators` restrict and observe the runtime. The built-in controllers use the defaults."""
 
 from __future__ import annotations
 
@@ -19,11 +19,11 @@ class Hooks:
 
     def __init__(self, connection: Connection | None = None, namespace: str = "") -> None:
         self.connection = connection  # The connection replaces the kubeconfig.
-        self.namespace = namespace  # The only namespace to watch, which also has the Lease.
+        self.namespace = namespace  # The only namespace to watch. The election's Lease is in it too.
         self.metrics = Metrics()
         self.election: Election | None = None
         self.sources: dict[Resource, Source] = {}
-        self.queues: dict[str, WorkQueue] = {}  # The queue of each controller, once the controllers work.
+        self.queues: dict[str, WorkQueue] = {}  # The queue of each controller, once the controllers have started.
 
     def create_election(self, client: HttpClient, lease: str, identity: str) -> Election:
         return Election(client, lease, identity, self.namespace)

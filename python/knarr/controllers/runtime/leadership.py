@@ -23,7 +23,8 @@ _log = logging.getLogger(__name__)
 HEADER: Final = "Knarr-Term"
 _PATH: Final = "/knarr/v1/leadership"
 _RETRY_SECONDS: Final = 0.2  # The pause is short because the server is local.
-# Poll again if the views have not caught up by then: a watch that started late has missed the revision.
+# If the views have not caught up after this long, poll again. A watch that started after the last poll has missed the
+# revision that the server sent, and the next poll makes the server send it again.
 _CATCH_UP_SECONDS: Final = 1.0
 
 
@@ -52,8 +53,8 @@ class Leadership:
         """The term in which the server leads (0 for none), and the revision that the views must reach.
 
         The server responds when the term differs from the known one, or after a while. With a new term, it also sends
-        that revision to all watches. A failed request is just retried: the term may still be valid, and a server that
-        does not respond takes no writes either.
+        that revision to all watches. A failed request is retried, and does not count as lost leadership: the term may
+        still be valid, and a server that does not respond accepts no writes anyway.
         """
         while True:
             try:

@@ -1,8 +1,8 @@
 """Leader election by a Lease, for controllers that run against a stock control plane.
 
-A candidate takes over the Lease if it has not changed for its whole duration, measured by the candidate's own clock.
-The holder renews it every two seconds. If it cannot renew it for ten seconds, it stops working, before anyone else
-can take over. These times, and the algorithm, are those of client-go `tools/leaderelection`.
+A candidate takes over once the Lease has been unchanged for its whole duration, measured by the candidate's own clock.
+The holder renews the Lease every two seconds. If renewals fail for ten seconds, the holder stops working, before anyone
+else can take over. These times, and the algorithm, are those of client-go `tools/leaderelection`.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _RETRY: Final = 2.0  # seconds
 
 
 class LostLease(Exception):
-    """Another process holds the Lease, or it could not be renewed in time. The controllers have stopped."""
+    """Another process holds the Lease, or a renewal did not succeed in time. The controllers have stopped."""
 
 
 def stop_on_signals() -> asyncio.Event:
@@ -46,8 +46,8 @@ def stop_on_signals() -> asyncio.Event:
 async def run_as_leader(
     election: Election | None, stop: asyncio.Event, work: Callable[[], Coroutine[Any, Any, None]]
 ) -> None:
-    """Do the work until `stop`, as the holder of the Lease if there is one. Raises LostLease, and what the work
-    raises."""
+    """Run `work` until `stop` is set. With an `election`, acquire and hold its Lease for the work. Raises LostLease,
+    and whatever `work` raises."""
     tasks: list[asyncio.Task[None]] = []
     try:
         if election is not None:

@@ -50,7 +50,8 @@ class RunConfig:
 
     kubeconfig: str | os.PathLike[str] | None = None  # By default, the file that kubectl would use.
     servers: tuple[str, ...] = ()  # These servers replace the kubeconfig's server.
-    root_ca: str | os.PathLike[str] | None = None  # The CA file for kube-root-ca.crt, which is not written without it.
+    # The CA file to publish in the ConfigMaps kube-root-ca.crt. Without a file, those ConfigMaps are not written.
+    root_ca: str | os.PathLike[str] | None = None
     controllers: tuple[str | Controller, ...] | None = None  # By default, all built-in controllers.
     leader_elect: bool = False  # Whether to acquire a Lease before acting.
     beside_server: bool = False  # Whether to act only while the knarr master on this machine leads.
@@ -126,7 +127,7 @@ async def _watch_and_reconcile(
         # Users' controllers may need the names of all volumes, so token volumes are not masked for them.
         is_masked = resource == PODS and not operators
         view = View(fields, indexes=indexes, label_index=labels, mask_token_volumes=is_masked)
-        # Nothing waits for a Lease, or for the views of a follower, so the server may take its time.
+        # Changes of Leases are not urgent, and neither is any change on a follower, so the server may delay them.
         query = f"background={'true' if resource == LEASES else 'follower'}" if config.beside_server else ""
         sources[resource] = Source(client, resource, view, namespace=hooks.namespace, query=query)
 
@@ -143,7 +144,7 @@ async def _watch_and_reconcile(
         if config.metrics_socket is not None:
             group.create_task(serve_socket(metrics, config.metrics_socket))
         required = {sources[watch.resource] for each in controllers for watch in each.watches if not watch.deferred}
-        # Nearly all changes of a quiet cluster are renewals of Leases, so only the leader watches those.
+        # Only the leader watches Leases, because their renewals are nearly all of the changes in a quiet cluster.
         leases = sources.get(LEASES) if config.beside_server else None
         required -= {leases}
         for source in sources.values():

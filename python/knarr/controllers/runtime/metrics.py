@@ -88,8 +88,8 @@ async def serve_port(metrics: Metrics, port: int) -> None:
 
 
 async def serve_socket(metrics: Metrics, path: Path) -> None:
-    """Serve the metrics on a Unix socket to the local API server, which appends them to its own. The process metrics
-    get another prefix to avoid a clash."""
+    """Serve the metrics on a Unix socket to the local API server, which appends them to its own metrics. The process
+    metrics get a different prefix, so that they do not clash with the server's."""
     with socket.socket(socket.AF_UNIX) as listener:
         try:
             _bind(listener, path)

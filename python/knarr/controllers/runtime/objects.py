@@ -60,8 +60,11 @@ def stable_hash(value: Any, salt: str = "") -> str:
 
 
 def with_condition(conditions: list[Object], new: Object) -> list[Object]:
-    """The list with one condition set, like Kubernetes' Set...Condition: unchanged if status and reason are the same,
-    and with the old transition time if the status is the same."""
+    """Return the list with the condition `new` set, like Kubernetes' Set...Condition.
+
+    If status and reason are the same as before, the list is unchanged. If only the status is the same, the condition
+    keeps its transition time.
+    """
     current = find_condition(conditions, new["type"])
     if current and current.get("status") == new["status"] and current.get("reason") == new.get("reason"):
         return conditions

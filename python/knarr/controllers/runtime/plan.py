@@ -1,7 +1,7 @@
 """The result of a reconcile: a `Plan`, which lists every write in full.
 
-These are pure values. Each write names the state that it was decided on (uid, revision). If that has changed, the
-server refuses the write with 409, and the key is reconciled again with a newer view.
+These are pure values. Each write names the uid and revision of the object that the reconcile saw. If the object has
+changed since, the server refuses the write with 409, and the key is reconciled again with a newer view.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class Write:
 
 @dataclass(frozen=True, slots=True)
 class Edit(Write):
-    """A patch that a built-in controller makes in a user's place. The history shows it by its field manager."""
+    """A patch that a built-in controller makes on a user's behalf. The history attributes it to `field_manager`."""
 
     field_manager: str = field(kw_only=True)
 
@@ -88,7 +88,7 @@ class Delegation(Plan):
 
 
 def slow_start(count: int) -> list[int]:
-    """The group for each of `count` writes: 1, 2, 4, ... at a time, so that an exhausted quota refuses only a few."""
+    """Assign `count` writes to groups of 1, 2, 4, ... writes, so that an exhausted quota refuses only a few."""
     return [number.bit_length() - 1 for number in range(1, count + 1)]
 
 

@@ -26,8 +26,11 @@ _RETRY_MAX: Final = 60.0  # seconds
 
 
 class WorkQueue:
-    """A queue of keys that serves namespaces round-robin. namespace_of: maps a key to its namespace. busy: once this
-    many keys are in progress, further workers only get keys of namespaces that have none in progress."""
+    """A queue of keys that serves namespaces round-robin.
+
+    namespace_of: maps a key to its namespace.
+    busy: once this many keys are in progress, further workers only serve namespaces that have no key in progress.
+    """
 
     def __init__(
         self,
@@ -44,7 +47,7 @@ class WorkQueue:
         self._active: dict[str, str] = {}  # key in progress -> its namespace
         self._active_counts: Counter[str] = Counter()  # by namespace
         self._failures: dict[str, int] = {}
-        # Each timer is stored with its deadline, because uvloop's handle of an already due timer has none.
+        # Each timer is stored with its deadline, because uvloop's handle has no deadline if the timer is already due.
         self._timers: dict[str, tuple[float, asyncio.Handle]] = {}
         self._waiters: deque[asyncio.Future[None]] = deque()
 
@@ -166,7 +169,7 @@ class WorkerPool:
         self._work = work
         self._size = 0
         self._size_max = size_max
-        self._context = contextvars.copy_context()  # A worker must not inherit from the one that starts it.
+        self._context = contextvars.copy_context()  # A worker must not inherit another worker's context.
 
     def keep_one_free(self, busy_count: int) -> None:
         if self._size <= busy_count and self._size < self._size_max:

@@ -47,13 +47,14 @@ from knarr.kits.tasks import supervise
 _log = library_logger(__name__)
 
 _EXPECTATION_TIMEOUT: Final = 300.0  # Seconds that a key waits to observe its own writes, as in Kubernetes.
-_STATUS_INTERVAL: Final = 0.1  # A plan that only writes a status waits this many seconds after the key's last status.
+# A plan that only writes a status must wait until this many seconds have passed since the key's last status write.
+_STATUS_INTERVAL: Final = 0.1
 _PRUNE_THRESHOLD: Final = 1000  # Per-key tables drop their expired entries at this size.
 # After a reconcile that only wrote a status, the key is delayed by this multiple of the reconcile's duration. This
-# keeps an owner's reconciles few while many of its pods start.
+# limits how often an owner is reconciled while many of its pods start.
 _DEBOUNCE_FACTOR: Final = 15
 _DEBOUNCE_MIN, _DEBOUNCE_MAX = 0.025, 0.25  # seconds
-_RECENT_FRACTION: Final = 0.005  # This fraction of a view's objects, the most recently changed, skips the backlog.
+_RECENT_FRACTION: Final = 0.005  # The most recently changed objects of a view skip the backlog, up to this fraction.
 _SPARE_WORKERS: Final = 10  # extra workers, so that busy namespaces cannot starve the others
 _REQUESTS_MAX: Final = 50  # concurrent requests of one reconcile, as for the writes of a plan
 _LEASE_POLL: Final = 0.1  # seconds
@@ -68,7 +69,7 @@ class Runner:
 
     client: returns a client with this controller's own user. It is called at the first write.
     may_act: whether the process still holds its Lease.
-    shares: limits each namespace's CPU time and writes. Spare workers then serve the others while one is paused.
+    shares: limits each namespace's CPU time and writes. While one namespace is paused, spare workers serve the rest.
         Without `shares`, the backlog is not used either.
     """
 
@@ -89,7 +90,8 @@ class Runner:
         self.queue = WorkQueue(metrics.queue(controller.name), self._namespace_of, controller.workers)
         self.backlog = Backlog()
         self._shares = shares
-        # A controller with one worker relies on handling one key at a time. Its spare workers only wait out pauses.
+        # A controller with one worker relies on handling one key at a time, so this lock serializes its reconciles.
+        # Its spare workers only keep a paused namespace from blocking the other namespaces.
         self._serial_lock = asyncio.Lock() if controller.workers == 1 else None
         self._has_namespace_keys = has_namespace_keys(controller)
         self._identities: dict[Resource, Lens[Identity]] = {}
@@ -131,7 +133,8 @@ class Runner:
             enqueue(existing)
             return
         self.backlog.add(existing, enqueue)
-        if not isinstance(wakes, Every):  # The last leader may not have handled the latest changes.
+        # Queue the latest changes at once, because the previous leader may not have handled them.
+        if not isinstance(wakes, Every):
             source.view.report_newest(subscription, max(IMMEDIATE_KEYS, int(len(source.view) * _RECENT_FRACTION)))
 
     def _may_have_work(self, wakes: Wakes, key: str) -> bool:
@@ -360,7 +363,10 @@ class Runner:
             await self._shares.wait(self.queue.namespace(key))
 
     async def _wait_for_lease(self) -> None:
-        """Block while the Lease is not held. After a stalled event loop, workers may run before they are cancelled."""
+        """Block while the Lease is not held.
+
+        If the Lease expires while the event loop is stalled, workers may resume before they are cancelled.
+        """
         while not self._may_act():  # noqa: ASYNC110 - another thread renews the Lease
             await asyncio.sleep(_LEASE_POLL)
 
@@ -412,8 +418,8 @@ class Runner:
         """Drop the writes of a plan that only writes a status, if it follows the last status too soon. Returns the
         seconds until the key must be reconciled again; the new plan then contains the current status.
 
-        A plan with other writes is not changed. Those writes may depend on the status write, or the status may record
-        them in a way that a later reconcile could not."""
+        A plan with other writes is not changed. Those writes may depend on the status write. Or the status may record
+        facts about them that a later reconcile could not reconstruct."""
         if not any(write.subresource == "status" for write in plan.writes):
             return None
         now = asyncio.get_running_loop().time()

@@ -32,11 +32,11 @@ def has_namespace_keys(controller: Controller) -> bool:
 
 
 class NamespaceThrottle:
-    """After a long reconcile, pauses its namespace in all controllers for the same duration.
+    """Pauses a namespace in all controllers after a long reconcile, for as long as that reconcile took.
 
     Round-robin between namespaces is not enough, because a reconcile blocks the event loop. A rollout in another
-    namespace needs dozens of loop iterations, and each would wait for one more long reconcile. Cluster-scoped keys
-    never pause, nor does a namespace that has the controllers to itself.
+    namespace needs dozens of loop iterations, and each iteration would wait for another long reconcile.
+    Cluster-scoped keys are never paused. A namespace is paused only while other namespaces have work.
     """
 
     def __init__(self) -> None:

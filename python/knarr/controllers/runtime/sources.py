@@ -31,7 +31,8 @@ _UNWATCHED: Final = {"events", "events.events.k8s.io"}  # Events own nothing, ar
 _REQUIRED_VERBS: Final = frozenset({"list", "watch", "delete"})
 _PAGE: Final = 1000
 _LARGE_OBJECTS_PAGE: Final = 50  # The page size for objects of up to 1 MiB, to fit a small master's memory.
-# How long the last view of a deleted CRD stays. The garbage collector needs it for the dependents of its objects.
+# How long the view of a custom resource is kept after its CRD is deleted. The garbage collector needs the view to
+# collect the dependents of the deleted objects.
 _FORMER_SECONDS: Final = 600.0
 _RECHECK_PERIOD: Final = 2.0  # seconds between two checks while a resource cannot be listed
 
@@ -127,7 +128,9 @@ class CatalogSources:
     the catalog shares their view.
 
     A resource is left out while it cannot be listed, for example because it was deleted after discovery. The catalog
-    is incomplete meanwhile. on_unlisted: gets an Event about the failed list, for the resource's definition.
+    is incomplete meanwhile.
+
+    on_unlisted: is called with an Event about a failed list. The Event refers to the resource's definition.
     """
 
     def __init__(

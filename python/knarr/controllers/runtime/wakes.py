@@ -17,7 +17,7 @@ from typing import Any
 class Wakes:
     """The base class of the mappings. Creations and deletions always wake their keys."""
 
-    # The paths whose changes wake a key; by default, all of the row. `("*",)` means every change of the object.
+    # The paths whose changes wake a key; by default, all paths of the row class. `("*",)` means any change.
     fields: tuple[str, ...] | None = None
     # Only for knarr's own controllers: gets the views and a key, and returns whether its reconcile may have work.
     # A large view reports such keys in batches, up to half a second late.
@@ -72,8 +72,8 @@ class SelectedBy(Wakes):
 
 @dataclass(frozen=True, slots=True)
 class ReferencedBy(Wakes):
-    """Wakes the `row` objects whose string at `path` is the changed object's name. If both kinds have namespaces, only
-    those in its namespace."""
+    """Wakes the `row` objects whose string at `path` is the changed object's name. If both kinds are namespaced, only
+    objects in the changed object's namespace are woken."""
 
     row: type[Any]
     path: str

@@ -1,8 +1,8 @@
-"""Gives LoadBalancer Services addresses from the pool, and chooses the nodes that may hold each.
+"""Gives LoadBalancer Services addresses from the pool, and chooses the nodes that may hold each address.
 
-The allocation is recorded only in the Services' statuses, because a Service's owner cannot write its status. A status
-also lists the Service's addresses that have left the pool, so that the Service gets them back when a wrong pool is
-corrected. Each address family is allocated separately.
+The allocation is recorded only in the Services' statuses, because users who may edit a Service cannot write its status.
+If a Service's address is removed from the pool, the status remembers the address. So the Service gets it back when a
+misconfigured pool is corrected. Each address family is allocated separately.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ from knarr.network.virtual.pool import (
 
 CANDIDATES_MAX: Final = 3
 FORMER_ADDRESSES_MAX: Final = 8
-_ITEMS_MAX: Final = 3  # the most items that are read from an annotation: one more than is valid
+_ITEMS_MAX: Final = 3  # How many items are read from an annotation. This is one more than a valid annotation has.
 _ITEM_CHARACTERS_MAX: Final = 64
 _CONTROL_PLANE: Final = "node-role.kubernetes.io/control-plane"
 _POOL_ONLY, _PREDATES_POOL = "PoolAddress", "PoolAndNodeAddresses"
@@ -77,7 +77,7 @@ class PoolService(ObjectRow):
 
     @property
     def request_problem(self) -> str:
-        """Why the Service's requests can never be met; "" if they may."""
+        """Why the Service's requests can never be met; "" if there is no such reason."""
         for family in FAMILIES:
             wanted = family.select(self.requests)
             if wanted and family not in self.families:
@@ -182,7 +182,8 @@ def allocate(
     taken.update(node_addresses)
     others = [each for each in others if family in each.families]
     homeless = [each for each in others if shown[each.uid] not in pool and not each.request(family)]
-    # Anybody can ask for an address, so a Service that needs its former address again comes first.
+    # A Service that needs its former address back has priority over a request for that address, because anybody can
+    # make a request.
     own_former = former_addresses(service.conditions)
     vacant = [each for each in pool if each not in taken]
     taken.update({_first_free(former_addresses(each.conditions), vacant) for each in homeless}.difference(own_former))
@@ -228,10 +229,10 @@ def is_in_subnet(address: str, subnet: str | None) -> bool:
 
 
 def choose_candidates(nodes: Collection[PoolNode]) -> list[str]:
-    """Choose the oldest nodes, so that Services share them and new nodes change nothing.
+    """Choose the nodes that may hold an address: the oldest, so that Services share them and new nodes change nothing.
 
-    Masters are left out if at least two other nodes remain, because during an API outage an address keeps working only
-    while all its candidate nodes are up.
+    Masters are left out if at least two other nodes remain. A master's failure can cause an API outage, and during an
+    outage an address keeps working only while all its candidate nodes are up.
     """
     workers = [each for each in nodes if each.control_plane is None]
     return [each.name for each in heapq.nsmallest(CANDIDATES_MAX, workers if len(workers) > 1 else nodes, key=_age)]

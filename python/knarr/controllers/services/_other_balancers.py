@@ -1,11 +1,11 @@
 """Keeps knarr's load balancer from fighting another one over the status of a Service.
 
-    another controller wrote addresses  -->  they stay
-    it keeps removing knarr's           -->  a condition says so, and knarr tries again after a pause
-    it keeps writing those of the nodes -->  knarr tries again after a pause
-    the part is off                     -->  knarr removes its own addresses
+    another controller wrote addresses                   -->  they stay
+    another controller keeps removing knarr's addresses  -->  knarr sets a condition, and retries after a pause
+    another controller keeps writing node addresses      -->  knarr retries after a pause
+    knarr's load balancer is disabled                    -->  knarr removes its own addresses
 
-MetalLB removes all addresses while it has no pool, or the pool is full.
+MetalLB, for example, keeps removing all addresses while it has no pool or its pool is full.
 """
 
 from __future__ import annotations
@@ -42,7 +42,8 @@ class BalancerStatus(ObjectRow):
 def unless_replaced(balance: Reconcile, views: Views, key: str, now: datetime) -> Plan:
     """The plan of `balance`, unless another load balancer is in charge of the Service."""
     service, is_off = views[BalancerStatus].get(*split(key)), "load-balancer" in views.settings.get("disable", ())
-    # The times at which knarr had to write a Service's addresses again, since it last changed them itself.
+    # For each Service, the times at which knarr had to restore its addresses. The list is reset whenever knarr updates
+    # addresses that nobody else has changed.
     attempts: dict[str, list[datetime]] = views.memory.setdefault("attempts", {})
     conditions = service.conditions or [] if service else []
     conflict = next((each for each in conditions if each["type"] == CONFLICT_CONDITION), None)
@@ -82,7 +83,7 @@ def unless_replaced(balance: Reconcile, views: Views, key: str, now: datetime) -
 
 
 def _withdrawal(service: BalancerStatus) -> Plan:
-    """Remove knarr's addresses and its record."""
+    """Remove knarr's addresses, and the condition that records them."""
     conditions = service.conditions or []
     others = [each for each in conditions if each["type"] != RECORD_CONDITION]
     if not service.ingress and others == conditions:

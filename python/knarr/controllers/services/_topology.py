@@ -37,7 +37,7 @@ def zone_and_millicores(node: Node) -> tuple[str | None, int] | None:
 
 
 def zone_cpu_shares(nodes: Iterable[tuple[str | None, int] | None]) -> dict[str, float]:
-    """Each zone's part of the nodes' CPUs. Empty unless all have a zone and CPUs."""
+    """Each zone's fraction of the nodes' CPUs. Empty if any node lacks a zone or CPUs."""
     cpus: Counter[str] = Counter()
     for (zone, millicores), count in Counter(filter(None, nodes)).items():
         if not zone or millicores <= 0:
@@ -47,7 +47,10 @@ def zone_cpu_shares(nodes: Iterable[tuple[str | None, int] | None]) -> dict[str,
 
 
 def assign_zone_hints(own_zones: Sequence[str | None], shares: Mapping[str, float]) -> list[str]:
-    """The zone that each endpoint should serve: its own, unless another lacks endpoints. Raises UnsafeHintsError."""
+    """The zone that each endpoint should serve. Raises UnsafeHintsError.
+
+    An endpoint serves its own zone, unless another zone has too few endpoints.
+    """
     if len(shares) < 2:
         raise UnsafeHintsError(
             "Insufficient Node information: allocatable CPU or zone not specified on one or more nodes"

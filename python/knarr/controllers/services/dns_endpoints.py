@@ -1,7 +1,7 @@
 """Gives the Service kube-dns an EndpointSlice for each master, for nodes that run kube-proxy.
 
 knarr's own nodes answer at the Service's address themselves, and ignore these endpoints. Each node also answers at the
-network address of its pod range (knarr.network.dns), which other nodes reach like its pods.
+network address of its pod range (knarr.network.dns). Other nodes reach that address in the same way as the node's pods.
 """
 
 from __future__ import annotations
@@ -93,7 +93,8 @@ CONTROLLER = Controller(
     name="dns-endpoints",
     account="dns-endpoints-controller",
     watches=(
-        Watch(NODES, Node, (Itself(containing=(_MASTER, '"')),)),  # Any string contains a quote.
+        # This matches the nodes that have the master label, because the JSON of any label value contains a quote.
+        Watch(NODES, Node, (Itself(containing=(_MASTER, '"')),)),
         Watch(SERVICES, Service),
         Watch(ENDPOINT_SLICES, Slice, (NamedByField(f"metadata.annotations['{_NODE}']"),)),
     ),

@@ -162,7 +162,7 @@ def _distribution_hints(service: Service, endpoint: Object) -> Object:
 def _add_zone_hints(
     views: Views, plan: Plan, service: Service, desired: dict[tuple[str, str], dict[str, Object]]
 ) -> None:
-    """Adds hints to the ready endpoints. An Event tells when that begins, or why it is not possible."""
+    """Adds hints to the ready endpoints. An Event reports when hints are enabled, or why they cannot be."""
     shares = from_all_rows(views, Node, zone_and_millicores, zone_cpu_shares)
     last_messages: dict[str, str] = views.memory.setdefault(f"{service.namespace}/{service.name}", {})
     about = reference_to(SERVICES, service)

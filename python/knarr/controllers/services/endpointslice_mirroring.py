@@ -1,4 +1,4 @@
-"""Copies Endpoints that users created for Services without a selector to EndpointSlices.
+"""Mirrors the user-created Endpoints of a Service without a selector to EndpointSlices.
 
 Proxies and DNS read only slices. Without the copy, a Service that leads out of the cluster through manually created
 Endpoints would not work. There is one slice for each address family and set of ports, with at most 1,000 addresses.
@@ -84,8 +84,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         if not _is_up_to_date(row, source, group):
             plan.writes.append(_update_slice(row, source, group))
     for group in new:
-        # Reuse a slice that is no longer wanted, so that watchers see one change and no gap. Its address family cannot
-        # change.
+        # Reuse a slice that is no longer wanted, so that watchers see one change and no gap. The slice must have the
+        # same address family, because that field is immutable.
         if spare := unused.get(group.family):
             plan.writes.append(_update_slice(spare.popitem()[1], source, group))
             continue

@@ -2,7 +2,7 @@
 
     all ports are free   -->  status.loadBalancer.ingress: the addresses of the Ready nodes, with the ports
     a port is in use     -->  no address (kubectl shows <pending>), and an event that says who uses it
-    a new port is in use -->  the addresses stay, with the ports that it had, and the same event
+    a new port is in use -->  the Service keeps its addresses and old ports, and gets the same event
 
 Only one Service can have a port: the one whose node port it is, else the one that already has it, else the oldest. A
 Service keeps a port until its spec drops the port, even while it has no address (balancer_status.py). An annotation of
@@ -13,7 +13,7 @@ With a pool, a Service gets a virtual address instead of the nodes' addresses, o
 
 A Service gets addresses of each of its families. A port on the nodes belongs to the same Service in both families.
 
-Services with a loadBalancerClass are ignored. A Service that is being deleted counts: its spec can still change.
+Services with a loadBalancerClass are ignored. A terminating Service is still handled, because its spec can change.
 Source for events and for which nodes count: k8s.io/cloud-provider `controllers/service/controller.go`.
 """
 
@@ -160,7 +160,7 @@ def _needs(service: Service, family: Family) -> bool:
 def _lacks_ipv6_nodes(service: Service, nodes: BalancerNodes, addresses: list[str]) -> bool:
     """Whether a Service needs IPv6, and no usable node has it.
 
-    A node works without an IPv6 address of its own, so only an event can explain why the status lists none.
+    A node without an IPv6 address looks healthy, so only an event can explain why the status has no IPv6 address.
     """
     if not _needs(service, IPV6) or IPV6.select(addresses) or not nodes.usable:
         return False
@@ -196,8 +196,9 @@ def _grant_pool(
 def _grant_nodes(views: Views, service: Service, nodes: BalancerNodes, requests: list[str]) -> NodeGrant:
     """Grant a Service the nodes' addresses.
 
-    A Service gets all its new ports or none of them. It keeps the ports that it already has. requests: the addresses of
-    nodes that it asks for.
+    A Service gets all its new ports or none of them. It keeps the ports that it already has.
+
+    requests: the node addresses that the Service asks for.
     """
     wanted, held = service.wanted, service.held
     kept = wanted & held
@@ -245,7 +246,7 @@ def _node_addresses(grant: NodeGrant, family: Family, requests: list[str], local
 
 
 def _port_conflicts(views: Views, service: Service) -> Iterator[tuple[Port, str]]:
-    """The wanted ports that belong to other Services, with their names."""
+    """Each port that the Service wants but another Service owns, with the owner's name."""
     wanted, pool = service.wanted, current_pool(views)
     own_ranks = _port_ranks(service)
     for other in (*views[Service].with_field(*_BALANCERS), *views[Service].with_field("spec.type", "NodePort")):
@@ -253,8 +254,8 @@ def _port_conflicts(views: Views, service: Service) -> Iterator[tuple[Port, str]
             continue
         lost = wanted & other.node_ports
         if other.is_managed:
-            # The other Service's spec can change at any time, so a port is free only when its status has dropped it
-            # too.
+            # The other Service's spec can change at any time. So a port is free only when both the spec and the status
+            # of that Service have dropped the port.
             claimed = other.held | other.wanted if other.uses_nodes(pool) else other.held
             if shared := wanted & claimed:
                 ranks = _port_ranks(other)
@@ -264,8 +265,10 @@ def _port_conflicts(views: Views, service: Service) -> Iterator[tuple[Port, str]
 
 
 def _port_ranks(service: Service) -> dict[Port, tuple[bool | str, ...]]:
-    """The rank of a Service's claim to each port; the lowest wins. A served port comes before a recorded one, because
-    the controller of an earlier release may have given the recorded port to another Service.
+    """The rank of a Service's claim to each port; the lowest wins.
+
+    A port that the status lists with an address outranks a port that is only recorded as held. The controller of an
+    earlier release may have given a recorded port to another Service.
     """
     served, held = service.served, service.held
     is_tenant = service.namespace not in _SYSTEM_NAMESPACES

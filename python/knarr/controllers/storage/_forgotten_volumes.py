@@ -1,7 +1,8 @@
-"""Keeps a claim from starting empty beside a directory that a restore has made the cluster forget.
+"""Keeps a claim from getting an empty volume while its data is still on a node. This can happen after a restore,
+because the cluster then forgets the volumes that are newer than the snapshot.
 
-    restore --> each Node is asked for a report --> new claims wait for the answers, also of nodes that are down
-    a Node marks a volume of the claim's name, and no PersistentVolume has it --> the claim waits for its owner
+    restore --> each Node is asked for a report --> new claims wait for all reports, even from nodes that are down
+    a Node marks a directory with the claim's name that has no PersistentVolume --> the claim waits for a user to act
 
 conventions/volume_reports.py explains the marks. In a cluster that was never restored, a Node can hold back only the
 claims that were scheduled to it.
@@ -41,7 +42,7 @@ A node that is ready for this long without reporting runs an earlier release.
 
 class _Report(NamedTuple):
     node: str
-    request: str  # "GROUP TIME", with the group of masters that the restore has founded
+    request: str  # "GROUP TIME". GROUP identifies the new group of masters that the restore created.
     is_answered: bool
     ready_since: float  # infinite while the node is not ready
 
@@ -86,7 +87,10 @@ def awaited_reports(views: Views, now: datetime) -> str:
 
 
 def overdue_nodes(views: Views, now: datetime) -> list[str]:
-    """The nodes that were asked after a restore, and have been down since. Any claim may have its data there."""
+    """The nodes that were asked for a report after a restore, and have been down since.
+
+    Any claim's data may be on one of these nodes.
+    """
     group = views.settings.get("restored_group")
     if not group or _wait_began(views, now) is not None:
         return []
@@ -95,8 +99,8 @@ def overdue_nodes(views: Views, now: datetime) -> list[str]:
 
 
 def _wait_began(views: Views, now: datetime) -> int | None:
-    """The Unix time of the first request since the restore, or None after WAIT_SECONDS_MAX. The requests record it,
-    so it outlasts a restart of the controllers."""
+    """The Unix time of the first request since the restore, or None after WAIT_SECONDS_MAX. Each request's annotation
+    contains this time, so the time survives a restart of the controllers."""
     group = views.settings.get("restored_group")
     if not group or not (reports := _reports(views)):
         return None

@@ -38,8 +38,8 @@ class VolumeMatcher:
     def acceptable(self, claim: Claim, volumes: Iterable[Volume]) -> Iterator[Volume]:
         """Yield the free volumes that the binder may choose for a claim.
 
-        If the class waits for a pod, the scheduler chooses. A scheduler of an earlier release names only a node, also
-        for a class that creates no volumes, and leaves the choice among that node's volumes to the binder.
+        If the class waits for a pod, the scheduler chooses. But a scheduler of an earlier release chooses only a node,
+        even if the class has no provisioner. The binder then chooses among that node's volumes.
         """
         found, node = self._views[StorageClass].get("", claim.storage_class), None
         if found is not None and found.waits_for_consumer:
