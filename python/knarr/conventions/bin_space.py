@@ -1,6 +1,6 @@
-"""What a node's bin would lose at a given use of its disk. Everything here is pure.
+"""Predicts which entries a node would delete from its recycle bin if its disk usage grew. Everything here is pure.
 
-A node deletes entries of its bin while their disk has less free space than its reserve. `GET /volumes` reports each
+A node deletes bin entries while the free space on their disk is below the reserve. `GET /volumes` reports each
 disk under `disks`, and names the `disk` of each volume and entry. An agent of release 0.5 reports neither.
 """
 
@@ -11,11 +11,11 @@ from typing import NamedTuple, TypedDict
 
 
 class Limits(TypedDict):
-    """Bytes or inodes of a file system. All are 0 if it does not count inodes."""
+    """A file system's limits, in bytes or in inodes. The inode limits are all 0 if it does not count inodes."""
 
     available: int
     reserve: int  # The bin deletes entries while less than this is available.
-    floor: int  # No copy may leave less than this.
+    floor: int  # A copy of a volume must leave at least this much available.
 
 
 class Disk(TypedDict):

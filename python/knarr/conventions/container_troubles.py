@@ -1,4 +1,4 @@
-"""What a node finds inside its running containers, as the field `troubles` of its pod facts."""
+"""The problems that a node finds inside running containers. The node reports them in `troubles` of its pod facts."""
 
 from __future__ import annotations
 
@@ -11,10 +11,10 @@ State = Literal[
     "full",
     "full-in-memory",  # An emptyDir in memory, which a program may fill on purpose and then write in place.
     "no-inodes",
-    "locked",  # The user lost access to a directory with its files while the container ran.
+    "locked",  # While the container ran, its user lost write access to a directory that holds the user's files.
     "unwritable-empty",
     "unwritable",
-    "unwritable-host-path",  # A writable hostPath is empty, or was closed to the user while it ran.
+    "unwritable-host-path",  # The user cannot write to a read-write hostPath, which is empty or "locked" as above.
     "data-beside-claim",  # The container's claims are empty, and it has written data elsewhere.
     "files-beside-claim",  # Like the trouble above, but the files may be a cache.
     "data-in-image-volume",  # The container has written a file to its image's VOLUME, which no volume replaces.
@@ -31,8 +31,8 @@ State = Literal[
     "dead-address",  # The pod keeps connecting to a cluster IP that no Service has.
     "no-cluster-dns",  # The pod's DNS servers do not know a Service that it is configured with.
     "wildcard-search",  # A search domain has an address for every name.
-    "empty-wildcard-search",  # A search domain says that every name exists, but has no address.
-    "network-untried",  # The node has failed to make these checks.
+    "empty-wildcard-search",  # In a search domain, every name exists but has no address.
+    "network-untried",  # The node could not run the network checks.
     "slow",  # The examination has not ended yet.
     "hanging",  # The examination has not ended for a long time.
     "unexamined",  # The examination has failed, with the error in `detail`.
@@ -43,8 +43,9 @@ State = Literal[
 class Trouble(NamedTuple):
     """Something that is wrong inside a container.
 
-    path: in the container. claim: the name, if the volume is one. detail: the path on the host, the user, the
-    limit of processes, or the file, process, address or name concerned.
+    path: the path in the container.
+    claim: the claim's name, if the volume is a claim.
+    detail: the path on the host, the user, the limit of processes, or the file, process, address or name concerned.
     A reader ignores states that it does not know.
     """
 

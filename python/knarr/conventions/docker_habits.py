@@ -1,4 +1,4 @@
-"""Annotations with which a pod asks its node for behaviour of Docker that Kubernetes has no field for."""
+"""Pod annotations that ask the node to behave like Docker, where Kubernetes has no field for that behaviour."""
 
 from typing import Final
 
@@ -6,6 +6,6 @@ from typing import Final
 FILL_VOLUMES: Final = "knarr.dev/fill-volumes"
 #: A name in the image's /etc/passwd. It replaces only the image's USER, so runAsUser and runAsNonRoot still apply.
 USER_NAME: Final = "knarr.dev/user-name"
-#: A JSON object with the uid of a claim for each path. When the pod ends, its node keeps what the first container has
-#: in its image's VOLUME at that path, and fills that claim with those files instead of the image's.
+#: A JSON object that maps the path of an image's VOLUME to the uid of a claim. When the pod ends, the node saves the
+#: first container's files at that path. The claim is then filled with the saved files instead of the image's files.
 HAND_OVER: Final = "knarr.dev/hand-over"

@@ -52,11 +52,11 @@ def host_ref(name: str) -> ObjectRef:
 class LastEdit:
     """The last edit before a fault, from the cluster's history. It need not be the cause.
 
-    id: of its entry in `knarr history`.
+    id: the id of the edit's entry in `knarr history`.
     age: the time since then, such as `5m`.
     changes: one line for each of the first few objects that concern the fault.
     undo: the command that takes back the whole entry, or "" if there is none.
-    undo_effects: what that command does besides.
+    undo_effects: the side effects of that command.
     """
 
     id: str
@@ -82,18 +82,18 @@ class LastEdit:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Finding:
-    """One cause, however many objects it affects.
+    """One fault. A single cause gives one finding, however many objects it affects.
 
-    severity: `warning` means that it works now, but is at risk; `progressing` that no fault shows yet; `unknown` that
-    something may be wrong, and the API does not tell.
+    severity: `warning` means that the object works now, but is at risk. `progressing` means that no fault shows yet.
+    `unknown` means that something may be wrong, but the API does not say.
     reason: a code for programs, which stays the same in later releases.
     object: where the cause is.
     logs: a container's last lines.
-    affected: the first 20, owners before their pods.
+    affected: the first 20 affected objects, owners before their pods.
     affected_counts: the total number of affected objects, by kind.
     last_edit: None if the cluster keeps no history, or if nothing related was edited shortly before the fault.
     fields: facts for programs, such as the path of a full directory.
-    explained_by: the reasons of other findings of which this one may be a mere consequence.
+    explained_by: the reasons of other findings that may be the cause of this finding.
     """
 
     severity: Severity
@@ -164,7 +164,7 @@ class FaultType(NamedTuple):
 
 
 def is_lasting(finding: Finding) -> bool:
-    """Whether a finding fails the whole verdict. A warning or a change in progress does not."""
+    """Whether a finding makes the overall verdict fail. A warning or a change in progress does not."""
     return finding.severity in ("error", "unknown")
 
 

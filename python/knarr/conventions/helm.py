@@ -41,7 +41,7 @@ def parse_record(item: Object | None) -> Record | None:
 
 
 def release_of(item: Object | None) -> Release | None:
-    """The release that an object belongs to. A hook names no release."""
+    """The release that an object belongs to. None for a hook, because a hook does not name its release."""
     annotations = annotations_of(item)
     name = annotations.get("meta.helm.sh/release-name")
     return Release(annotations.get("meta.helm.sh/release-namespace", ""), name) if name else None

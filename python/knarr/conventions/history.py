@@ -4,5 +4,5 @@ from __future__ import annotations
 
 from typing import Final
 
-#: The reason in `details.causes` of the response of a server whose history is off.
+#: A server whose history is off responds with this reason in `details.causes`.
 HISTORY_OFF: Final = "HistoryOff"

@@ -1,4 +1,4 @@
-"""How a node whose disk is short asks the masters to remove loaded images that no workload names.
+"""How a node that is low on disk space asks the masters to remove the loaded images that no workload uses.
 
 Only a master can tell which images those are, because a node may not list workloads. The node sets a label on its Node.
 The leading master takes images off the cluster's list, and then replaces the label with an annotation.

@@ -124,8 +124,8 @@ def difference(wanted: Ipv6Ranges, stored: Ipv6Ranges) -> str:
 
 def obstacle(added: Ipv6Ranges, stored: Ipv6Ranges, nodes: Sequence[Object]) -> str:
     """The first reason why a cluster cannot get its first pod range; "" if there is none."""
-    # If some Nodes have IPv6 ranges, the cluster has only lost its pod range. It may then get the range back even if
-    # hosts without IPv6 have joined.
+    # If some Nodes have IPv6 ranges, the cluster had a pod range and lost it. Skip the check of the nodes then, so that
+    # the range can be restored even if hosts without IPv6 have joined.
     if not any(map(node_ranges, nodes)):
         for node in nodes:
             if problem := node_problem(node):

@@ -12,7 +12,7 @@ _TAG_LENGTH_MAX: Final = 128
 
 
 def pinned_name(name: str, digest: str) -> str:
-    """`web:1` becomes `web:1-3f2a91c07e55`. A name that has this form already stays."""
+    """Append the start of the digest to the tag, unless it is there already: `web:1` becomes `web:1-3f2a91c07e55`."""
     suffix = "-" + digest.rpartition(":")[2][:_DIGITS]
     repository, _, tag = name.rpartition(":")
     return name if tag.endswith(suffix) else f"{repository}:{tag[: _TAG_LENGTH_MAX - len(suffix)]}{suffix}"

@@ -64,7 +64,7 @@ DISK_SHARE_HINT: Final = (
     " knarr.dev/frees-disk-space=true"
 )
 _AGENT_ANNOTATION: Final = "knarr.dev/volumes"  # Every agent sets this annotation, and no kubelet does.
-_LOCAL_TABLE: Final = "255"  # This table's rule comes before all others.
+_LOCAL_TABLE: Final = "255"  # The kernel's routing table `local`. Its rule has priority over all other rules.
 _TASKS_OF_FILES: Final = frozenset({"containerd-config", "registries"})
 _CONDITIONS: Final = {
     MEMORY_PRESSURE: ("is low on memory", "it evicts pods until memory is free: set requests and limits"),
@@ -141,7 +141,7 @@ def not_ready_findings(node: Object, now: float) -> list[Finding]:
 
 
 def on_own_host(finding: Finding, agent_log: str) -> Finding:
-    """A Node's finding as `status` shows it on that host itself, where the hint must not say to run `status` there."""
+    """Adapt a Node's finding for `status` on that node's own host, so that the hint does not say to run `status`."""
     if finding.reason == NOT_READY.code and finding.fields.get("reason") != PODS_CANNOT_START:
         return replace(finding, hint=f"see {agent_log} on it, and run `knarr check` there")
     if finding.hint == _NEWER_HINT:
@@ -150,7 +150,10 @@ def on_own_host(finding: Finding, agent_log: str) -> Finding:
 
 
 def report_finding(node_name: str, report: Report) -> Finding:
-    """The finding for a report, or for the same probe made by a command. The finding does not depend on the time."""
+    """The finding for a report from an agent, or from a command that ran the same probe.
+
+    The finding does not depend on the time.
+    """
     fault, describe = _REPORTED.get(report.code) or (FaultType(report.code, report.severity), _describe_unknown)
     predicate, hint, evidence = describe(defaultdict(str, report.fields, code=report.code))
     return fault.finding(

@@ -31,7 +31,7 @@ _INTERVALS_ABOVE_NODES: Final = {5_000: 20, 10_000: 30, 25_000: LONGEST_INTERVAL
 
 
 def announced_interval(nodes: int, feature_level: int, chosen: int | None, configured_grace: int) -> int:
-    """The interval that a master announces, in seconds. chosen, configured_grace: its settings."""
+    """The interval that a master announces, in seconds. `chosen` and `configured_grace` are the master's settings."""
     if feature_level < FEATURE_LEVEL:
         return USUAL_INTERVAL_SECONDS
     if chosen is not None:
@@ -41,12 +41,18 @@ def announced_interval(nodes: int, feature_level: int, chosen: int | None, confi
 
 
 def _fits_grace(interval: int, configured_grace: int) -> bool:
-    """Whether the setting permits this interval. Only the default grace period may grow."""
+    """Whether the configured grace period permits this interval.
+
+    The default grace period is extended to fit a long interval. Any other grace period must already be long enough.
+    """
     return configured_grace in (USUAL_GRACE_SECONDS, grace_seconds(interval, configured_grace))
 
 
 def grace_seconds(interval: int, configured: float) -> float:
-    """How long a node with this interval may be silent: 50 s for 30 s, and 100 s for 60 s, or as configured."""
+    """How long a node with this interval may be silent.
+
+    That is 50 s for an interval of 30 s and 100 s for an interval of 60 s, but never less than `configured`.
+    """
     if interval <= USUAL_INTERVAL_SECONDS:
         return configured
     return max(configured, interval + SPARE_SECONDS_MIN, math.ceil(interval * 5 / 3))

@@ -1,7 +1,8 @@
 """How a host that is stopped on purpose differs from one that has failed.
 
-Before it stops, its supervisor writes the time into an annotation of its Node. The next agent removes the annotation
-once the node is Ready. Meanwhile, the whole verdict excuses the host's absence for as long as a reboot may take.
+Before the host stops, its supervisor writes the time into an annotation of the Node. The restarted agent removes the
+annotation once the node is Ready. Meanwhile, the cluster's overall verdict tolerates the host's absence for as long as
+a reboot may take.
 """
 
 from __future__ import annotations

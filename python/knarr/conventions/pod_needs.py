@@ -25,7 +25,7 @@ _NAME_FIELDS: Final = (
 
 
 class Need(NamedTuple):
-    """A reference of a pod's spec. The fields after `key` say where it is."""
+    """A reference from a pod's spec to an object. The fields after `key` say where in the spec the reference is."""
 
     kind: str
     name: str
@@ -33,7 +33,7 @@ class Need(NamedTuple):
     container: str = ""
     variable: str = ""
     volume: str = ""
-    is_for_pulls: bool = False  # A pod starts without such a Secret unless its registry wants a login.
+    is_for_pulls: bool = False  # An image pull Secret. The pod needs it only if the registry requires a login.
 
 
 def unmet_need(need: Need, keys: Container[str] | None) -> Need | None:

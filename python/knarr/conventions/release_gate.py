@@ -37,7 +37,7 @@ _PATH: Final = re.compile(r"(/[!-~]{0,255})?")
 
 
 class Check(NamedTuple):
-    """A TCP port of the pod that must accept a connection. With a path, it must also answer a GET over HTTP/1.
+    """A TCP port of the pod that must accept a connection. With a path, the port must also answer an HTTP/1 GET.
 
     host: the header Host; "" for the pod's address.
     status_max: see `is_bad_status`. A proxy may change a request, so by default only a server's error is bad.
@@ -176,7 +176,7 @@ def hold_of(pod: Object) -> Hold | None:
 def has_answered(pod: Object) -> bool:
     """Whether the pod has passed a gate.
 
-    False for a ready pod of a gated template means that the pod was never checked, because its agent or controller
+    If a pod of a gated template is ready but this is False, the pod was never checked, because its agent or controller
     does not support gates.
     """
     return condition(pod, ANSWERING).get("status") == "True"

@@ -1,4 +1,4 @@
-"""The names that nodes and controllers use for other runtimes than runc."""
+"""The names that nodes and controllers use for runtimes other than runc."""
 
 LABEL_PREFIX = "runtime.knarr.dev/"
 """A Node has the label PREFIX + HANDLER, with the value "true", for each such handler of its containerd."""

@@ -1,4 +1,4 @@
-"""The names and paths under which programs keep what they can make again: caches, logs and the system's files."""
+"""The names and paths where programs keep files that they can recreate: caches, logs and system files."""
 
 from __future__ import annotations
 

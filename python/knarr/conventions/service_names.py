@@ -1,4 +1,4 @@
-"""Annotations with which a Service gets the DNS names that Compose needs and that Kubernetes has no field for."""
+"""Service annotations for the DNS names that Compose needs. Kubernetes has no fields for these names."""
 
 from __future__ import annotations
 
@@ -19,9 +19,10 @@ def is_healthy_first(service: Object) -> bool:
 
 
 def underscore_name(service: Object) -> str:
-    """A Service's name with underscores.
+    """The Service's second DNS name from the annotation UNDERSCORE_NAME, or "".
 
-    Empty unless it is the Service's own name with `_` for some `-`. So no two Services can have the same name.
+    The annotation counts only if it is the Service's own name with some `-` replaced by `_`. So no two Services can
+    have the same name.
     """
     metadata = service["metadata"]
     name = str((metadata.get("annotations") or {}).get(UNDERSCORE_NAME, ""))

@@ -4,6 +4,6 @@ from __future__ import annotations
 
 from typing import Final
 
-#: The key of an annotation with the tenant's options as JSON, among them `users` and `groups`, and of a label with the
-#: namespace's name. A tenant cannot write its Namespace.
+#: The key of both an annotation and a label. The annotation has the tenant's options as JSON, including `users` and
+#: `groups`. The label has the namespace's name. A tenant cannot forge them, because it cannot write its Namespace.
 TENANT_OPTIONS: Final = "knarr.dev/tenant"

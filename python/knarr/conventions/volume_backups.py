@@ -48,10 +48,10 @@ class BackupResult:
     error: str = ""
     hint: str = ""
     reason: str = ""  # DAMAGED, NODE_ABSENT, or "" for any other error
-    # The backup has every write before this time, by the node's clock. For example, the time of its freeze.
+    # The backup has every write before this time, by the node's clock. This may be the time when the pods were frozen.
     as_of: str = ""
     frozen: str = ""  # for how many seconds the volume's pods were frozen
-    checked: str = ""  # when a scheduled backup last checked and thinned its repository
+    checked: str = ""  # when a scheduled backup last checked and pruned its repository
 
     @property
     def is_damaged(self) -> bool:
@@ -89,7 +89,7 @@ class BackupInterval:
 
 
 def describe_request(every: str) -> str:
-    """How each notice about this value of knarr.dev/backup-every begins."""
+    """The opening words of every notice about this value of knarr.dev/backup-every."""
     return f'{EVERY_ANNOTATION} "{printable(every, 40)}"'
 
 

@@ -1,8 +1,9 @@
-"""What is unusual about the directories of local volumes. volume_verdicts.py judges claims by these annotations.
+"""Annotations that report anomalies in the directories of local volumes. volume_verdicts.py judges claims by them.
 
 knarr.dev/volume-directories    on a Node: a `DirectoryReport` by the volume's name, as JSON. Its agent writes it
 knarr.dev/left-behind           on a PersistentVolume: the hosts that a restore could not reach, as JSON. Each has
-                                the Unix time of the backup that replaced its directory, or 0 for other data
+                                the Unix time of the backup that replaced its directory, or 0 if the restored data
+                                did not come from a backup
 """
 
 from __future__ import annotations

@@ -3,10 +3,12 @@
     the node has a volume that its Node does not list --> the agent lists it, and marks it as unconfirmed
     an unconfirmed volume has its PersistentVolume    --> the provisioner removes the mark
 
-Usually that takes a moment. But a restore also rolls the list back, so the agent marks each volume that is newer than
-the snapshot, and that mark stays. A volume whose PersistentVolume was deleted on purpose was confirmed long before.
-Restoring a volume away from an unreachable node takes the volume off that node's list, so the old directory is marked
-when the node returns.
+Usually a mark lasts only a moment. But restoring a cluster snapshot also rolls the list back. The agent then marks each
+volume that is newer than the snapshot, and the mark stays, because the volume has no PersistentVolume. Deleting a
+PersistentVolume on purpose causes no mark, because its volume was confirmed long before.
+
+If a volume on an unreachable node is restored to another node, it is removed from the unreachable node's list. So the
+old directory is marked when that node returns.
 """
 
 from __future__ import annotations
@@ -38,7 +40,8 @@ class UnconfirmedVolume(NamedTuple):
     node: str
     namespace: str
     claim: str
-    claim_uid: str  # Only set if the volume has had another claim before, which a PersistentVolume may still name.
+    # Set only if the volume had another claim before, because a PersistentVolume may still name that earlier claim.
+    claim_uid: str
 
     @property
     def problem(self) -> str:
@@ -55,9 +58,9 @@ class UnconfirmedVolume(NamedTuple):
         )
 
     def is_known(self, claim_uid: str | None) -> bool:
-        """Whether a PersistentVolume has this volume.
+        """Whether a PersistentVolume exists for this volume and its claim.
 
-        claim_uid: the claim of the PersistentVolume with this name, or None if there is no such volume.
+        claim_uid: the claim uid in the PersistentVolume of the same name, or None if that object does not exist.
         """
         return claim_uid is not None and self.claim_uid in ("", claim_uid)
 

@@ -22,7 +22,7 @@ def new_task(request: dict[str, Any]) -> dict[str, Any]:
 
 
 class TaskSummary(NamedTuple):
-    """What the verdict on a claim needs of a task."""
+    """The fields of a task that are needed to judge a claim's data."""
 
     name: str  # the name of the task's ConfigMap
     operation: str
@@ -45,7 +45,7 @@ class TaskSummary(NamedTuple):
 
     @property
     def is_seen_refusal(self) -> bool:
-        """Whether the task is a restore that changed nothing, and whose user knows that."""
+        """Whether the task is a restore that was refused before it changed anything, and a user has seen that."""
         return self.is_failed_restore and self.is_seen and not self.has_begun
 
 
@@ -87,5 +87,8 @@ def unresolved_restores(tasks: Sequence[TaskSummary]) -> list[TaskSummary]:
 
 
 def failed_restores(tasks: Sequence[TaskSummary]) -> dict[str, TaskSummary]:
-    """The newest unresolved restore of each claim, apart from refusals that a user has seen. The masters keep these."""
+    """The newest unresolved restore of each claim, apart from refusals that a user has seen.
+
+    The masters do not delete the tasks in the result.
+    """
     return {claim: task for task in unresolved_restores(tasks) if not task.is_seen_refusal for claim in task.claims}

@@ -1,10 +1,10 @@
 """The verdict on a claim's data, as a pure function of API objects. `why`, `status` and `volume list` show it.
 
-present           nothing speaks against it
-missing           its node does not have the directory, or a running pod has another one
-stranded          its node has left the cluster, or is not ready
+present           nothing suggests a problem
+missing           the claim's node does not have the directory, or a running pod uses a different directory
+stranded          the claim's node has left the cluster, or is not ready
 restore-failed    see `failed_restores` in volume_tasks.py
-diverged          another node has an old directory of it, which was written after the backup that replaced it
+diverged          another node has an old directory of the claim, with writes newer than the restored backup
 """
 
 from __future__ import annotations
@@ -278,5 +278,5 @@ def _failed_restore_finding(claim: ObjectRef, volume: Object | None, facts: Volu
     cancel = command("knarr volume cancel {} -n {}", claim.name, claim.namespace)
     hint = f"{task.hint or 'correct that'}. If the restore is still wanted, run it again; otherwise `{cancel}`"
     evidence = [f"it failed at {format_time(task.ended)}"]
-    age = abs(now - task.ended)  # A master's clock that is ahead must not hide the fault.
+    age = abs(now - task.ended)  # With abs, a master's fast clock cannot keep the fault in its grace period.
     return fault.finding(claim, text, hint, age_seconds=age, evidence=evidence, fields={"task": task.name})

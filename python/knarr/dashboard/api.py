@@ -32,7 +32,8 @@ from knarr.logs.query import LogQuery
 
 ROWS_MAX: Final = 500  # the most rows in one response
 _REVISION_DIGITS_MAX: Final = 18
-_OVERVIEW_IDLE_SECONDS: Final = 900.0  # the plots go on while the user looks at other pages
+# The overview keeps collecting data for its plots for this long while the user looks at other pages.
+_OVERVIEW_IDLE_SECONDS: Final = 900.0
 _USAGE_SECONDS: Final = 10.0
 _BACKUPS_SECONDS: Final = 10.0
 _STATUS_TIMEOUT_SECONDS: Final = 15.0
@@ -152,7 +153,7 @@ class Api:
         return column or BackupColumn({}, set())
 
     def _findings(self, resource: Resource, namespace: str) -> tuple[dict[Key, Finding], str]:
-        """The worst finding of each object, and why some may be missing."""
+        """The worst finding of each object, and a message if some findings may be missing."""
         # Skip namespaces, because every page lists them and that must not start a diagnosis. Skip pods, because their
         # cells already show their health.
         if resource.group_resource in ("namespaces", "pods") or not (has_check(resource) or is_custom(resource.group)):

@@ -21,7 +21,7 @@ from knarr.client.wire import Wire
 
 @dataclass(frozen=True, slots=True)
 class _Request:
-    """A request. Awaiting it hands it to `compute_in_threads`."""
+    """An API request. Awaiting it suspends the work, so that `compute_in_threads` can send the request."""
 
     send: Callable[[], Awaitable[Any]]
 

@@ -28,7 +28,7 @@ class BackupColumn(NamedTuple):
 
 
 async def read_backup_column(http: HttpClient, resource: Resource) -> BackupColumn:
-    """Raises ApiError."""
+    """Read the backup states of all volumes, as cells for the list of `resource`. Raises ApiError."""
     column = BackupColumn({}, set())
     now = time.time()
 

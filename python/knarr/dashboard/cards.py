@@ -12,7 +12,7 @@ from knarr.client.protocol import Object
 ROWS_MAX: Final = 200
 TEXT_CHARACTERS_MAX: Final = 10_000
 _DEPTH_MAX: Final = 12
-_PATH_CHARACTERS_MAX: Final = 200  # every leaf below a key repeats the key's path
+_PATH_CHARACTERS_MAX: Final = 200  # Paths are limited, because every leaf below a key repeats the key's path.
 _ABSENT: Final = (None, "", "<none>", "<unset>")
 #: The kind that a field refers to by convention, if the reference does not say.
 _REFERENCE_KINDS: Final = {

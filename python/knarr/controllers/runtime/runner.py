@@ -154,7 +154,7 @@ class Runner:
                 return lambda keys: referring_keys(wakes, lens, keys)
             return lambda keys: keys_to_wake(wakes, lens)
         if isinstance(wakes, ItsController) and self._is_cluster_scoped(wakes.kind):
-            # The core gives the owner's key the namespace of its dependent.
+            # The core puts the dependent's namespace into the owner's key. Strip it for a cluster-scoped owner.
             return lambda keys: [key[key.index("/") :] for key in keys]
         return lambda keys: keys
 

@@ -113,7 +113,8 @@ class PoolService(ObjectRow):
     def uses_nodes(self, pool: tuple[str, ...]) -> bool:
         """Whether the Service gets the nodes' addresses.
 
-        By default, a Service that is older than the pool keeps them, because its clients know no other address.
+        By default, a Service that is older than the pool keeps the nodes' addresses, because its clients know no other
+        address.
         """
         if not self.uses_pool(pool):
             return True

@@ -4,8 +4,10 @@
     a port is in use     -->  no address (kubectl shows <pending>), and an event that says who uses it
     a new port is in use -->  the Service keeps its addresses and old ports, and gets the same event
 
-Only one Service can have a port: the one whose node port it is, else the one that already has it, else the oldest. A
-Service keeps a port until its spec drops the port, even while it has no address (balancer_status.py). An annotation of
+A port belongs to only one Service. First comes a Service that uses it as a node port, then the Service that already has
+the port, then the oldest Service that wants the port.
+
+A Service keeps a port until its spec drops the port, even without an address (balancer_status.py). An annotation of
 each Node lists the ports that programs and pods use there (knarr.agent.node.used_ports). If a program or pod takes a
 Service's port later, the Service loses only that node. Each node's proxy checks all this again (port_owners.py).
 

@@ -1,4 +1,4 @@
-"""The rows for claims, volumes and classes, and their annotations, and the writes that their controllers share."""
+"""What the storage controllers share: the rows of claims, volumes and classes, their annotations, and some writes."""
 
 from __future__ import annotations
 
@@ -55,7 +55,7 @@ class Claim(StorageRow):
 
     @property
     def specifies_class(self) -> bool:
-        """Whether the claim specifies a class. The empty name does: it requests a volume without a class."""
+        """Whether the claim specifies a class. An empty name counts too: it requests a volume without a class."""
         return self.has(_CLASS) or self.get("storageClassName") is not None
 
 

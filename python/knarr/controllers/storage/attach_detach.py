@@ -264,7 +264,10 @@ def _progress_events(desired: DesiredAttachment, attachment: Attachment, listed:
 
 
 def _may_detach(plan: Plan, node: Node | None, volume: str, unneeded_seconds: float) -> bool:
-    """Whether the volume may be detached now. A deleted node cannot report its unmount, so the timeout applies."""
+    """Whether the volume may be detached now.
+
+    A deleted node cannot report an unmount, so its volume is detached after UNMOUNT_SECONDS_MAX.
+    """
     if node is not None:
         if volume not in (node.in_use or ()) or any(taint["key"] == _OUT_OF_SERVICE for taint in node.taints or ()):
             return True

@@ -1,4 +1,4 @@
-"""Creates the claim for a pod's ephemeral volume. It is deleted with the pod. Source: kubernetes
+"""Creates the claim for a pod's ephemeral volume. The claim is deleted with the pod. Source: kubernetes
 `pkg/controller/volume/ephemeral`."""
 
 from __future__ import annotations

@@ -5,12 +5,13 @@ claim.
     claim grows --> the volume's size grows too       volume released, policy Delete --> folder removed, then the volume
 
     the chosen node is gone --> the choice is withdrawn, and the scheduler makes another
-    its Node lists the volume, or a pod has run with it --> the volume is marked, and its folder is never created again
-    a node has a folder of the claim's name that a restore has lost --> the claim waits; see _forgotten_volumes.py
+    the Node lists the volume, or a pod has run with it --> marked as created, so its folder is never created again
+    a restore made the cluster forget a folder with the claim's name --> the claim waits; see _forgotten_volumes.py
 
-The node creates the folder when a pod first uses it, and puts it into its bin on request. This works like any other
-provisioner of Kubernetes, through the same annotations and the same finalizer, which keeps a deleted volume until its
-folder is removed. Source: sig-storage-lib-external-provisioner, `controller/controller.go`.
+The node creates the folder when a pod first uses the volume. On request, it moves the folder to the node's recycle bin.
+This controller uses the same annotations and finalizer as any other Kubernetes provisioner. The finalizer keeps a
+deleted volume until its folder is removed.
+Source: sig-storage-lib-external-provisioner, `controller/controller.go`.
 """
 
 from __future__ import annotations
@@ -67,7 +68,10 @@ class Pod(ObjectRow):
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """The key is namespace/name of a claim or a pod, /name of a volume or a node, or /uid of a volume's claim."""
+    """Provision, expand, mark or remove local volumes.
+
+    The key is `namespace/name` of a claim or a pod, `/name` of a volume or a node, or `/uid` of a volume's claim.
+    """
     plan = Plan()
     namespace, name = split(key)
     if not namespace:
@@ -84,7 +88,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
             for volume in views[Volume].with_field(_CLAIM_UID, name):
                 _cancel_removal(views, plan, volume)
         elif (claim := views[Claim].of_uid(name.removeprefix("pvc-"))) is not None and _needs_volume(views, claim):
-            # The volume was deleted before the claim was bound to it, unless the view of claims is behind.
+            # The volume was deleted before the claim was bound to it, so provision it again. The plan first checks that
+            # the claim is unchanged, because the view of claims may be behind.
             _provision(views, plan, claim, now)
             if plan.writes:
                 plan.writes = [require_claim_unchanged(claim), *(replace(write, group=1) for write in plan.writes)]
@@ -100,7 +105,10 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 
 def _sync_volume(views: Views, plan: Plan, volume: Volume) -> None:
-    """Plan only the volume's next step, because each write is conditional on its revision and wakes the key again."""
+    """Plan only the volume's next step.
+
+    Each write is conditional on the volume's revision, so a second step would conflict. The write wakes the key again.
+    """
     if volume.annotation(PROVISIONED_BY) != NAME:
         return
     _remove_released_volume(views, plan, volume)
@@ -133,16 +141,19 @@ def _mark_node_volumes_created(views: Views, plan: Plan, node: Node, only: str =
 
 
 def _confirm(plan: Plan, node: Node, volume: Volume | None) -> None:
-    """Confirm a volume on a node.
+    """Remove the Node's mark that says that this volume is unconfirmed.
 
-    A volume that a move has brought to this node stays unconfirmed while its PersistentVolume names another node.
+    A volume that was moved to this node stays unconfirmed while its PersistentVolume names another node.
     """
     if volume is not None and _volume_host_name(volume) in ("", _host_name(node)):
         plan.writes += _forgotten_volumes.confirm(node, volume)
 
 
 def _mark_pod_volumes_created(views: Views, plan: Plan, pod: Pod) -> None:
-    """Mark a started pod's volumes as created, for older agents that list none. Hollow nodes create no folders."""
+    """Mark a started pod's volumes as created, because older agents do not list their volumes.
+
+    Pods on hollow nodes are skipped, because those nodes create no folders.
+    """
     node = views[Node].get("", pod.node or "")
     if pod.phase not in ("Running", "Succeeded") or node is None or node.is_hollow:
         return
@@ -305,8 +316,8 @@ def _remove_released_volume(views: Views, plan: Plan, volume: Volume) -> None:
 
 
 def _cancel_removal(views: Views, plan: Plan, volume: Volume) -> None:
-    """Stops a removal that waits for a slow node, if the volume was retained meanwhile. This has a key of its own,
-    because the volume's key is busy with that removal.
+    """Stops a removal that waits for a slow node, if the volume was retained meanwhile. This runs under the key of
+    the claim's uid, because the volume's key is busy with that removal.
     """
     is_retained = volume.phase == "Released" and volume.get("persistentVolumeReclaimPolicy") != "Delete"
     if is_retained and volume.annotation(PROVISIONED_BY) == NAME and (node := _node_of(views, volume)) is not None:
@@ -344,7 +355,10 @@ def _volume_host_name(volume: Volume) -> str:
 
 
 def _release_annotation_patch(node: Node, volume: Volume, value: str | None, group: int) -> Write:
-    """Set or clear the Node annotation that permits a volume's removal. A node may not read unused volumes itself."""
+    """Set or clear the Node annotation that permits a volume's removal.
+
+    The node needs this annotation, because it is not allowed to read a PersistentVolume that none of its pods uses.
+    """
     body = {"metadata": {"annotations": {_RELEASED + volume.name: value}}}
     return Write("patch", NODES, "", node.name, body, group=group)
 

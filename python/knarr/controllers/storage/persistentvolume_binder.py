@@ -8,7 +8,7 @@ If no volume fits a claim, an annotation asks the provisioner of its class for o
 scheduler either reserves a volume or names the node for a new one. In all three cases the volume then names the claim,
 and the binder completes the binding.
 
-Nothing is reconciled periodically, so each key also handles the objects on the other side that its change affects.
+Nothing is reconciled periodically, so a volume's reconcile also handles the affected claims, and vice versa.
 Source: kubernetes `pkg/controller/volume/persistentvolume/pv_controller.go` and `pkg/controller/volume/expand`.
 
 Unlike in Kubernetes, a half-finished binding is completed even if its volume is being deleted. If a claim without a
@@ -92,7 +92,7 @@ class _Binder:
         named = claims.get(*volume.claim_key) if volume is not None else None
         if named is not None and not named.volume_name:
             related.append(named)
-        # If its claimRef was cleared, a volume returns to the claim that was bound to it.
+        # Bound claims go first, so that a volume whose claimRef was cleared returns to the claim that was bound to it.
         for claim in sorted(related, key=lambda claim: (claim.phase != "Bound", _age_sort_key(claim))):
             self._sync_claim(claim)
         if volume is not None:
@@ -137,8 +137,8 @@ class _Binder:
             text = "Two claims are bound to the same volume, this one is bound incorrectly"
             self._mark_lost(claim, volume, "ClaimMisbound", text)
         elif volume.is_free and claim.phase != "Bound" and volume.storage_class != claim.storage_class:
-            # The claim's author can forge the annotation BIND_COMPLETED, but not the phase. So check the class, which
-            # the author's quota may not allow.
+            # The claim's author can forge the annotation BIND_COMPLETED, but not the phase. So unless the phase is
+            # Bound, the classes must match. Otherwise the author could get a class that their quota does not allow.
             text = f'Cannot bind to requested volume "{name}": storageClassName does not match'
             self.plan.events.append(_event(claim, "VolumeMismatch", text, "Warning"))
         elif name not in self._taken:
@@ -162,8 +162,11 @@ class _Binder:
         self.plan.writes.append(replace(write, on_success=_event(claim, reason, text, "Warning")))
 
     def _sync_prebound(self, claim: Claim) -> None:
-        """Bind a claim to the volume that it names. A free volume must still match, or the claim could get, and later
-        delete, the data of a class that its quota does not allow."""
+        """Bind a claim to the volume that it names.
+
+        A free volume must still match the claim. Otherwise the claim could get a volume of a class that its quota does
+        not allow, and later delete that volume's data.
+        """
         volume = self._views[Volume].get("", claim.volume_name or "")
         if volume is None:
             self._keep_pending(claim)
@@ -212,8 +215,8 @@ class _Binder:
             self.plan.writes.append(_claim_status_patch(claim, {"phase": "Pending", **_UNBOUND_STATUS}))
 
     def _bind(self, claim: Claim, volume: Volume) -> None:
-        """Plan the remaining writes of a binding. The volume goes first, because only one claim can take it. A second
-        write to the same object cannot be conditional on a revision."""
+        """Plan the remaining writes of a binding. The volume goes first, because only one claim can take it. Only the
+        first write to each object checks the revision, because that write changes the revision."""
         self._taken.add(volume.name)
         writes = self.plan.writes
         is_taken_now = volume.claim_uid != claim.uid or not volume.is_for(claim)
@@ -260,8 +263,11 @@ class _Binder:
             self._unbind(volume)
 
     def _unbind(self, volume: Volume) -> None:
-        """Unbind a volume whose claim is bound to another volume. It is released only if it was provisioned for the
-        claim, because a volume that was matched to the claim, or was bound or available before, may hold data."""
+        """Unbind a volume whose claim is bound to another volume.
+
+        The volume is released only if it was newly provisioned for the claim. A volume may hold data if the binder
+        matched it to the claim, or if it was Bound or Available before.
+        """
         is_new = volume.has(PROVISIONED_BY) and volume.phase not in ("Bound", "Available")
         if volume.has(BOUND_BY_CONTROLLER):
             body: Object = {"metadata": {"annotations": {BOUND_BY_CONTROLLER: None}}, "spec": {"claimRef": None}}
@@ -311,7 +317,8 @@ def _status_changes(claim: Claim, volume: Volume) -> Object:
         with suppress(ValueError):  # the annotation may have any text
             if quantity(volume.annotation(_PRE_RESIZE_CAPACITY)) > 0:
                 changes["capacity"] = {"storage": volume.annotation(_PRE_RESIZE_CAPACITY)}
-    # A CSI volume grows before its file system does, so its resizer or its node reports the claim's new capacity.
+    # Skip CSI volumes, because they grow before their file system does. The resizer or the node reports the claim's
+    # new capacity instead.
     elif not volume.get("csi") and size < min(
         resource_amount(each, "storage") for each in (claim.requests, volume.get("capacity"))
     ):

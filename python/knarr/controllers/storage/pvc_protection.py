@@ -1,7 +1,7 @@
-"""A deleted claim is removed only when no pod uses it any more. A bound claim's condition Unused says since when no
-pod needs it. Source: kubernetes `pkg/controller/volume/pvcprotection`.
+"""A deleted claim is removed only when no pod uses it any more. A bound claim's condition Unused says how long no
+pod has needed it. Source: kubernetes `pkg/controller/volume/pvcprotection`.
 
-The condition Unused follows the cache. Kubernetes reads a fresh list of pods for it.
+The condition Unused is computed from the cached pods, whereas Kubernetes reads a fresh list of pods.
 """
 
 from __future__ import annotations
@@ -105,8 +105,8 @@ def _unused_claims(claims: list[Claim], pods: Iterable[Pod]) -> list[Claim]:
             if "persistentVolumeClaim" in volume:
                 named.add(volume["persistentVolumeClaim"]["claimName"])
             elif "ephemeral" in volume and pod.grace != 0:
-                # A pod that its node has stopped (grace period 0) does not count. In a foreground deletion, that pod
-                # waits for its claim to go.
+                # Ignore a pod that its node has stopped (grace period 0). In a foreground deletion, that pod waits for
+                # its claim to be deleted, so the claim must not wait for the pod.
                 ephemeral.add((f"{pod.name}-{volume['name']}", pod.uid))
     return [
         claim

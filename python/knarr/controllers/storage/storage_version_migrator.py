@@ -120,7 +120,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         views.memory.pop(key, None)
         return _release_definition(views, split(key)[1], now)
     state = _ReconcileState(views, migration, views[Definition].get("", f"{migration.plural}.{migration.group}"), now)
-    # A user has ended the migration, so objects may be left in old versions.
+    # A user has marked the running migration as ended. Abort it, because some objects may still be in old versions.
     if migration.is_true("Succeeded", "Failed"):
         return _abort(state)
     if not _has_turn(views, migration):

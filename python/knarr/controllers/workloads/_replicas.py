@@ -155,7 +155,7 @@ class ReplicaReconciler:
             return plan
         selector = self.selector(found)
         if found.deleted is None and (claims := self._adopt_and_release(views, found, selector)):
-            return Plan(claims)  # the counts depend on these writes, which wake the key again
+            return Plan(claims)  # Do nothing else, because these writes change the counts. They wake the key again.
         state = _ReconcileState(self.resource, views, plan, found, selector, now)
         groups = views.counts(PodGroup).of(found.uid, selector, found.namespace)
         active = [pods for pods in groups if _is_active(pods)]
@@ -242,8 +242,8 @@ def _related_pods_per_node(views: Views, found: Owner) -> Counter[str]:
 def sort_for_deletion(
     pods: list[Pod], related: Counter[str], now: datetime | None = None, min_ready: int = 0
 ) -> list[Pod]:
-    """The least valuable pods first. Without `now`, ages are compared exactly and every ready pod is available. Source:
-    `controller_utils.go`, ActivePodsWithRanks.Less."""
+    """Sort the pods, the least valuable first. Without `now`, ages are compared exactly and every ready pod counts as
+    available. Source: `controller_utils.go`, ActivePodsWithRanks.Less."""
     phases = {"Pending": 0, "Unknown": 1, "Running": 2}
 
     def order(pod: Pod) -> tuple[Any, ...]:
@@ -315,7 +315,7 @@ def _write_status(state: _ReconcileState, active: list[PodGroup], terminating: i
     before = found.status or {}
     if resource == REPLICA_SETS:
         status["terminatingReplicas"] = terminating
-    # The server omits a zero in _COUNTS, but stores one in terminatingReplicas.
+    # The server omits a field of _COUNTS if it is 0, but stores a terminatingReplicas of 0.
     stale = any(before.get(field, 0 if field in _COUNTS else None) != value for field, value in status.items())
     creating = any(write.verb == "create" for write in plan.writes)
     conditions = before.get("conditions") or []

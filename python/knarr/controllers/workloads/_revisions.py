@@ -129,7 +129,7 @@ def claim_revisions(views: Views, plan: Plan, resource: Resource, found: Revisio
 def ensure_latest_revision(
     views: Views, plan: Plan, resource: Resource, found: RevisionOwner, revisions: list[Revision], label: str
 ) -> LatestRevision:
-    """The revision of the current template. It is created if there is none. If the set returned to an old template, its
+    """Find or create the revision of the current template. If the set has returned to an old template, that template's
     revision gets the highest number. label: the label with a revision's hash."""
     template = found.spec_field("template") or {}
     data = revision_data(template)
@@ -149,7 +149,8 @@ def ensure_latest_revision(
         if taken is None:
             break
         if taken.data == data:
-            # An earlier set with this name still owns the revision. Choosing another name would restart adopted pods.
+            # An earlier set with this name still owns the revision. Use the revision anyway, because another name would
+            # restart the adopted pods.
             return LatestRevision(name, digest, collisions)
         collisions += 1
     metadata: Object = {

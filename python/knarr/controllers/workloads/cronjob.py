@@ -1,6 +1,6 @@
 """CronJob: creates a Job at each time of a schedule.
 
-A Job's name contains the minute at which it was due, and the Job is not cleaned up before the status has that time. So
+A Job's name contains the minute at which it was due, and the Job is kept until the status records that time. So
 no scheduled time gets two Jobs, whatever fails in between. Each reconcile first updates the status from the existing
 Jobs, then deletes old ones and starts what is due, and finally waits for the next time.
 Source: kubernetes `pkg/controller/cronjob/cronjob_controllerv2.go`.
@@ -85,7 +85,7 @@ class _ReconcileState:
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """Start the due Job, and delete old ones, of the CronJob with the key `namespace/name`."""
+    """Start a CronJob's due Job, and delete its old Jobs. The key is the CronJob's `namespace/name`."""
     plan = Plan()
     cronjob = views[CronJob].get(*split(key))
     if cronjob is None:
@@ -245,7 +245,7 @@ def _parse_schedule(state: _ReconcileState) -> Schedule | None:
     try:
         ZoneClock(zone)
         return None if state.spec.get("suspend") else Schedule(text, zone)
-    except KeyError:  # ZoneInfoNotFoundError, whose module is loaded only for a zone
+    except KeyError:  # This catches ZoneInfoNotFoundError without importing zoneinfo, which only a time zone needs.
         state.add_event("UnknownTimeZone", f'invalid timeZone: "{zone}": unknown time zone {zone}', "Warning")
     except ValueError as error:
         state.add_event("UnparseableSchedule", f'unparseable schedule: "{text}" : {error}', "Warning")

@@ -118,10 +118,10 @@ def _is_complete(state: _ReconcileState) -> bool:
 
 
 def _track_rejections(state: _ReconcileState, key: str, step: RolloutStep, rejections: Counter[str]) -> None:
-    """Count rejected writes per node, so that those nodes go last next time (the step's first node last of all).
+    """If the plan fails, count a rejection for each node of the step, so that these nodes go last next time.
 
-    Admission may reject only some nodes, but a rejection ends the plan, so those nodes would otherwise block the rest.
-    Kubernetes uses a random order instead."""
+    The step's first node counts twice, so it goes last of all. Admission may reject the pods of only some nodes. A
+    rejection ends the plan, so those nodes would otherwise block the rest. Kubernetes uses a random order instead."""
     nodes = [*step.create, *(pod.target for pod in step.delete)]
     if not nodes:
         state.views.memory.pop(key, None)
@@ -210,7 +210,7 @@ def _sync_nodes(state: _ReconcileState) -> RolloutStep:
 
 
 def _delete_surplus(state: _ReconcileState, node: str, pods: list[Pod], step: RolloutStep) -> None:
-    """Delete surplus pods on a node whose pod may stay."""
+    """Delete the surplus pods on a node that is allowed to keep its daemon pod."""
     found = state.found
     running: list[Pod] = []
     for pod in pods:
@@ -239,7 +239,7 @@ def _delete_surplus(state: _ReconcileState, node: str, pods: list[Pod], step: Ro
 
 
 def _backoffs(state: _ReconcileState) -> dict[tuple[str, str, int], tuple[datetime, float]]:
-    """When a failed pod was last deleted, and the delay since then, by the set's uid, the node and the generation."""
+    """Maps (set's uid, node, generation) to when a failed pod was last deleted, and the back-off from that time."""
     backoffs: dict[tuple[str, str, int], tuple[datetime, float]] = state.views.memory.setdefault("pauses", {})
     return backoffs
 

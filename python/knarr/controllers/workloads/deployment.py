@@ -146,9 +146,10 @@ def _claim_sets(
 
 
 def _label_completed_sets(state: _ReconcileState) -> None:
-    """Label the sets that have been complete, because a rollback may return to them.
+    """Label each set that has had all replicas available, because a rollback may return to that set.
 
-    Old sets are labelled too, because the rollback annotation may have been added together with the new template.
+    Old sets are labelled too. The rollback annotation may have been added together with the new template, and the old
+    sets then have no label yet.
     """
     for row in state.sets:
         if row.completed_revision != parse_number(row.completed_label):
@@ -158,8 +159,8 @@ def _label_completed_sets(state: _ReconcileState) -> None:
 def _was_resized(state: _ReconcileState) -> bool:
     """Whether the number of replicas has changed since the active sets were sized.
 
-    If a release changes the number, its rollout does the scaling. Scaling the old sets first would start pods without a
-    gate, or stop them without a drain.
+    During a gated release, only the new set is checked, and the rollout itself does the scaling. Scaling the old sets
+    first would start pods without a gate, or stop pods without a drain.
     """
     sets = state.sets if state.deployment.gate is None else filter(None, [state.new])
     return any(_has_stale_size(state.deployment, row) for row in sets)
@@ -208,8 +209,9 @@ def _ensure_new_replica_set(state: _ReconcileState, *, create: bool) -> bool:
 
 
 def _is_creation_unrecorded(deployment: Deployment, new: ReplicaSet, progress: Object) -> bool:
-    """Whether the status write after the set's creation was skipped or rejected, as the revision annotation shows.
-    Progressing then still describes the previous rollout, so the new one would have no deadline."""
+    """Whether the status write after the set's creation was skipped or rejected. The revision annotation shows this.
+
+    The condition Progressing then still describes the previous rollout, so the new rollout would have no deadline."""
     if (deployment.spec or {}).get("paused") or new.annotation(HISTORY):
         return False
     recorded = parse_number((deployment.annotations or {}).get(REVISION))
@@ -307,9 +309,10 @@ def _rolling_update(state: _ReconcileState) -> bool:
 
 
 def _mark_draining_sets(state: _ReconcileState) -> None:
-    """Mark the sets whose pods drain: during a release, and while an unfinished release is taken back.
+    """Mark the sets whose pods drain: during a release, and while an unfinished release is rolled back.
 
-    A single pod that has to make room does not drain, because it may hold a volume or a port that its successor needs.
+    With one replica and no surge, the pod does not drain, because it may hold a volume or a port that its successor
+    needs.
     """
     deployment = state.deployment
     is_release = deployment.gate is not None
@@ -336,7 +339,11 @@ def _recreate(state: _ReconcileState) -> bool:
 
 
 def _old_pods_gone(state: _ReconcileState) -> bool:
-    """Whether all old pods have ended. Check sets and pods: a status omits terminating pods, and the view may lag."""
+    """Whether all old pods have ended.
+
+    This checks both the sets and their pods, because a set's status omits terminating pods, and the view of pods may
+    lag behind.
+    """
     if not all(row.empty for row in state.old):
         return False
     pods = state.views[Pod]

@@ -220,7 +220,7 @@ def _mark_scaled_to_zero(check: Evaluation) -> list[Write]:
 
 
 def _updated_history(views: Views, key: str, current: int, now: datetime) -> ScalingHistory:
-    """The autoscaler's history. An attempted rescaling is added once it is visible."""
+    """The autoscaler's history. An attempted rescaling is added once the target has the new size."""
     history: ScalingHistory = views.memory.setdefault(key, ScalingHistory([Recommendation(current, now)]))
     if history.tried is not None:
         before, after, at = history.tried

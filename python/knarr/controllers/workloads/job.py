@@ -36,8 +36,8 @@ from knarr.controllers.workloads._job.restarts import RestartCountCache
 from knarr.kits.text.timestamps import time_or_none
 
 _BURST: Final = 500  # pods created or deleted per reconcile; more for a large Job, see _burst_limit
-# A reconcile of a large Job is slow, because it reads all pods except the counted successes. To make up for that, it
-# may create one new pod for this many existing pods.
+# A reconcile of a large Job is slow, because it reads all pods except the counted successes. To make up for that, the
+# reconcile may create one new pod per this many existing pods.
 _PODS_PER_CREATION: Final = 20
 # A large Job's pods end constantly, so its reconciles are throttled by one second per this many pods. A reconcile
 # takes about a tenth of that delay.
@@ -229,7 +229,7 @@ def _burst_limit(state: JobState) -> int:
 
 
 def _surplus_pods(state: JobState, too_many: int) -> list[Pod]:
-    """The active pods to delete: those whose index is invalid or has another pod, and the surplus."""
+    """The active pods to delete: pods with an invalid or duplicate index, then more pods up to `too_many` in all."""
     own = {pod.number for pod in state.active if state.has_valid_index(pod)}
     has_duplicates = state.indexed and len(own) < len(state.active)
     if too_many <= 0 and not has_duplicates:

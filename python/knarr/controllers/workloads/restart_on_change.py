@@ -2,8 +2,8 @@
 
 Each reconcile compares the workload with its record (`_restart/record.py`):
 
-    no record, or another template   -> record it: its pods start with the present values
-    other values                     -> wait until they stop changing, annotate the template, and record it
+    no record, or another template   -> only write the record, because new pods start with the current values
+    changed values                   -> wait until they stop changing, annotate the template, and write the record
     only that annotation has gone    -> put it back, because a rewrite of the object must not replace the pods
 
 The keys are `namespace/name` for the workloads of that name, `/namespace` for a change of a ConfigMap or Secret there,
@@ -88,7 +88,7 @@ class _ReconcileState:
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
-    """Record or restart the workloads with this key, or find those that a change concerns."""
+    """Record or restart the workloads with this key, or queue the workloads that a change affects."""
     if key.startswith("/"):
         return Delegation(keys=[key[1:]] if "/" in key[1:] else _outdated_workloads(views, key))
     plan = Plan()
@@ -114,9 +114,9 @@ def _outdated_workloads(views: Views, key: str) -> list[str]:
 
 
 def _track(views: Views, plan: Plan, resource: Resource, workload: Workload) -> Tracked | None:
-    """Track a workload.
+    """Track a workload, so that changes in its namespace wake this controller.
 
-    Returns None if the workload is not to be restarted. From now on, changes in its namespace wake this controller.
+    Returns None if the workload is not to be restarted.
     """
 
     def reject(problem: str) -> None:
@@ -171,7 +171,7 @@ def _compare(state: _ReconcileState) -> None:
 
 
 def _was_rewritten(state: _ReconcileState) -> bool:
-    """Whether the annotation of the last restart has just been dropped by a tool that does not know it.
+    """Whether the annotation of the last restart has just been dropped by a tool that rewrote the workload.
 
     A rollback of an unfinished restart also drops the annotation, but on purpose, to return to the old pods. Unlike
     `replace`, a rollback keeps the Deployment's revision annotation. In all other cases there are no old pods to
@@ -200,8 +200,8 @@ def _compare_values(state: _ReconcileState, before: Record, present: Record) -> 
     elif wait := _seconds_until_quiet(tracked, present.digests, state.now):
         requeue(state.plan, wait)
     elif not has_updated_pods(state.workload):
-        # No pod has the old values, so only record them. An Event would reveal a Secret that the pods may be forbidden
-        # to use.
+        # No pod has the old values, so record the new values without a restart. Record no Event either, because it
+        # could reveal a Secret that the pods are forbidden to use.
         _record(state, updated)
     elif missing:
         message = f"Not restarting, because new pods could not start: {_names(missing)} must exist with all used keys"

@@ -71,7 +71,7 @@ def _roll_back(plan: Plan, deployment: Deployment, current: ReplicaSet, sets: li
         return
     rollback = Rollback(parse_number(current.annotation(REVISION)), parse_number(target.annotation(REVISION)))
     own = deployment.annotations or {}
-    # Keep the switches as they are now, because the earlier revision may predate them.
+    # Keep the current values of the opt-in annotations (SWITCHES), because the earlier revision may predate them.
     restored = {name: text for name, text in (target.annotations or {}).items() if name not in SWITCHES}
     restored |= {name: own[name] for name in SWITCHES if name in own}
     restored[ROLLED_BACK] = str(rollback)

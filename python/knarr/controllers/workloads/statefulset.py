@@ -1,10 +1,10 @@
 """StatefulSet: runs pods with ordinals, each with its own name and volumes.
 
-    missing ordinals          ->  created from the first to the last; ordered: each when all before it are available
-    ordinals beyond the size  ->  deleted from the last to the first, when all of the former are available
+    missing ordinals          ->  created in ascending order; an ordered set waits until earlier pods are available
+    ordinals beyond the size  ->  deleted in descending order; an ordered set waits until the kept pods are available
     pods of an old template   ->  replaced from the last down to the partition, maxUnavailable at a time
 
-An ordered set does only the first of these that is needed, and waits for its effect. The former templates are in
+An ordered set does only the first step that is needed, and waits for its effect. The former templates are in
 ControllerRevisions, and a label on each pod names its revision. Source: kubernetes
 `pkg/controller/statefulset/stateful_set_control.go`.
 """
@@ -164,8 +164,10 @@ def _is_complete(state: _ReconcileState, update: str) -> bool:
 
 
 def _sync_held_pods(state: _ReconcileState, update: str) -> bool:
-    """Give held pods the current gate, and replace the held pods of an abandoned release: an ordered set would wait for
-    them for ever. Returns False if it deletes a pod.
+    """Update the pods that a release gate holds. Returns False if a pod is deleted.
+
+    Held pods of the current template get the current gate. Held pods of an abandoned release are replaced, because an
+    ordered set would otherwise wait for them forever.
     """
     found = state.found
     current = [member.pod for member in state.kept if member.pod is not None and member.template == update]
@@ -279,8 +281,11 @@ def _apply_retention(state: _ReconcileState, member: Member, *, condemned: bool)
 
 
 def _create_pods(state: _ReconcileState, missing: Sequence[Member]) -> None:
-    """Create pods in growing batches, each after its claims. A failure ends the plan, so a pod goes last if its name is
-    taken or a quota may refuse its claims."""
+    """Create pods in growing batches. Each pod is created after its claims.
+
+    A failure ends the plan, so the pods that are likely to fail go last: pods whose name is taken, and pods with
+    missing claims, which a quota may refuse.
+    """
     views, found = state.views, state.found
 
     def obstacles(member: Member) -> tuple[bool, bool]:
@@ -304,7 +309,7 @@ def _scale_down(state: _ReconcileState) -> bool:
     found = state.found
     for member in state.condemned:
         _apply_retention(state, member, condemned=True)
-    # While a pod is unavailable, an ordered set deletes an unavailable pod only if it has the lowest such ordinal.
+    # An ordered set deletes an unavailable pod only if no pod with a lower ordinal is unavailable too.
     first_unavailable = next(
         (one for one in (*state.kept, *reversed(state.condemned)) if state.is_unavailable(one)), None
     )
@@ -340,7 +345,7 @@ def _rolling_update(state: _ReconcileState, update: str) -> None:
             budget -= 1
             if budget < 0:
                 continue
-        # A single pod has nobody to hand its requests to, so a drain would only lengthen the outage.
+        # With one replica, no other pod can take the requests, so a drain would only lengthen the outage.
         state.delete(member, drains=state.gates[update] is not None and found.replicas > 1)
         state.replaced.add(member.name)
 
@@ -353,7 +358,8 @@ def _write_status(state: _ReconcileState, current: str, newest: LatestRevision) 
     waits = [state.seconds_until_available(pod) for pod in ready]
     if later := [wait for wait in waits if wait]:
         requeue(state.plan, min(later) + 0.01)
-    # Without a partition, currentReplicas decides the next pod's template, so it must fall before the old pod goes.
+    # Do not count the pods that this plan replaces. Without a partition, currentReplicas decides the next pod's
+    # template, so that count must decrease before the old pod is deleted.
     staying = [member.template for member, pod in pods if pod.deleted is None and member.name not in state.replaced]
     status: Object = {
         "observedGeneration": found.generation or 0,

@@ -86,7 +86,7 @@ def _measure_object(views: Views, source: Object, workload: Workload) -> tuple[i
 
 
 def _object_path(views: Views, about: Object) -> str:
-    """The part of the path that names an object. A Namespace always means the autoscaler's own."""
+    """The part of the path that names an object. A Namespace always means the autoscaler's own namespace."""
     if about["kind"] == "Namespace" and not about.get("apiVersion", "").rpartition("/")[0]:
         return "metrics"
     resource = find_resource(views, about)

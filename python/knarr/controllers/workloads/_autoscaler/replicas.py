@@ -24,7 +24,8 @@ from knarr.values import duration_seconds
 
 # For this long after a pod starts, its CPU usage counts only while it is ready.
 _CPU_INITIALIZATION: Final = timedelta(minutes=5)
-_READINESS_DELAY: Final = timedelta(seconds=30)  # A pod that turned unready this early counts as never ready.
+# A pod that turned unready this soon after its start counts as never ready.
+_READINESS_DELAY: Final = timedelta(seconds=30)
 
 
 class MetricsError(Exception):
@@ -69,7 +70,7 @@ class MetricTarget:
 
 
 def usage_by_pod(metrics: Iterable[Object], resource: str, container: str) -> dict[str, Usage]:
-    """The usage of each pod by name. Pods with a container without metrics are omitted."""
+    """The usage of each pod by name. A pod is omitted if one of its containers has no metrics."""
     found: dict[str, Usage] = {}
     for one in metrics:
         containers = [each for each in one.get("containers") or () if not container or each["name"] == container]
@@ -198,7 +199,7 @@ def _assumed_usage(requests: Mapping[str, int], name: str, target: MetricTarget)
 def _usage_ratio(
     counted: Mapping[str, int], requests: Mapping[str, int], target: MetricTarget
 ) -> tuple[float, int, int | None]:
-    """Usage divided by the target, the average of a pod, and the percentage of the requests."""
+    """Returns the ratio of usage to target, the average usage per pod, and the usage in percent of the requests."""
     if target.percent is None:
         average = sum(counted.values()) // len(counted)
         return average / target.average, average, None

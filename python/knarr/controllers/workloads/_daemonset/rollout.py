@@ -27,7 +27,10 @@ class RolloutStep:
 
 
 class SettledCounts(NamedTuple):
-    """The wanted nodes that a reconcile only counts (`census.py`). The pod of each is available or not ready."""
+    """The numbers of settled nodes, which a reconcile counts but does not examine (`census.py`).
+
+    Each of these nodes has one pod, which is either available or not ready.
+    """
 
     nodes: int
     available: int
@@ -69,8 +72,10 @@ def plan_rolling_update(
     refusals: Mapping[str, int],
     settled: SettledCounts,
 ) -> RolloutStep:
-    """Plan the next step of the rollout. on_nodes: the pods of each node; wanted: the nodes that should run a pod.
-    Both lack the settled nodes. Nodes with fewer rejected writes go first."""
+    """Plan the next step of the rollout. Nodes with fewer rejected writes go first.
+
+    on_nodes: the pods of each node. wanted: the nodes that should run a pod. Neither includes the settled nodes.
+    """
     bounds, wanted_count = found.rolling or {}, len(wanted) + settled.nodes
     unavailable, surge = (
         resolve_percentage(bounds.get(bound), wanted_count) for bound in ("maxUnavailable", "maxSurge")
@@ -114,8 +119,8 @@ def _plan_with_surge(
     is_available: Callable[[Pod | None], bool],
     settled_not_ready: int,
 ) -> RolloutStep:
-    """Create new pods next to old ones, on at most `limit` nodes at once, and delete the old ones when the new ones are
-    available. Nodes that should not have a pod any more lose theirs when enough others are available."""
+    """Create new pods next to old pods, on at most `limit` nodes at once. Delete an old pod when its replacement is
+    available. If a node should no longer run a pod, delete its pod when enough other pods are available."""
     step = RolloutStep()
     candidates: list[str] = []
     leaving: list[Pod] = []

@@ -112,14 +112,20 @@ class ReplicaSet(ObjectRow):
 
     @property
     def completed_revision(self) -> int:
-        """The set's revision when it last had all of the Deployment's replicas available; 0 if no such time is known.
-        Being complete with 0 replicas does not count, because that proves nothing about the template."""
+        """The revision at which the set was last complete, or 0 if that is unknown.
+
+        A set is complete when it has all of the Deployment's replicas available. A Deployment with 0 replicas does not
+        count, because that proves nothing about the template.
+        """
         is_complete = 0 < (self.annotated_size(DESIRED) or 0) <= self.available
         return parse_number(self.annotation(REVISION) if is_complete else self.completed_label)
 
     @property
     def has_stale_status(self) -> bool:
-        """Whether a stale status may hide available pods, which must not be removed as unhealthy."""
+        """Whether the status is for an earlier spec, and lists available pods.
+
+        `available` counts these pods as 0, but they must not be removed as unhealthy.
+        """
         return not self.observed and min(self.status_count("availableReplicas"), self.replicas) > 0
 
 
@@ -183,7 +189,8 @@ def annotation_changes(
     for key, value in (deployment.annotations or {}).items():
         if key not in _NOT_COPIED and current.get(key) != value:
             change[key] = value
-    drains = "true" if deployment.gate and deployment.replicas else None  # for a release that lowers the replicas
+    # The new set drains its pods too, because a release may lower the number of replicas.
+    drains = "true" if deployment.gate and deployment.replicas else None
     for key, wanted in ((GATE, deployment.gate), (DRAIN, drains)):
         if current.get(key) != wanted:
             change[key] = wanted
@@ -232,8 +239,9 @@ def scale_down_old_sets(deployment: Deployment, new: ReplicaSet, old: list[Repli
 
 
 def sizes_after_scaling(deployment: Deployment, new: ReplicaSet | None, old: list[ReplicaSet]) -> dict[str, int] | None:
-    """The new sizes, by uid, for a resized or paused deployment. Proportional scaling returns all active sets,
-    otherwise only those that change. Returns None while a set's status is outdated."""
+    """The new sizes, by uid, for a resized or paused deployment. Returns None while a set's status is outdated.
+
+    With proportional scaling, the result has all active sets. Otherwise it has only the sets that change."""
     active = [row for row in [*old, *([new] if new else [])] if row.replicas > 0]
     if len(active) <= 1:
         only = active[0] if active else new or (sorted_by_age(old)[-1] if old else None)

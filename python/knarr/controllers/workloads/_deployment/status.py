@@ -136,7 +136,7 @@ def set_rollout_conditions(
 
 
 def _replica_failure(new: str, sets: list[ReplicaSet], now: datetime) -> Object | None:
-    """The ReplicaFailure of the new set, or else of the oldest one that has any, as a condition of the Deployment."""
+    """The Deployment's ReplicaFailure condition. It is copied from the new set, or else from the oldest failing set."""
     for row in sorted(sorted_by_age(sets), key=lambda row: row.name != new):
         if found := find_condition((row.status or {}).get("conditions"), "ReplicaFailure"):
             since = time_or_none(found.get("lastTransitionTime")) or now
@@ -155,7 +155,7 @@ def is_past_progress_deadline(deployment: Deployment, current: Object | None, no
 
 
 def has_timed_out(deployment: Deployment, new: str) -> bool:
-    """Whether the stored status says that the current spec, with the set of this name, has missed its deadline."""
+    """Whether the stored status is current, and says that the rollout of the set `new` has missed its deadline."""
     status = deployment.status or {}
     current = find_condition(status.get("conditions"), "Progressing") or {}
     return (

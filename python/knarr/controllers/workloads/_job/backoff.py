@@ -51,9 +51,11 @@ class FailureStreak:
     seen: frozenset[str] | None = None  # The ended pods that still had their finalizer at the last update.
 
     def update(self, pods: list[Pod], ended: Callable[[Pod], bool], time_of: Callable[[Pod], datetime]) -> None:
-        """Record newly ended pods. ended: whether a pod has succeeded or counts as failed. The first update also takes
-        the pods that were counted before this process started, except for deleted ones, which the Job may have stopped
-        itself."""
+        """Record newly ended pods. ended: whether a pod has succeeded or counts as failed.
+
+        The first update also records the pods that were counted before this process started. It skips those that are
+        being deleted, because the Job may have stopped them itself.
+        """
         tracked = [pod for pod in pods if pod.tracked and ended(pod)]
         if self.seen is None:
             new = tracked + [pod for pod in pods if not pod.tracked and pod.deleted is None and ended(pod)]

@@ -181,8 +181,10 @@ class JobState:
 
     @cached_property
     def replaced(self) -> dict[int, Pod]:
-        """If failures are limited per index: the last failed pod of each index without a new pod. It is kept until its
-        successor has taken over its failure count."""
+        """The last failed pod of each index that has no new pod yet. Empty unless failures are limited per index.
+
+        The failed pod is kept until its successor has taken over the failure count.
+        """
         if self.index_limit is None:
             return {}
         taken = indexes.union(

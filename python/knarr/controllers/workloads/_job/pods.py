@@ -106,7 +106,7 @@ class PodFailure(ObjectRow):
 
 
 def index_failure_counts(pod: PodDetail) -> tuple[int, int]:
-    """How many pods of this index failed before it: those that count, and those that a policy ignores."""
+    """How many earlier pods of this pod's index failed: the counted failures, and those that a policy ignores."""
     counted, ignored = _annotations.parse_number(pod.failures), _annotations.parse_number(pod.ignored)
     return counted if counted <= _COUNT_MAX else 0, ignored if ignored <= _COUNT_MAX else 0
 

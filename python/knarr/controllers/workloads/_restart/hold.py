@@ -31,7 +31,7 @@ class _SeenVersion:
 
 
 def seconds_held(views: Views, key: str, workload: Workload | None, now: datetime) -> float:
-    """How much longer the workload's controller must leave it alone. Further changes do not prolong the wait."""
+    """How much longer the workload's controller must wait before it acts. Further changes do not prolong the wait."""
     slot = f"hold {key}"
     if workload is None or not restarts_on_change(workload):
         views.memory.pop(slot, None)

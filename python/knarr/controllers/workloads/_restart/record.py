@@ -1,9 +1,10 @@
 """The record of the configuration with which a workload's pods were started.
 
-The record is a Secret in kube-system. So tenants can neither read nor forge it, and it survives whatever rewrites the
+The record is a Secret in kube-system. So tenants can neither read nor forge it, and it survives any rewrite of the
 workload.
-Each record has a random key of its own, so equal values give different digests everywhere. A snapshot restores a
-record together with the objects that it describes, and no other key of the cluster is involved.
+
+Each record has its own random HMAC key, so equal values give different digests in different records. The digests depend
+on no other key of the cluster. So a record stays valid when a snapshot restores it with the objects that it describes.
 """
 
 from __future__ import annotations
@@ -50,7 +51,7 @@ def record_name(kind: str, workload_key: str) -> str:
 
 
 def decode(stored: StoredRecord | None) -> Record | None:
-    """Decode a stored record. Returns None if it is missing, damaged or without its values."""
+    """Decode a stored record. Returns None if it is missing, damaged or lacks a field."""
     try:
         fields = json.loads(base64.b64decode((stored.encoded or "") if stored else ""))
         record = Record(*(fields[name] for name in Record._fields))

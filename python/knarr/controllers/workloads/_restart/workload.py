@@ -58,7 +58,7 @@ def restart_mark(template: Object) -> str:
 
 
 def template_digest(template: Object) -> str:
-    """A digest of all but the restart's annotation."""
+    """A digest of the template without its restart annotation."""
     metadata = template.get("metadata") or {}
     annotations = {key: text for key, text in (metadata.get("annotations") or {}).items() if key != RESTARTED}
     rest = template | {"metadata": metadata | {"annotations": annotations}}

@@ -22,7 +22,7 @@ from knarr.controllers.runtime.objects import controller_reference
 from knarr.controllers.runtime.plan import Event, Write
 from knarr.controllers.workloads._statefulset.pods import Member, StatefulSet, ordinal_of
 
-TEMPLATES_MAX: Final = 256  # each reconcile looks up every claim of every pod
+TEMPLATES_MAX: Final = 256  # This bounds the work, because each reconcile looks up every claim of every pod.
 _WRITE_BYTES: Final = 1024  # what a new claim costs beyond its template: names, owner and Events
 _CONFLICT: Final = (  # as Kubernetes spells the message
     "PersistentVolumeClaim {} has a conflicting OwnerReference that acts as a manging controller, "
@@ -103,15 +103,15 @@ def all_exist(views: Views, found: StatefulSet, member: Member) -> bool:
 
 
 def find_terminating(views: Views, found: StatefulSet, member: Member) -> Claim | None:
-    """A claim that a new pod must not use, because its data would be lost: it is being deleted, or the garbage
-    collector is about to delete it."""
+    """Find a claim that is being deleted, or that the garbage collector is about to delete. A new pod must not use such
+    a claim, because the pod's data would be lost."""
     claims = _existing_claims(views, found, member)
     return next((claim for claim in claims if claim.deleted or _has_former_owner(found, member, claim)), None)
 
 
 def apply_retention(views: Views, found: StatefulSet, member: Member, condemned: bool, group: int) -> list[Write]:
-    """Set the owner references that the retention policy requires on a pod's claims, unless they have another
-    controller. `condemned` means that the pod is being scaled down."""
+    """Set the owner references that the retention policy requires on a pod's claims. A claim with another
+    controller gets none. `condemned` means that the pod is being scaled down."""
     if condemned and _policy_deletes(found, "whenScaled"):
         ours = [controller_reference(PODS, member.name, member.pod.uid)] if member.pod else []
     else:

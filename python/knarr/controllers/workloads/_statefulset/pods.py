@@ -115,13 +115,14 @@ def desired_and_surplus_members(
 ) -> tuple[list[Member], list[Member]]:
     """The desired members, and the surplus members with the highest ordinal first.
 
-    A missing pod gets the revision `current` or `update`, depending on the partition or, without one, on how many pods
-    still have the current revision. At most _MISSING_MAX missing pods are included.
+    A missing pod gets the revision `current` or `update`, depending on the partition. Without a partition, the choice
+    depends on how many pods still have the current revision. At most _MISSING_MAX missing pods are included.
     """
     by_ordinal = {ordinal: pod for pod in pods if (ordinal := ordinal_of(found, pod.name)) is not None}
     kept = found.partition
     if kept is None:
-        # A parallel set replaces unavailable old pods at once, so creating an old pod would repeat forever.
+        # A parallel set must not create a pod with the old template here. It replaces unavailable old pods at once, so
+        # it would delete and create that pod forever.
         kept = int((found.status or {}).get("currentReplicas") or 0) if found.rolling and found.ordered else 0
 
     def member(ordinal: int) -> Member:
