@@ -2,7 +2,7 @@
 
 There is one class per Status reason. Python routes raise them; the Rust core has the same messages in `status.rs`.
 `StatusError.status()` is the response body. The messages are those of `k8s.io/apimachinery/pkg/api/errors`.
-`OpenError` is different: it means that a server cannot start.
+`OpenError` is not an API response: it means that a server cannot start.
 """
 
 from __future__ import annotations

@@ -15,7 +15,7 @@ from knarr.diagnosis.custom import HEALTHY_CONDITIONS, UNHEALTHY_CONDITIONS
 
 Tone = Literal["good", "warning", "bad", "neutral", ""]
 
-#: The words of Kubernetes' own kinds, and a few that operators use alike. Any other word is neutral.
+#: The status words of Kubernetes' own kinds, and a few that are common among operators. Any other word is neutral.
 _GOOD: Final = ("Running", "Ready", "Active", "Bound", "Available", "Healthy")
 _WARNING: Final = (
     *("Pending", "Terminating", "Unknown", "Waiting", "Creating", "Suspended", "Released", "SchedulingDisabled"),
@@ -115,7 +115,7 @@ def findings_by_object(report: Diagnosis, resource: Resource) -> dict[tuple[str,
 
 
 def with_title(finding: Object) -> Object:
-    """Add a title to a finding's JSON. It names the workload or object, if the message does not."""
+    """Add a title to a finding's JSON. The title names the workload or object, even if the message does not."""
     workloads = (*WORKLOAD_KINDS, "Pod")
     owners = (each for kind in workloads for each in finding["affected"] if each["kind"] == kind)
     found = next(owners, finding["object"]) if finding["object"]["kind"] in workloads else finding["object"]

@@ -1,5 +1,8 @@
-"""Validates resources and names. Every path the dashboard requests is built from a discovered resource and checked
-names, so no input leads to a subresource such as `exec` or `proxy`."""
+"""Validates resources and names.
+
+The dashboard builds every request path from a discovered resource and validated names. So no input can lead to a
+subresource such as `exec` or `proxy`.
+"""
 
 from __future__ import annotations
 

@@ -62,7 +62,8 @@ class Mirror:
         try:
             await self._informer.list()
         except ApiError as error:
-            if error.code in _NO_ACCESS:  # during an outage the last state stays, but not after rights are revoked
+            # Empty the store if access is lost. During an outage, the store keeps the last state.
+            if error.code in _NO_ACCESS:
                 self._store.begin()
                 self._store.finish("")
             raise

@@ -66,7 +66,7 @@ def _stringify_condition(condition: Object) -> Object:
 
 
 async def read_related(http: HttpClient, resource: Resource, namespace: str, name: str) -> Object:
-    """The metrics of a pod or node, or the EndpointSlices of a Service. The page does without them if this fails."""
+    """Read the metrics of a pod or node, or the EndpointSlices of a Service. Returns {} if the request fails."""
     with suppress(ApiError, TimeoutError):
         async with asyncio.timeout(_RELATED_TIMEOUT_SECONDS):
             if metrics := METRICS.get(resource.group_resource):

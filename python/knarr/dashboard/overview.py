@@ -27,7 +27,7 @@ from knarr.kits.text.quantity import quantity
 _MASTERS_SECONDS: Final = 2.0
 _USAGE_SECONDS: Final = 10.0
 _SAMPLES_MAX: Final = 360
-_FAULT_ANNOTATIONS: Final = (node_reports.KEY, "knarr.dev/conflicts")  # the annotations that `node_findings` judges by
+_FAULT_ANNOTATIONS: Final = (node_reports.KEY, "knarr.dev/conflicts")  # the annotations that `node_findings` reads
 _NODE_FIELDS: Final = (
     "status.allocatable",
     "spec.unschedulable",
@@ -100,10 +100,10 @@ async def list_masters(http: HttpClient) -> list[Object]:
         return [{"name": each["addresses"][0], "role": "API server"} for each in endpoints]
     return [
         {
-            "name": each["name"] or "master",  # the master of a `Cluster` has no name
+            "name": each["name"] or "master",  # the master of a test `Cluster` has no name
             "address": each["address"].rpartition(":")[0],
             "role": "leader" if each["leads"] else "follower" if each["voter"] else "learner",
-            # a follower hears only from the leader
+            # A follower hears only from the leader, so it cannot tell whether the other members respond.
             "responding": each["heard"] or (False if group["standing"]["leads"] else None),
             "lag": each["lag"],
         }
@@ -132,7 +132,8 @@ def _cores_and_bytes(resources: Object | None) -> tuple[float, float]:
 def _percent(used: float | None, available: float) -> int | None:
     """The usage in percent, at most 100.
 
-    A full node can measure a little more, and its usage includes what is reserved for the system.
+    The cap is needed because a full node can measure a little over 100, and because a node's usage includes what is
+    reserved for the system.
     """
     return None if used is None or available <= 0 else min(100, round(100 * used / available))
 

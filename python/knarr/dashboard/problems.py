@@ -19,7 +19,7 @@ from knarr.kits.text.wording import printable
 
 DIAGNOSIS_SECONDS: Final = 5.0
 FINDINGS_PAGE: Final = 100  # the most findings to show until the user asks for all
-_VERDICT_SECONDS: Final = 15.0  # each request costs the master a process
+_VERDICT_SECONDS: Final = 15.0  # The interval is long because the master starts a process for each request.
 
 
 def report_json(report: Diagnosis, count: int | None) -> Object:
@@ -29,7 +29,10 @@ def report_json(report: Diagnosis, count: int | None) -> Object:
 
 
 async def _read_verdict(http: HttpClient) -> Object | None:
-    """The result of `report_json`, with all findings. None if the server is not knarr. Raises ApiError."""
+    """Fetch a master's verdict with all findings, in the format of `report_json`.
+
+    Returns None if the server is not knarr. Raises ApiError.
+    """
     if "knarr" not in (await http.call("GET", "/version"))["gitVersion"]:
         return None
     verdict = await http.call("GET", VERDICT_PATH)
@@ -66,7 +69,7 @@ class Problems:
     async def to_json(self, namespace: str, count: int | None) -> Object:
         """The overview's list of findings.
 
-        For the whole cluster it comes from `knarr status --all`, if a master provides that.
+        For the whole cluster, the list is the verdict of `knarr status --all` if a master provides that verdict.
         """
         verdict_error = None
         if not namespace:

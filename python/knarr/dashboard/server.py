@@ -107,7 +107,7 @@ async def _stream_batches(request: web.BaseRequest, batches: Batches) -> web.Str
 
 
 def _abort_connections(server: web.Server) -> None:
-    """Abort all connections to cancel their handlers. A shutdown would wait forever for one that follows logs."""
+    """Abort all connections to cancel their handlers. A shutdown would wait forever for a log stream."""
     for connection in server.connections:
         if connection.transport is not None:
             connection.transport.abort()

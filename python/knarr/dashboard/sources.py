@@ -20,7 +20,7 @@ _log = logging.getLogger(__name__)
 
 SOURCES_MAX: Final = 24
 _COST_FACTOR: Final = 10  # repeated work takes at most about a tenth of the time
-_OVERDUE_SECONDS: Final = 10.0  # how late a verdict may be
+_OVERDUE_SECONDS: Final = 10.0  # how late a verdict may be before it counts as stale
 _FIRST_DATA_SECONDS: Final = 0.5  # how long a request waits for a new source
 
 
@@ -126,8 +126,8 @@ class PollingSource[T]:
 class OnDemandSource[T](PollingSource[T]):
     """A PollingSource for a verdict. After each pause, it repeats its request only when a page asks for the data.
 
-    It also reports the age of its result. The result is stale when the next one is overdue, either because the server
-    hangs or because no page has asked.
+    The source also reports the age of its result. A result is stale when the next result is overdue, either because the
+    server hangs or because no page has asked.
     """
 
     def __init__(self, fetch: Callable[[], Awaitable[T]], seconds: float) -> None:

@@ -1,5 +1,7 @@
-"""The cards of an object's summary: its row of `knarr get -o wide`, then what matters for its kind. A kind without a
-function here shows all its fields."""
+"""The cards of an object's summary: its row of `knarr get -o wide`, then the details that matter for its kind.
+
+If this module has no function for a kind, the summary shows all of the object's fields.
+"""
 
 from __future__ import annotations
 

@@ -99,7 +99,7 @@ def _diff_lines(change: Change) -> list[str]:
 def _secret_lines(field: FieldChange) -> list[str]:
     """The lines for a Secret's field.
 
-    The server hides the values, and this hides them again in case the server fails to.
+    The server redacts the values. This function redacts them too, as a safeguard.
     """
     if field.path.startswith(("data", "stringData", "metadata.annotations")):
         old = None if field.old is None else HIDDEN

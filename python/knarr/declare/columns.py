@@ -13,7 +13,8 @@ class Column(CheckedFields):
     """One table column. Its value comes from `path`, `cell` or `json_path`."""
 
     name: str
-    description: str = ""  # for a built-in kind, defaults to that of the field at `of`, or else at `path`
+    # For a built-in kind, the default is the description of the field at `of`, or else of the field at `path`.
+    description: str = ""
     path: str = ""  # a dotted path
     cell: str = ""  # a function in rust/knarr-kinds, which may use `path`
     type: str = "string"  # string, integer, number, boolean or date

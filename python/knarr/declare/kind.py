@@ -30,7 +30,7 @@ class TypeRules(CheckedFields):
     type: str = ""  # the type's full name in the table; required if there are defaults
     defaults: Nodes = ()
     rules: Nodes = ()
-    uses: tuple[TypeRules, ...] = ()  # the TypeRules that these rules apply, and those of nested types
+    uses: tuple[TypeRules, ...] = ()  # the TypeRules that `apply` refers to, and the TypeRules of nested types
 
     def walk(self) -> Iterator[TypeRules]:
         """Yield these rules and all rules that they use, directly or indirectly, without duplicates."""
@@ -65,7 +65,8 @@ class Scale(CheckedFields):
 class Subresource(CheckedFields):
     """A subresource.
 
-    If `changes` is empty, the subresource `status` may change the status, and any other may change everything else.
+    If `changes` is empty, the `status` subresource may change the status. Any other subresource may then change
+    everything except the status.
     """
 
     name: str
@@ -130,8 +131,10 @@ class Storage(CheckedFields):
 
 @dataclass(frozen=True)
 class Custom(CheckedFields):
-    """One version of a custom kind. All versions are added together. No more objects are created once the defining
-    object is being deleted."""
+    """One version of a custom kind. All versions of a kind are added at the same time.
+
+    Once the CRD that defines the kind is being deleted, no more objects can be created.
+    """
 
     schema: Mapping[str, Any]  # `openAPIV3Schema`
     stored: bool = True  # whether objects are stored in this version
@@ -155,9 +158,11 @@ _encode_json = json.JSONEncoder(separators=(",", ":"), sort_keys=True, default=_
 )  # fmt: skip
 @dataclass(frozen=True)
 class Kind(CheckedFields):
-    """The declaration of a kind; docs/maintainers/kinds.md explains each field. A kind of Kubernetes needs only its
-    group, version and name, because the generated tables have the fields from `plural` to `singular`. Declarations give
-    their fields in the order below."""
+    """The declaration of a kind. docs/maintainers/kinds.md explains each field.
+
+    A built-in Kubernetes kind needs only its group, version and name, because the generated tables supply the fields
+    `plural` through `singular`. A declaration lists its fields in the order below.
+    """
 
     group: str
     version: str
@@ -212,9 +217,9 @@ class Kind(CheckedFields):
         return names.pop() if names else ""
 
     def type_rules(self) -> Iterable[TypeRules]:
-        """Every TypeRules below this kind, each once.
+        """All TypeRules that this kind uses, directly or indirectly, without duplicates.
 
-        Raises ValueError if two different ones have the same name.
+        Raises ValueError if two different TypeRules have the same name.
         """
         return TypeRules("", uses=self.types).walk()
 

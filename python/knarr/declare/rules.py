@@ -2,9 +2,9 @@
 
 Error texts may contain `{value}`, `{field}` and `{kind}`.
 
-A rule is applied to one place. `at` selects a child, `apply` applies the named rules of a type (which see this value
-as `$`, and that of their caller as `$$`), `when` selects rules by a condition. Errors are reported in the order of
-the rules, which is Kubernetes' order.
+A rule is applied to one place in the object. `at` selects a child, and `when` selects rules by a condition. `apply`
+applies the named rules of a type. Within those rules, `$` is the value that they are applied to, and `$$` is the
+caller's `$`. Errors are reported in the order of the rules, which is Kubernetes' order.
 """
 
 from __future__ import annotations
@@ -169,8 +169,8 @@ def meta_template() -> Node:
 def immutable(
     detail: str | None = None, *, forbidden: bool = False, once_set: bool = False, hide_value: bool = False
 ) -> Node:
-    """The value must not change; with `once_set` it may be set if it was absent. With `hide_value`, the error
-    shows null instead of the value."""
+    """Require that the value does not change. With `once_set`, an absent value may still be set. With `hide_value`, the
+    error shows null instead of the value."""
     return node("rule", "immutable", detail=detail, forbidden=forbidden, once_set=once_set, hide_value=hide_value)
 
 
@@ -185,8 +185,8 @@ def altered(*steps: Node, rules: Nodes) -> Node:
 
 
 def ratchet(*rules: Node) -> Node:
-    """Apply rules, but on an update drop the errors that the stored value has too. Only at the root of a kind's or a
-    type's rules."""
+    """Apply rules. On an update, drop the errors that the stored value already has. Allowed only at the root of a
+    kind's or a type's rules."""
     return node("rule", "ratchet", rules=list(rules))
 
 
@@ -207,7 +207,7 @@ def _finalizer_name_rule() -> Node:
     return first(text("qualifiedName", empty=True), when(not_(standard), unqualified))
 
 
-# Maps earlier releases' names of native rules, which took no arguments, to their current equivalents.
+# Maps the names that native rules had in earlier releases to the equivalent rules. The old rules took no arguments.
 _RENAMED: dict[str, Callable[[], Node]] = {
     "containerResources": lambda: native("resources"),
     "envFieldRef": lambda: native("fieldRef"),

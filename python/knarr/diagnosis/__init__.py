@@ -4,12 +4,12 @@ Knows: the standard API, and what the statuses and Events of Kubernetes' control
 flags, the store, any particular cluster. It only reads. docs/operating/why.md is the manual.
 
 Start reading at run.py, which has the check of each kind. A check gets an `Inquiry` (inquiry.py) and an object, and
-returns a `Verdict`. reader.py sends their requests, and report.py has the result. Afterwards, last_edit.py looks in the
-history for the edit before each fault.
+returns a `Verdict`. reader.py sends the checks' requests, and report.py has the result. Afterwards, last_edit.py looks
+in the history for the edit before each fault.
 
-Anybody can write the objects that a diagnosis reads. So `Inquiry.check` turns an exception into a finding about that
-object. No check may compare all pairs of two lists: it uses an index (`Inquiry.once`, labels.py), or pays for the pairs
-first (budget.py).
+Anybody can write the objects that a diagnosis reads. So if the check of an object raises, `Inquiry.check` turns the
+exception into a finding about that object. And no check may freely compare all pairs of two lists: it must use an index
+(`Inquiry.once`, labels.py), or first charge the pairs to the work budget (budget.py).
 """
 
 from typing import TYPE_CHECKING
@@ -24,7 +24,7 @@ __all__ = ["Diagnosis", "Finding", "LastEdit", "ObjectRef", "diagnose", "diagnos
 
 
 def __getattr__(name: str) -> object:
-    """Import the checks late, because other commands need only the wording."""
+    """Import the checks on first use, because other commands need only a few modules of this package."""
     if name not in __all__:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
     from importlib import import_module

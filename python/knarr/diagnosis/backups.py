@@ -117,7 +117,8 @@ class _Survey:
     def _add_unscheduled(self, claim: Object, volume: Object) -> None:
         """Note a backup interval that has no effect.
 
-        While backups are off, no master tells the owner that the claim's interval is ignored.
+        This check is needed because, while backups are off, no master tells the claim's owner that the interval is
+        ignored.
         """
         every, state = annotations_of(claim).get(EVERY_ANNOTATION), state_of(volume, self._inquiry.now)
         if every is not None and state and not (state.due or state.interval.notice or state.verdict == "excluded"):

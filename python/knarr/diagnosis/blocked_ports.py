@@ -1,8 +1,8 @@
 """Reports the entrances that NetworkPolicies close to all of their clients.
 
 Policies are meant to block traffic, so a closed port is an error only if there is a sign that it should be open: the
-port is published or routed, a pod's variable names the Service, or the policy has the Service's port instead of the
-container's.
+port is published or routed, a pod's environment variable names the Service, or the policy allows the Service's port
+instead of the container's port.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ async def service_policy_causes(inquiry: Inquiry, service: Object) -> list[Cause
     used = {target.port for row in rows for target in row.way.targets}
     working = {row.key.kind for row in rows if row.way.ready}
     users = (await inquiry.once(_users_by_host, namespace_of(service))).get(name_of(service), {})
-    causes: dict[Backend, Cause] = {}  # One row represents all rows of its port.
+    causes: dict[Backend, Cause] = {}  # Only one row is reported for each port of the Service.
     for row in sorted(rows, key=lambda each: each.key.kind != "published"):
         backend = row.backends[0]
         if backend in causes:
@@ -68,8 +68,8 @@ async def service_policy_causes(inquiry: Inquiry, service: Object) -> list[Cause
             causes[backend] = _blocked_cause(
                 inquiry, "error", row, end, "only the connections to some of its pods fail"
             )
-        elif row.key.kind not in working:  # One closed port of several, such as a metrics port, is intended.
-            if row.key.kind == "published":  # Many charts make node ports that nobody uses.
+        elif row.key.kind not in working:  # If other ports work, this one (such as metrics) is closed on purpose.
+            if row.key.kind == "published":  # A closed node port may be harmless: many charts make unused ones.
                 is_certain = not working or service["spec"].get("type") != "NodePort"
             else:
                 is_certain = not working and _is_contradictory(table, row, end)
@@ -102,7 +102,7 @@ def _policy_obstacle(row: Entrance) -> Obstacle | None:
 def _port_mistakes(table: Entrances, row: Entrance, used: set[int]) -> Iterator[Obstacle]:
     """The policies that name a Service's port by mistake.
 
-    used: the ports of the pods that the Service leads to.
+    used: the pod ports that the Service forwards to.
     """
     ends = [_policy_obstacle(row)]
     if row.key.kind == "service" and isinstance(port := row.backends[0].port, int):
@@ -122,7 +122,7 @@ def _is_service_port_mistake(row: Entrance, end: Obstacle, used: set[int]) -> bo
 def _is_contradictory(table: Entrances, row: Entrance, end: Obstacle) -> bool:
     """Whether the policies admit a client whose own egress rules block it.
 
-    Only a client that the policies select by its labels counts. If they admit all pods, no pod is known to be a client.
+    A client counts only if the policies select it by its labels. If they admit all pods, the real clients are unknown.
     """
     return end.code in ("EgressNotAllowed", "DnsNotAllowed") and all(map(table.policies.names_clients, row.way.targets))
 
@@ -167,9 +167,10 @@ def _blocked_cause(inquiry: Inquiry, severity: Severity, row: Entrance, end: Obs
 
 
 async def _users_by_host(inquiry: Inquiry, namespace: str) -> dict[str, dict[int | str | None, str]]:
-    """For each host and port, a sentence that says which pod's variable names them. The port 0 stands for any.
+    """Map each host and port to a sentence that says which pod has that address in an environment variable.
 
-    A Service's own pods do not count, because they may use its name just to advertise themselves.
+    The port 0 stands for any port. A Service's own pods do not count, because they may use the Service's name just to
+    advertise themselves.
     """
     services = await inquiry.reader.objects(SERVICES, namespace) or ()
     selectors = {name_of(each): each["spec"].get("selector") for each in services}
@@ -196,9 +197,9 @@ async def _table_for(inquiry: Inquiry, item: Object) -> Entrances | None:
 
 
 async def _read_table(inquiry: Inquiry, namespace: str) -> Entrances | None:
-    """The table of a namespace, or of all for "".
+    """Read the table of entrances of a namespace, or of all namespaces for "".
 
-    None if there are no policies, so most clusters need only one request.
+    Returns None at once if there are no NetworkPolicies. So in most clusters this takes only one request.
     """
     reader = inquiry.reader
     if not (policies := await reader.objects(NETWORK_POLICIES, namespace)):

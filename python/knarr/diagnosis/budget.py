@@ -1,8 +1,8 @@
 """Keeps the work of a diagnosis proportional to its input.
 
-Most checks need no budget, because an index finds what they look for. But some pairs are real: a thousand Services can
-each select the same thousand pods. A check therefore pays for such pairs before it looks at them. Each namespace pays
-from its own account, which grows with the objects that were read from it.
+Most checks need no budget, because an index finds what they look for. But an index cannot avoid all quadratic work: a
+thousand Services can each select the same thousand pods. A check therefore charges such pairs to the budget before it
+looks at them. Each namespace has its own account, which grows with each object that is read from the namespace.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ _INITIAL_STEPS: Final = 200_000
 _STEPS_PER_INPUT: Final = 50
 _FREE_STEPS: Final = 100  # Ordinary objects stay below this, so they are examined even when the account is empty.
 _GUESS_PAIRS_MAX: Final = 2_000_000  # pairs of characters, for all guesses of a namespace
-_WORD_LENGTH_MIN: Final = 8  # A shorter word costs about as much to compare, so it counts as this long.
+_WORD_LENGTH_MIN: Final = 8  # A shorter word is charged at this length, because comparing it is hardly cheaper.
 
 
 class TooMuchWork(Exception):

@@ -1,4 +1,4 @@
-"""The dates and names of the certificates that routes serve. The reader has dropped their keys."""
+"""The dates and names of the certificates that routes serve. reader.py has already dropped the private keys."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ async def certificate_causes(inquiry: Inquiry, namespace: str, name: str, route:
     where, use = ref_to(SECRETS, name, namespace), f"{title(route)} serves it"
     cause = inquiry.cause(fault.severity, fault.code, f"{what} in Secret {name} {state}", where, use, hint=hint)
     cause.fields = {"notBefore": format_time(certificate.start), "notAfter": format_time(certificate.end)}
-    cause.history = "none"  # Time is the cause, and an undo would only bring back an older certificate.
+    cause.history = "none"  # No edit is to blame, and an undo would only bring back an older certificate.
     return [cause]
 
 
@@ -103,7 +103,8 @@ def merge_with_renewal_failure(
 ) -> list[Cause]:
     """Flatten `dates`, which maps each Secret to the causes about its certificate's dates.
 
-    If knarr fails to renew a certificate, its causes are left out and become evidence of that failure instead.
+    If knarr fails to renew a certificate, that certificate's causes are left out. They become evidence of the renewal
+    failure instead.
     """
     failing = {each.text.partition(": ")[0] for each in faults if each.reason == "CertificateFailed"}
     renewal = next((each for each in reported if each.reason == "CertificateFailed"), None)
@@ -133,7 +134,7 @@ def _format_date(seconds: float) -> str:
 
 
 def _parse(blocks: list[bytes]) -> list[_Certificate]:
-    """Parse the certificates up to the first damaged one, which the ingress controller reports."""
+    """Parse the certificates, and stop at the first damaged one. The ingress controller reports the damage."""
     from cryptography import x509  # Imported late, because it takes megabytes.
 
     found = []

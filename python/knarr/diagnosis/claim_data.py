@@ -13,9 +13,9 @@ from knarr.kits.objects import at
 
 
 async def data_verdict(inquiry: Inquiry, claim: ObjectRef, volume: Object | None) -> tuple[State | None, list[Cause]]:
-    """The state of a claim's data, and its causes.
+    """The state of a claim's data, and the causes of any faults in that data.
 
-    The state is None for a user who may not read the nodes. volume: None if the claim has none.
+    The state is None for a user who may not read the nodes. volume: None if the claim has no volume.
     """
     needs_nodes = volume is not None and is_tied_to_nodes(volume)
     facts = await inquiry.once(_facts, needs_nodes)

@@ -1,7 +1,7 @@
 """Recognizes habits from Docker Compose as the cause of a container's failure.
 
-The same container could be right with another image. So these checks only explain an existing failure, and never report
-a new one.
+The same container spec could work with another image. So these checks only explain a failure that has already been
+found, and never report a new one.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The findings for what a node has learned by trying a pod's network and its DNS settings."""
+"""Turns the results of a node's tests of a pod's network and DNS settings into findings."""
 
 from __future__ import annotations
 
@@ -56,8 +56,8 @@ async def dead_address_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where
 async def cluster_dns_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause | None:
     """The cause for a pod whose DNS servers do not know a Service.
 
-    It is only a warning, because the pod may just advertise the name and never look it up. That is most likely for the
-    pod's own Service, which is therefore not reported.
+    It is only a warning, because the pod may just advertise the Service's name and never look it up. A pod most likely
+    does that with the name of its own Service, so its own Service is not reported.
     """
     name, _, namespace = trouble.detail.partition(".")
     if namespace == pod.namespace and (service := await inquiry.reader.get(SERVICES, name, namespace, optional=True)):

@@ -27,7 +27,8 @@ from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.kits.text.wording import command, format_count
 
-#: The grace period before a stuck init container is an error, because an object that it needs may be applied later.
+#: How long a stuck init container may wait before it counts as an error. The grace period is needed because the user
+#: may still be applying an object that the container needs.
 _HOPELESS_WAIT_SECONDS: Final = 90
 _IMAGE_REASONS: Final = ("ErrImagePull", "ImagePullBackOff", "RegistryUnavailable", "SignatureValidationFailed")
 _STARTING_REASONS: Final = ("", "ContainerCreating", "PodInitializing", "RestartingAllContainers")
@@ -43,7 +44,7 @@ _PULL_HINTS: Final = (
     (r"not found|manifest unknown", "correct the image's name or tag, or push it"),
 )
 _PULL_SECRETS_MAX: Final = 20  # the most pull secrets that are looked up
-#: How long an application is assumed to need to start, because few have a startup probe that says so.
+#: The assumed start-up time of an application. Few applications have a startup probe that would give the real time.
 _BOOT_SECONDS: Final = 90
 _STOPPED_CODES: Final = (0, 128 + signal.SIGKILL, 128 + signal.SIGTERM)
 
@@ -102,7 +103,7 @@ class Container:
 
 
 def with_stored_logs(hint: str) -> str:
-    """The hint for a pod that is gone: each command of `Container.logs_command` searches the stored logs instead."""
+    """Adapt a hint to a pod that is gone: make each `Container.logs_command` in the hint search the stored logs."""
     return re.sub(r"(knarr logs \S+ -n \S+ -c \S+)( --previous)?", r"\1 --history", hint)
 
 
@@ -155,8 +156,9 @@ async def _mount_cause(container: Container, severity: Severity, report: str) ->
 
 
 def _failing_image(container: Container, message: str) -> tuple[str, str | None]:
-    """The image that a message names, and its pull policy: the container's own image, or the image of one of its
-    volumes.
+    """The image that a message names, and its pull policy.
+
+    The image is either the container's own image or the image of one of the container's volumes.
     """
     volumes = filter(None, (volume.get("image") for volume in container.pod["spec"].get("volumes") or ()))
     images = [(container.spec["image"], container.spec.get("imagePullPolicy"))]
@@ -272,8 +274,10 @@ async def _out_of_memory_cause(container: Container, severity: Severity, history
 
 
 async def _stopped_by_node_cause(container: Container, ended: Object, severity: Severity, history: str) -> Cause | None:
-    """Detect that the node stopped the container. Only Events distinguish a stop from a crash. Nodes drop most
-    repeated Events, so an earlier one also counts if the exit code matches."""
+    """Detect that the node stopped the container. Only Events distinguish a stop from a crash.
+
+    Nodes drop most repeated Events. So an Event from an earlier run also counts, if the exit code suggests a stop.
+    """
     can_fail = any(field in container.spec for field in ("livenessProbe", "startupProbe", "lifecycle"))
     if not can_fail and ended["exitCode"] not in _STOPPED_CODES:
         return None

@@ -4,7 +4,7 @@
     -----|-------------|----------|----------|
                        '- missed, unless its Job is still active; then it hangs if it has run for too long
 
-The verdict stays the same while a later run is under way, until one succeeds.
+The start of a later run does not change the verdict. The verdict changes when a run succeeds.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ from knarr.kits.text.wording import command, format_count
 _SCHEDULE_WARNINGS: Final = ("MissSchedule", "UnknownTimeZone", "UnparseableSchedule", "InvalidSchedule")
 _LATE_START_SECONDS: Final = 60
 _STATUS_DELAY_SECONDS: Final = 5  # A CronJob and its Jobs are not read at the same moment.
-#: Once its successor is due, a run counts as hung if it has taken twice its usual time, and at least this long.
+#: A run counts as hung if the next run is due, and the run has taken both twice its usual time and at least this long.
 _HANG_SECONDS_MIN: Final = 120
 #: If no successful Job shows the usual duration, a run may take two periods, but not longer than this.
 _FIRST_RUN_SECONDS_MAX: Final = 6 * 3600
@@ -56,9 +56,9 @@ class _RunHistory:
 
     @property
     def counted_from(self) -> float:
-        """The time from which runs count.
+        """The time from which missed runs count.
 
-        No earlier run was due: the CronJob was suspended, had another schedule, or has succeeded since.
+        Earlier runs do not count, because the CronJob was suspended, had another schedule, or has succeeded since.
         """
         return max(self.succeeded, float(self.item["scheduleWritten"]))
 
@@ -119,11 +119,12 @@ def _run_history(item: Object, jobs: list[Object]) -> _RunHistory:
     by_name = {name_of(job): job for job in jobs}
     active = []
     for name in {*by_name, *(each.get("name", "") for each in status.get("active") or ())}:
-        # The controller appends the minute at which a Job is due. Other Jobs were created by hand.
+        # The controller ends a Job's name with the minute at which it is due. Other Jobs were created by hand.
         minute, job = name.removeprefix(f"{name_of(item)}-"), by_name.get(name)
         if minute.isdecimal() and not (job and _is_finished(job)):
             active.append(_Run(name, int(minute) * 60, _creation_time(job) if job else int(minute) * 60))
-    if item["spec"].get("concurrencyPolicy") != "Forbid":  # An earlier run delays no later one.
+    # Only with Forbid does an active run delay later runs. Otherwise, ignore runs from before the last success.
+    if item["spec"].get("concurrencyPolicy") != "Forbid":
         active = [each for each in active if each.started >= succeeded]
     return _RunHistory(
         item=item,
@@ -142,7 +143,7 @@ def _keeps_evidence(item: Object, failures: list[Cause]) -> bool:
 
 
 def _overdue_cause(inquiry: Inquiry, record: _RunHistory, failures: list[Cause], current: list[Cause]) -> Cause | None:
-    """The one cause for all ways in which a success is overdue. `current` are the causes of the active Jobs."""
+    """A single cause for an overdue success, whatever the reason. `current` are the causes of the active Jobs."""
     item, now = record.item, inquiry.now
     last_run = record.scheduled if record.scheduled > item["scheduleWritten"] else 0
     try:

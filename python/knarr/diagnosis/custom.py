@@ -22,7 +22,7 @@ from knarr.kits.text.wording import format_names
 _READY_TYPES: Final = ("Ready", "Available", "Healthy", "Succeeded", "Established", "Programmed")
 HEALTHY_CONDITIONS: Final = (*_READY_TYPES, "Synced", "Reconciled", "Accepted", "NamesAccepted", "ResolvedRefs")
 UNHEALTHY_CONDITIONS: Final = ("Stalled", "Degraded", "Failed", "Failure", "Error", "Denied")
-# Waiting does not help with these conditions.
+# These conditions are final, so a bad status is an error even for a new object.
 _FINAL_TYPES: Final = ("Succeeded", "Stalled", "Failed", "Failure", "Denied")
 _OWNED_RESOURCES: Final = (*workload_resources(), resources.SERVICES, resources.PERSISTENT_VOLUME_CLAIMS)
 

@@ -1,7 +1,7 @@
 """Finds the paths at which a change makes a workload lose persistent data, whatever the cause. Pure.
 
-Each path of the earlier table of data is looked up as the container would: in the innermost mount above it. So a
-renamed container or workload loses nothing as long as the path leads to the same files.
+Each path that had data before the change (data_table.py) is resolved as in the container: through the innermost mount
+that contains it. So a renamed container or workload loses nothing as long as the path leads to the same files.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class DataLoss(NamedTuple):
     path: DataPath
     former: DataRow
     text: str
-    is_certain: bool = True  # The loss is uncertain if a variable from elsewhere may lead to the same directory.
+    is_certain: bool = True  # False if an unresolved variable in the path may lead to the same directory.
 
 
 class _Container(NamedTuple):
@@ -69,8 +69,8 @@ def data_losses(
 ) -> list[DataLoss]:
     """One loss for each workload and path. A workload that only stops loses nothing, because its volumes stay.
 
-    before, after: as for `data_table`. A claim that is not among them is known by its name.
-    takeovers: the new workloads that get the requests of an earlier workload, which may keep running.
+    before, after: the objects, as for `data_table`. A claim that is not among them is identified by its name.
+    takeovers: maps an earlier workload to the new workloads that get its requests. The earlier one may keep running.
     """
     old, new = _Workloads(list(before)), _Workloads(list(after))
     added: dict[str, list[ObjectRef]] = {}
@@ -134,7 +134,7 @@ def _describe_workload_loss(ref: ObjectRef, path: DataPath, former: DataRow, old
     if ordinal is not None and ref.kind == "StatefulSet" and ordinal not in (wanted := ordinals_of(new.items[ref])):
         had = ordinals_of(old.items[path.workload])
         ordinal = next((each for each in (wanted[0], wanted[-1]) if each not in had), None)
-        if ordinal is None:  # The StatefulSet was scaled down, and the claim waits for its pod.
+        if ordinal is None:  # The StatefulSet was scaled down. That loses nothing, because the pod's claim is kept.
             return ""
     if path.container in containers:
         candidates = [containers[path.container]]
@@ -188,7 +188,7 @@ def _inner_mount_hides_data(
 
 
 def _look_up(container: _Container, ordinal: int | None, path: str) -> DataRow | None:
-    """What the container finds at a path. None if that is in its image, or in a volume without data."""
+    """The row for a path in the container. None if the path is in the image, or in a volume without data."""
     above = [each for each in container.mounts if path == each or path.startswith(each.rstrip("/") + "/")]
     point = max(above, key=len, default="")
     own = container.rows.get(ordinal) if ordinal is not None else None

@@ -58,7 +58,7 @@ class DataRow:
     is_read_only: bool = False
     claim: str = ""  # in the workload's namespace
     claim_state: ClaimState | None = None
-    is_from_template: bool = False  # A StatefulSet makes an empty claim if there is none.
+    is_from_template: bool = False  # If True, the StatefulSet creates an empty claim when the claim is missing.
     volume: str = ""  # the name of the PersistentVolume
     identity: str = ""  # The identity of the volume's data. Unlike a claim's name, it is never given to other data.
     nodes: frozenset[str] = frozenset()  # the host name of a local volume, or the nodes of the pods
@@ -123,9 +123,9 @@ def claim_row(claim: Object, volume: Object | None, bin_entry: str = "") -> Data
 
 
 def changed_rows(before: DataTable, after: DataTable) -> Iterator[tuple[DataPath, DataRow, DataRow | None]]:
-    """The paths that had data and lead elsewhere now, each with both rows.
+    """Yield (path, old row, new row) for each path that had data and no longer leads to that data.
 
-    The second row is None if the path is gone.
+    The new row is None if the path is gone.
     """
     for path, former in before.items():
         present = after.get(path)
@@ -174,8 +174,12 @@ class _Index:
 
 
 def _identity(volume: Object) -> str:
-    """The identity of a volume's data. The name of a provisioned local volume is unique, and stays when it is moved or
-    comes back from the bin. Any other PersistentVolume may be created again with the same name for another place."""
+    """The identity of a volume's data.
+
+    A provisioned local volume is identified by its name. That name is unique, and stays the same when the volume is
+    moved or restored from the bin. Any other PersistentVolume is identified by its location if possible, because its
+    name may be reused for another location.
+    """
     spec = volume["spec"]
     if "csi" in spec:
         return f"{at(spec, 'csi', 'driver')}/{at(spec, 'csi', 'volumeHandle')}"
@@ -191,7 +195,7 @@ def has_workload_as_owner(item: Object) -> bool:
 
 
 def _pods_by_workload(workloads: Sequence[Object]) -> dict[str, list[Object]]:
-    """The pods that are on a node and stay there, by the uid of each workload above them, and by their own uid."""
+    """The scheduled pods that are still active, indexed by their own uid and by the uid of each workload above them."""
     owners = {uid_of(each): controller_of(each).get("uid", "") for each in workloads}
     pods: dict[str, list[Object]] = {}
     for pod in workloads:

@@ -45,7 +45,7 @@ async def check_deleted(inquiry: Inquiry, item: Object) -> Verdict:
 
 
 async def finalizer_causes(inquiry: Inquiry, item: Object) -> list[Cause]:
-    """One cause per pending finalizer. Objects of one kind that wait for the same finalizer share it."""
+    """One cause per pending finalizer. Objects of one kind that wait for the same finalizer share a cause."""
     deleted, namespace, causes = item["metadata"]["deletionTimestamp"], namespace_of(item), []
     severity = inquiry.severity(deleted, REACTION_SECONDS, "error")
     for finalizer in dict.fromkeys(item["metadata"].get("finalizers") or ()):

@@ -117,7 +117,10 @@ def with_template_names(verdict: str, pod: Object) -> str:
 
 
 async def unknown_request_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
-    """The first request that a container names and its claim lacks. Such a container starts without the device."""
+    """Warn of the first container that names a device request which its claim lacks.
+
+    Such a container starts without the device.
+    """
     claim_names = {each.entry: each.name for each in pod_claims(pod)}
     for container, reference in named_device_requests(pod["spec"]):
         name = claim_names.get(reference["name"])

@@ -1,7 +1,7 @@
 """When the runs of a CronJob are due. Pure. Times are Unix seconds.
 
-Without `timeZone`, a schedule is in the local time of the controllers' host, which the API does not tell. So a run
-counts as due only if it is due in every zone that fits the last run.
+Without `timeZone`, a schedule is in the local time of the controllers' host. The API does not reveal that host's zone.
+So a run counts as due only if it is due in every zone that is consistent with the time of the last run.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Finds the addresses of other servers, and references that nothing expands, in a container's environment variables."""
+"""Searches a container's environment variables for the addresses of other servers, and for unexpanded references."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ _URL: Final = re.compile(rf"(jdbc:)?(?P<scheme>[a-z]+)(\+\w+)?://([^/@]*@)?{_HOS
 _ADDRESS: Final = re.compile(_HOST_AND_PORT)
 _DATABASE_HOST: Final = re.compile(rf"((?:.*_)?(db|database|{'|'.join(_DATABASE_PORTS)})_?)host(name)?", re.IGNORECASE)
 _SHELL_VARIABLE: Final = re.compile(r"\$\{([A-Z_][A-Z0-9_]*)(:?[-?][^{}]*)?\}|^\$([A-Z]+(?:_[A-Z0-9]+)+|PORT|PWD)$")
-#: Variables whose program is known to fill in `${NAME}` itself.
+#: Matches the variables in which the application is known to expand `${NAME}` itself.
 _TEMPLATE: Final = re.compile(
     r"^(SPRING|QUARKUS|OTEL|LOG4J|LOGGING)_|^PS\d$|(OPTS|OPTIONS|ARGS|CMD|COMMAND|SCRIPT|FORMAT|PATTERN|TEMPLATE)$"
 )
-#: The variables that a pod may get for a Service.
+#: Matches the variables that the node may set in a pod for each Service (service links).
 _SERVICE_LINK: Final = re.compile(r"_(SERVICE_HOST|PORT)(_|$)")
 _EXTENDS_PATH: Final = re.compile(r"(^|:)\$\{?[A-Z_]*PATH\}?(:|$)")
 _EVALUATES: Final = re.compile(r"\b(eval|envsubst)\b")
@@ -44,7 +44,7 @@ class Address(NamedTuple):
     variable: str
     host: str
     port: int  # 0 if the port is not known
-    is_database: bool  # Otherwise the address may be meant for browsers.
+    is_database: bool  # If False, the address may be meant for browsers instead of the pod.
 
     @property
     def possible_ports(self) -> set[int]:

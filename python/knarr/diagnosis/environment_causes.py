@@ -1,4 +1,7 @@
-"""Warns of variables that cannot work, also in pods that are ready: many programs connect only when they must."""
+"""Warns of environment variables that cannot work.
+
+Ready pods are checked too, because many programs connect to a server only when they first need it.
+"""
 
 from __future__ import annotations
 
@@ -78,7 +81,7 @@ async def _causes_of_pod(inquiry: Inquiry, pod: Pod) -> list[Cause]:
 async def _localhost_warning(inquiry: Inquiry, pod: Pod, entry: Address) -> _Warning | None:
     """The warning for an address that leads to the pod itself.
 
-    Only the pod's sockets tell whether the server is one of its own containers.
+    Such an address is correct if the server runs in the same pod. Only the pod's listening sockets can show that.
     """
     if not entry.is_database or not pod.ready or inquiry.now - pod.started < REACTION_SECONDS:
         return None

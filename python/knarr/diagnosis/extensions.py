@@ -134,7 +134,10 @@ async def failing_webhook_causes(inquiry: Inquiry, name: str, caller: ObjectRef,
 
 
 async def _rejecting_webhooks(inquiry: Inquiry) -> tuple[dict[str, list[tuple[Object, Object]]], bool]:
-    """The webhooks whose failure rejects a request, with their configurations, by name; and whether all were read."""
+    """Find the webhooks whose failure rejects a request.
+
+    Returns the (configuration, webhook) pairs by webhook name, and whether all configurations could be read.
+    """
     found: dict[str, list[tuple[Object, Object]]] = {}
     is_complete = True
     for resource in WEBHOOK_CONFIGURATIONS:

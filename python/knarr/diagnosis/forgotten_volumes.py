@@ -21,8 +21,10 @@ _SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
 
 
 async def held_claim_cause(inquiry: Inquiry, claim: Object) -> Cause | None:
-    """Explain an unbound claim that the provisioner holds back. The hint's names come from Nodes, which are trusted
-    more than Events."""
+    """Explain an unbound claim that the provisioner holds back.
+
+    The names in the hint are taken from Nodes, because Nodes are more trustworthy than Events.
+    """
     if at(claim, "spec", "volumeName") or _SELECTED_NODE not in annotations_of(claim):
         return None
     return await _earlier_volume_cause(inquiry, claim) or await _down_node_cause(inquiry, claim)

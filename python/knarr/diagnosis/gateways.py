@@ -67,7 +67,7 @@ def _secrets_of(item: Object) -> list[tuple[str, str]]:
 
 
 async def _mark_missing_reference(inquiry: Inquiry, item: Object, causes: list[Cause]) -> None:
-    """Mark the object that is missing, because conditions and Events name it only in words."""
+    """Record in the causes which referenced object is missing. Conditions and Events name it only in free text."""
     references = [(_resource_of(parent), parent.namespace, parent.name) for parent, _ in parents_of(item)]
     references += [(SECRETS, *each) for each in _secrets_of(item)]
     references += [(SERVICES, each.namespace, each.name) for _, each in _backends(item)]

@@ -1,4 +1,4 @@
-"""Why the gate of a release keeps a new pod unready."""
+"""Explains why a release's gate (conventions/release_gate.py) keeps a new pod unready."""
 
 from __future__ import annotations
 

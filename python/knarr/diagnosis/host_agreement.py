@@ -1,8 +1,8 @@
 """Compares the hosts' clocks and shared settings, and names each host that differs from the majority.
 
-A host's clock is in its Lease, which it renews regularly. But the Lease of a host that has just died looks like
-the Lease of a host with a slow clock, until its Node is marked. So a difference counts only if the order of the writes
-proves it, or if the Lease is renewed during a wait.
+Each host regularly renews its Lease, and the Lease shows the host's time. But a host that has just died looks like a
+host with a slow clock, until its Node is marked as not ready. So a difference counts only if the order of the writes
+proves it, or if the host renews its Lease while the diagnosis waits.
 """
 
 from __future__ import annotations
@@ -40,7 +40,8 @@ async def disagreement_causes(inquiry: Inquiry) -> list[Cause]:
     if len(nodes) < 2:
         return []
     findings = list(setting_findings(nodes))
-    if not inquiry.reader.notes_on_the_past():  # The history has no Leases.
+    # The clocks of a past state cannot be compared, because the history has no Leases.
+    if not inquiry.reader.notes_on_the_past():
         findings += await _clock_findings(inquiry, nodes)
     causes = [inquiry.adopt(each) for each in findings]
     for cause in causes:
@@ -49,7 +50,7 @@ async def disagreement_causes(inquiry: Inquiry) -> list[Cause]:
 
 
 def _seniority(node: Object) -> tuple[bool, str, str]:
-    """A sort key that puts the oldest master first. If the hosts are split evenly, its group counts as correct."""
+    """A sort key that puts the oldest master first. In a tie, the hosts that agree with it count as correct."""
     return _MASTER not in labels_of(node), node["metadata"].get("creationTimestamp") or "", name_of(node)
 
 
@@ -114,7 +115,7 @@ async def _clock_findings(inquiry: Inquiry, nodes: Sequence[Object]) -> list[Fin
     writes = ((resource_version_of(leases[ahead]), times[ahead]), (resource_version_of(by_name[ahead]), heartbeat))
 
     def is_behind_for_sure(name: str) -> bool:
-        """Whether a node's Lease was written after an object that has a much later time."""
+        """Whether a node's clock is provably behind: its Lease was written after an object with a much later time."""
         revision = resource_version_of(leases[name])
         return any(revision > earlier and time - times[name] > tolerance for earlier, time in writes)
 

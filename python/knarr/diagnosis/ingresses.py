@@ -48,7 +48,8 @@ async def check_ingress(inquiry: Inquiry, ingress: Object) -> Verdict:
         routes += await host_port_causes(inquiry, ingress)
     certificates = await _certificate_causes(inquiry, ingress, faults)
     causes = routes + certificates
-    if not inquiry.reader.covers(namespace_of(ingress)):  # Otherwise the Services report these causes.
+    # If the whole namespace is examined, the checks of the Services report these causes.
+    if not inquiry.reader.covers(namespace_of(ingress)):
         causes += [replace(each, severity="warning") for each in harmless]
     if addresses := at(ingress, "status", "loadBalancer", "ingress"):
         summary = f"it has the address {format_names(each.get('ip') or each.get('hostname', '') for each in addresses)}"
@@ -107,7 +108,8 @@ async def backend_route_causes(
         blocking += await route_policy_causes(inquiry, item)
     known = set(blocking)
     others = (each for each in dict.fromkeys(found) if each not in known)
-    # Drop the Services' BlockedByPolicy causes: a route has different clients, and `route_policy_causes` checks those.
+    # Drop the Services' BlockedByPolicy causes, because a route has different clients than a Service.
+    # `route_policy_causes` checks the route's clients.
     return blocking, [each for each in others if each.reason != "BlockedByPolicy"]
 
 

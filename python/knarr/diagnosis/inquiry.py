@@ -57,16 +57,17 @@ class Cause:
     is_new: bool = True  # False for a duplicate, so that checks fetch its evidence only once
     missing: Absent | None = None  # the object whose absence is the cause
     history: Literal["related", "own", "none"] = "related"  # the objects whose edits may explain the cause
-    is_dormant: bool = False  # whether the cause harms only the next start of pods that run
+    is_dormant: bool = False  # whether the cause harms running pods only at their next start
     origin: Cause | None = None  # the fault of which this cause is a milder form
     oldest_pod: Object | None = None  # the oldest of the examined pods that have this cause
-    holders: list[Object] = field(default_factory=list)  # the first other examined objects, dependents before owners
+    # The first examined objects, other than pods, that have this cause. Dependents come before their owners.
+    holders: list[Object] = field(default_factory=list)
     last_edit: LastEdit | None = None
     fields: Mapping[str, str] = field(default_factory=dict)
     explained_by: tuple[str, ...] = ()
 
     def set_missing(self, resource: Resource, name: str, namespace: str = "") -> None:
-        """Record that the cause is the absence of this object, so that its deletion is looked for."""
+        """Record that the cause is the absence of this object, so that the history is searched for its deletion."""
         self.missing = Absent(resource, ref_to(resource, name, namespace))
 
     def add_examined(self, item: Object) -> None:
@@ -190,7 +191,7 @@ class Inquiry:
         return cast(T, self._computed[key])
 
     def guess(self, namespace: str, word: str, known: Collection[str]) -> str:
-        """Like `did_you_mean`, but "" once the namespace has had its share of these costly searches."""
+        """Like `did_you_mean`, but returns "" once the namespace has used up its budget for these costly searches."""
         return did_you_mean(word, known) if self.reader.budget.allows_guess(namespace, word, len(known)) else ""
 
     async def causes_of(self, items: Iterable[Object]) -> list[Cause]:
@@ -215,8 +216,11 @@ class Inquiry:
         hint: str = "",
         identity: Hashable = None,
     ) -> Cause:
-        """Create a cause, or return an existing duplicate, which keeps its evidence. Duplicates have the same message
-        and the same object or, if `identity` is given, the same identity and namespace."""
+        """Create a cause. If a duplicate exists, return that duplicate with its own evidence instead.
+
+        Duplicates have the same message and the same object. If `identity` is given, the identity and the namespace are
+        compared instead of the object.
+        """
         key = (severity, reason, message, where if identity is None else (where.namespace, identity))
         if (known := self._causes.get(key)) is not None:
             known.is_new = False
@@ -235,9 +239,9 @@ class Inquiry:
         return cause
 
     def softened(self, causes: Iterable[Cause], severity: Severity) -> list[Cause]:
-        """The causes, with a milder form in place of each that is worse than `severity`.
+        """Cap the causes at `severity`: replace each worse cause with a milder copy.
 
-        Both forms affect the same objects.
+        The copy and the original share their list of affected objects.
         """
         found = []
         for cause in causes:

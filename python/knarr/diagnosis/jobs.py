@@ -82,7 +82,8 @@ async def _failure_causes(inquiry: Inquiry, job: Object, pods: list[Pod]) -> lis
     cause = inquiry.cause(
         "error", "JobFailed", f"{title(job)} has failed", ref_of(job), final, reason_and_message(failure), hint=hint
     )
-    started = at(job, "status", "startTime")  # an earlier Job may have had the same name
+    # Read only the logs since this Job's start, because an earlier Job may have had the same name.
+    started = at(job, "status", "startTime")
     cause.logs = await inquiry.reader.stored_log(
         namespace_of(job), workload=f"Job/{name_of(job)}", since=seconds_or_zero(started)
     )

@@ -87,7 +87,7 @@ def selector_size(selector: Object) -> int:
 
 
 def _required_labels(selector: Object) -> list[Label]:
-    """Labels that every match has. There is at least one."""
+    """The labels that an object must have to match the selector. Returns [_ANY] if there are none."""
     found = list((selector.get("matchLabels") or {}).items())
     for each in selector.get("matchExpressions") or ():
         if each.get("operator") == "In" and len(each.get("values") or ()) == 1:

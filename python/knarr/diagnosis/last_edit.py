@@ -1,4 +1,4 @@
-"""Looks in the cluster's history for the last edit before each fault. related_edits.py decides which one it is.
+"""Looks in the cluster's history for the last edit before each fault. related_edits.py chooses the edit to report.
 
 The search only adds to a finished diagnosis, so a failed search changes neither the status nor the findings.
 """
@@ -156,7 +156,7 @@ async def _related(inquiry: Inquiry, cause: Cause) -> Related:
         related.keys |= used_by(pod)
         related.all_nodes = not pod["spec"].get("nodeName") and not cause.missing
     elif where.kind == "Service" and not cause.missing and cause.reason != "NoLoadBalancer":
-        # NoLoadBalancer needs no pods.
+        # NoLoadBalancer is excluded because it has nothing to do with the Service's pods.
         await _add_backends(inquiry, where, related)
     elif cause.reason in ("PodSecurity", "Rejected"):  # A namespace's labels select its policies and webhooks.
         related.keys.add(("", "Namespace", "", where.namespace))
@@ -164,7 +164,7 @@ async def _related(inquiry: Inquiry, cause: Cause) -> Related:
 
 
 async def _add_backends(inquiry: Inquiry, where: ObjectRef, related: Related) -> None:
-    """Add the workloads that a Service selects or has selected, and what one of its pods uses."""
+    """Add the workloads that a Service selects or has selected, and the ConfigMaps and Secrets of one of its pods."""
     service = await inquiry.reader.get(resources.SERVICES, where.name, where.namespace, optional=True)
     related.selector = at(service, "spec", "selector") or {}
     pods = related.selector and await inquiry.reader.pods(where.namespace, {"matchLabels": related.selector})
@@ -197,7 +197,7 @@ async def _deletion(history: _HistoryReader, missing: Absent) -> Change | None:
 
 
 async def _undo_may_delete_data(inquiry: Inquiry, changes: Sequence[Change]) -> bool:
-    """Whether the entry has created an object that holds data, or that owns a claim."""
+    """Whether these changes created an object that holds data or owns a claim. An undo would delete that object."""
     for change in changes:
         if change.operation != "create":
             continue
@@ -211,7 +211,7 @@ async def _undo_may_delete_data(inquiry: Inquiry, changes: Sequence[Change]) -> 
 
 
 async def _claim_owners(inquiry: Inquiry, namespace: str) -> set[tuple[str, str, str]] | None:
-    """The group, kind and name of the owners of claims, and of their owners. None if the claims cannot be read."""
+    """The group, kind and name of each direct or indirect owner of a claim. None if the claims cannot be read."""
     if (claims := await inquiry.reader.objects(resources.PERSISTENT_VOLUME_CLAIMS, namespace)) is None:
         return None
     found = set()

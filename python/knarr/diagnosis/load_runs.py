@@ -31,7 +31,7 @@ async def left_over_causes(inquiry: Inquiry, namespace: str) -> list[Cause]:
     just have been killed.
     """
     reader = inquiry.reader
-    if reader.notes_on_the_past():  # The history has no Leases.
+    if reader.notes_on_the_past():  # A past state cannot be checked, because the history has no Leases.
         return []
     leases = await reader.objects_if_allowed(LEASES, RUN_LEASE_NAMESPACE, LABEL)
     if leases is None:

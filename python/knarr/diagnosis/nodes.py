@@ -56,7 +56,7 @@ async def check_node(inquiry: Inquiry, node: Object) -> Verdict:
 
 
 async def unreachable_agent_causes(inquiry: Inquiry) -> list[Cause]:
-    """The Ready nodes to which the API server got no connection during this diagnosis, although they are alive.
+    """The causes for nodes that are Ready and alive, but that the API server could not reach during this diagnosis.
 
     A host that has just died is still Ready, and a restarting agent closes its port for a moment. So a node is reported
     only if it renews its Lease after the failed connection, and a second connection then fails too.
@@ -85,7 +85,7 @@ async def unreachable_agent_causes(inquiry: Inquiry) -> list[Cause]:
 
 
 async def _ipv6_causes(inquiry: Inquiry, node: Object) -> list[Cause]:
-    """A node that cannot have IPv6, in a cluster that has it."""
+    """Warn if the cluster uses IPv6 and this node does not support it."""
     why = at(node, "metadata", "annotations", ipv6.SUPPORT)
     if not why or why == ipv6.READY:
         return []

@@ -1,7 +1,7 @@
 """Services that an operator keeps for a custom object.
 
 Some are unused on purpose, such as the Service for the replicas of a database that has only one instance. Only the
-owner can tell, and an edit of such a Service would not last.
+custom object's status can show whether that is a fault. Also, the operator would revert an edit of such a Service.
 """
 
 from __future__ import annotations

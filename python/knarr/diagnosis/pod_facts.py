@@ -67,8 +67,10 @@ _NO_FACTS: Final = Facts(None, False, [], {})
 
 
 class PodFactReader:
-    """Asks each node at most once for each namespace or, with `all_namespaces`, once in all. A failure is recorded
-    in the reader."""
+    """Fetches the facts about pods from their nodes. A failure is recorded in the reader.
+
+    Each node is asked at most once per namespace. With `all_namespaces`, each node is asked at most once in total.
+    """
 
     def __init__(self, http: HttpClient, reader: Reader, *, all_namespaces: bool) -> None:
         self._http, self._all_namespaces = http, all_namespaces

@@ -23,11 +23,11 @@ from knarr.kits.objects import at, condition, controller_of
 from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.pods import pod_total
 
-_PERIODIC_SECONDS_MAX: Final = 3600  # OOM kills that are farther apart are single events.
+_PERIODIC_SECONDS_MAX: Final = 3600  # OOM kills that are farther apart than this are not a crash loop.
 _RECOVERY_SECONDS_MIN: Final = 120
-_START_UP_SECONDS: Final = 30  # A container that ends this soon may only have waited for a server.
+_START_UP_SECONDS: Final = 30  # A container may exit this soon just because a server that it needs is not up yet.
 CRASH_LOOP_RESTARTS: Final = 3
-#: A node resets a container's failure history after it has run for this many seconds.
+#: When a container has run for this many seconds, its node resets the container's failure history.
 RECENT_SECONDS: Final = 600
 _SOURCE_KINDS: Final = {
     prefix + suffix: kind
@@ -238,8 +238,10 @@ def probed_port(container: Object, probe: str) -> int:
 
 
 def _objects_read_once(spec: Object, containers: list[Object]) -> Iterator[tuple[str, str, bool]]:
-    """The kind and name of each Secret and ConfigMap whose changes do not reach running containers, and whether it is
-    mounted with subPath instead of giving variables."""
+    """The Secrets and ConfigMaps whose changes do not reach running containers.
+
+    Yields the kind, the name and a flag. The flag is True for a subPath mount, and False for environment variables.
+    """
     mounted = set()
     for container in containers:
         mounted |= {each["name"] for each in container.get("volumeMounts") or () if each.get("subPath")}

@@ -93,7 +93,7 @@ async def _trouble_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble) -> Cause 
 
 
 async def _replace_hint(inquiry: Inquiry, pod: Pod) -> str:
-    """The hint that replaces a pod. Only this pod is ended, because other replicas may be well."""
+    """A hint on how to replace a pod. It deletes only this pod, because the other replicas may be healthy."""
     hint = command("knarr delete pod {} -n {}", pod.name, pod.namespace)
     if not pod.controller:
         hint = "save the pod's manifest, delete the pod, and create it again"
@@ -138,10 +138,10 @@ async def _is_shared(inquiry: Inquiry, pod: Pod, claim: str) -> bool:
 
 
 async def _stray_data_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause:
-    """The cause for data beside a claim.
+    """The cause for a container that writes outside its volumes while its claim stays empty.
 
-    The cause is only a warning for a Job, which may store just its result, and for a shared claim, which another
-    workload may fill.
+    For a Job it is only a warning, because a Job may store just its result in the claim. For a shared claim it is a
+    warning too, because another workload may fill the claim.
     """
     is_certain = trouble.state == "data-beside-claim" and not pod.runs_once and pod.controller[1:2] != ("Job",)
     severity: Severity = "error" if is_certain and not await _is_shared(inquiry, pod, trouble.claim) else "warning"

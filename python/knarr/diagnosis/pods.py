@@ -73,7 +73,7 @@ async def _low_memory_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
         if not limit or not 0 < (size := quantity(limit)) < _MEMORY_LIMIT_MIN:
             continue
         evidence, example = f"a container needs about {_MEMORY_LIMIT_MIN >> 20}Mi to start", "128Mi"
-        if limit.endswith("m") or size < 16:  # The API stores 2000m as 2.
+        if limit.endswith("m") or size < 16:  # A tiny size suggests `m` too, because the API stores 2000m as 2.
             evidence, example = "the suffix m means thousandths of a byte, not megabytes", f"{int(size * 1000)}Mi"
         elif limit.isdecimal() and size < 1 << 16:
             evidence, example = "a number without a suffix means bytes", f"{limit}Mi"
@@ -244,7 +244,7 @@ async def _volume_causes(inquiry: Inquiry, pod: Object, containers: list[Contain
     code, name, cause = found
     evidence = f"pod {name_of(pod)} on node {pod['spec']['nodeName']}: {cause}"
     text, where = f"the local volume {name} cannot be used", await inquiry.workload_of(pod)
-    if code is PodCause.VOLUME_BUSY:  # moved, restored or backed up
+    if code is PodCause.VOLUME_BUSY:  # The volume is being moved, restored or backed up.
         text = f"the local volume {name} {cause.removeprefix('it ')}"
         hint = "wait; the pod then starts by itself. An administrator sees the progress with `knarr volume list`"
         return [inquiry.cause("progressing", "VolumeBusy", text, where, evidence, hint=hint)]

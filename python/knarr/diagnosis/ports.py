@@ -72,7 +72,7 @@ async def unreachable_pod_causes(inquiry: Inquiry, pods: list[Pod]) -> list[Caus
 
 async def _selected_pod_causes(inquiry: Inquiry, service: Object, pods: LabelIndex[Pod]) -> list[Cause]:
     found = await port_causes(inquiry, service, pods.selected({"matchLabels": service["spec"]["selector"]}))
-    # Only some of the Service's pods were checked, and a named port that they lack may belong to the others.
+    # Drop these reasons, because only some of the Service's pods were checked. The other pods may have the named port.
     return [each for each in found if each.reason not in ("PortMismatch", "UnverifiedPort")]
 
 
@@ -133,15 +133,16 @@ class _PortCheck:
             return [self._undeclared_cause("error", "correct targetPort, or give a containerPort this name")]
         ready = [pod for pod in self._pods if pod.ready and not pod.deleted and self._number_in(pod)]
         causes: list[Cause] = []
-        checked: set[str] = set()  # One pod stands for the others of its controller.
-        listens: dict[str, tuple[Pod, bool]] = {}  # by controller: a pod, and whether any of them has the port
+        checked: set[str] = set()  # The controllers with a checked pod. One pod stands for all its replicas.
+        listens: dict[str, tuple[Pod, bool]] = {}  # by controller: one pod, and whether any replica listens on the port
         for pod in ready:
             is_needed = pod.owner not in checked
             is_probed = self._protocol == "TCP" and self._number_in(pod) in pod.probed_ports
             if is_probed:
                 checked.add(pod.owner or pod.uid)
                 listens[pod.owner or pod.uid] = pod, True
-            if self._protocol != "SCTP" and (self._has_ipv6 or not is_probed):  # Probes use IPv4.
+            # Probes use IPv4, so for an IPv6 Service the sockets are checked even if the port has a probe.
+            if self._protocol != "SCTP" and (self._has_ipv6 or not is_probed):
                 facts = await self._inquiry.nodes.facts(pod, is_needed=is_needed)
                 if facts.listeners is not None:
                     checked.add(pod.owner or pod.uid)
@@ -170,7 +171,7 @@ class _PortCheck:
     async def _stalled_causes(self, ready: list[Pod]) -> list[Cause]:
         """The causes for a server that lets connections wait.
 
-        The kernel completes the connections of a server that hangs, so a probe of type tcpSocket passes too.
+        A tcpSocket probe does not detect this, because the kernel completes the handshake even if the server hangs.
         """
         causes = []
         for pod in ready:
@@ -280,8 +281,8 @@ class _PortCheck:
         is_declared = (self._target, self._protocol) in self._backends.declared_targets
         if self._backends.declared and not is_declared:
             hint = "correct targetPort; if the pods do listen there, add it to their ports"
-            # Only warn if no pod is ready, as when all restart, or if the cluster has too many nodes to ask. Neither
-            # suggests that the port is broken.
+            # This is just a warning if no pod is ready (as when all pods restart), or if the cluster has too many nodes
+            # to ask. Neither case suggests that the port is broken.
             is_suspect = pod is not None and not self._inquiry.nodes.is_beyond_limit(pod)
             return [self._undeclared_cause("unknown" if is_suspect else "warning", hint)]
         if pod is None or (is_declared and pod.is_hollow):

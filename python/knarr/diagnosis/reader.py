@@ -1,7 +1,8 @@
 """Sends and caches all API requests of a diagnosis. A failed request is listed in the report as "not checked".
 
-A method returns None for what cannot be read. Checks must not take that for an object that is missing. A read that is
-`optional` may be forbidden, because many users lack the right to it. Its other failures are listed as usual.
+A method returns None for what cannot be read. Checks must not mistake None for a missing object. If an `optional` read
+is forbidden, the report does not list it, because many users lack that permission. Other failures of an optional read
+are listed as usual.
 """
 
 from __future__ import annotations
@@ -114,7 +115,7 @@ class Reader:
         self._gaps[gap] = None
 
     def withdraw_unchecked(self, gap: str) -> None:
-        """Take back a gap that a finding now explains."""
+        """Remove an entry from `unchecked`, because a finding explains it."""
         self._gaps.pop(gap, None)
 
     def record_note(self, limit: str) -> None:
@@ -122,7 +123,7 @@ class Reader:
 
     @contextmanager
     def ignoring_failures(self) -> Iterator[None]:
-        """Do not report the failed requests of a block, which only adds to faults that are reported anyway."""
+        """Do not report the requests that fail in this block. Use it for code that only adds detail to known faults."""
         before = deepcopy((self._forbidden, self._gaps))
         try:
             yield
@@ -167,7 +168,7 @@ class Reader:
         self.malformed[ref_to(resource, name, namespace)] = describe_or_raise(error)
 
     def _check_connection(self, error: ApiError, subject: str) -> None:
-        """End the diagnosis if no request can succeed. A single lost connection costs only its own request."""
+        """End the diagnosis if no request can succeed. A single lost connection fails only that one request."""
         if isinstance(error, Unauthorized):
             raise error
         if isinstance(error, ConnectionFailed) and not self._is_connected:
@@ -204,8 +205,8 @@ class Reader:
     ) -> Object | None:
         """Return the object, MISSING, or None if it is unreadable.
 
-        likely: a field selector that most such objects match. Without it, Secrets and ConfigMaps are never listed with
-        their data.
+        likely: a field selector that the object probably matches. It narrows the list that replaces many single reads.
+        Without `likely`, Secrets and ConfigMaps are never listed with their data.
         """
         if not is_safe_name(name) or (resource.namespaced and not is_safe_name(namespace)):
             return MISSING
@@ -280,7 +281,7 @@ class Reader:
         }
 
     async def untrimmed(self, resource: Resource, namespace: str) -> list[Object]:
-        """The whole objects of a namespace, which are not kept. This read is optional."""
+        """List a namespace's objects without trimming or caching them. This read is optional."""
         try:
             return [each async for each in list_items(self._http, resource.path(namespace), {})]
         except ApiError as error:
@@ -442,7 +443,7 @@ class Reader:
         self._reads[EVENTS, kind] += 1
         if self._reads[EVENTS, kind] <= _SINGLE_READS_MAX:
             found = await self._event_index(namespace, f"involvedObject.uid={uid_or_name(item)}")
-        else:  # Read only namespaces with an unhealthy pod; healthy pods have many Events.
+        else:  # List the Events of pods per namespace, to avoid the many Events of namespaces with only healthy pods.
             scope = namespace if kind == "Pod" else self._list_scope(EVENTS, namespace)
             found = await self._event_index(scope, f"involvedObject.kind={kind}")
         return (found or {}).get(uid_or_name(item), [])
@@ -532,7 +533,7 @@ class Reader:
                     async for result in results:
                         lines += [] if isinstance(result, LogNotice) else map(LogLine.decode, result)
         except ApiError, InputError, PartialResult:
-            pass  # The log store has only the evidence of faults that are reported anyway.
+            pass  # Stored logs are only evidence, so the fault is reported even without them.
         runs = [(line.uid, line.container, line.attempt) for line in lines]
         return [line.message for line, run in zip(lines, runs, strict=True) if run == runs[-1]]
 
@@ -545,7 +546,7 @@ def is_safe_name(text: str) -> bool:
 def _latest_events(found: list[tuple[Event, int]]) -> list[Event]:
     """The latest Events.
 
-    found: each Event with its revision, which breaks the ties of timestamps with whole seconds.
+    found: each Event with its revision. The revision breaks ties, because timestamps have only whole seconds.
     """
     ordered = sorted(found, key=lambda each: (each[0].time, each[1]), reverse=True)
     return [event for event, _ in ordered[:_EVENTS_MAX]]

@@ -43,7 +43,7 @@ class Related:
     """The objects whose edits concern a fault."""
 
     keys: set[Key] = field(default_factory=set)
-    selector: dict[str, str] = field(default_factory=dict)  # also the pods with these labels, and their workloads
+    selector: dict[str, str] = field(default_factory=dict)  # Pods with these labels, and their workloads, count too.
     all_nodes: bool = False
 
     def includes(self, change: Change) -> bool:
@@ -96,8 +96,8 @@ def choose_suspect_edit(changes: Iterable[Change], missing: str = "", deletion: 
     """The changes of the most suspect entry, newest first. `changes` are the changes that concern the fault.
 
     missing: the name of the object whose absence is the fault.
-    deletion: the edit that deleted that object. It is the suspect even if the fault showed much later, unless a later
-    edit added the reference to the object.
+    deletion: the edit that deleted the missing object. The deletion is the suspect even if the fault showed much later.
+    But if a later edit added the reference to that object, the later edit is the suspect.
     """
     found = sorted(changes, key=lambda change: change.revision, reverse=True)
     if deletion:
@@ -128,7 +128,10 @@ def _is_by_person(change: Change) -> bool:
 
 
 def _is_minor(change: Change) -> bool:
-    """Whether an edit only restarts pods, or only labels or annotates. An earlier edit is then the better lead."""
+    """Whether an edit only restarts pods, or only changes labels or annotations.
+
+    An earlier edit is then the more likely cause.
+    """
     if action_of(change) == "deleted":
         return change.resource == "pods" and change.before is not None and bool(controller_of(change.before))
     if change.operation != "update" or change.values_lost:
@@ -138,8 +141,10 @@ def _is_minor(change: Change) -> bool:
 
 
 def describe(changes: Sequence[Change], now: float, *, may_undo: bool, taken_along: ObjectRef | None) -> LastEdit:
-    """Describe the changes of one entry, which are given newest first. The entry may have changed other objects too, so
-    the undo is limited to the named objects. taken_along: the missing object, if it went with a deleted object.
+    """Describe the changes of one history entry. `changes` are newest first.
+
+    The entry may have changed other objects too, so the suggested undo is limited to the objects in `changes`.
+    taken_along: the missing object, if it was deleted as a result of another object's deletion.
     """
     newest = changes[0]
     lines = [_describe_change(each) for each in changes[:_LINES_MAX]]
@@ -163,7 +168,7 @@ def describe(changes: Sequence[Change], now: float, *, may_undo: bool, taken_alo
 
 
 def _undo_effects(changes: Sequence[Change]) -> Iterator[str]:
-    """What an undo does that the lines about the changes do not show."""
+    """The side effects of an undo, which the descriptions of the changes do not show."""
     deleted = []
     policies = []
     for change in changes:

@@ -1,10 +1,10 @@
 """Whether running pods could start again, and the hints that restart them.
 
-A running pod no longer needs the objects that it read at its start, so nothing else shows that one was deleted. Pods
-with the same needs share one lookup, and only metadata is read where that is enough.
+A running pod no longer needs the objects that it read at its start, so no other check notices if those are deleted.
+Pods with the same needs share one lookup, and only metadata is read where that is enough.
 
-If the user may not read an object, the pod's node is asked whether it exists. If the node cannot answer, there is only
-a note, because a missing permission is not a fault.
+If the user may not read an object, the pod's node is asked whether the object exists. If the node cannot answer, the
+report gets only a note, because a missing permission is not a fault.
 """
 
 from __future__ import annotations
@@ -136,7 +136,8 @@ async def _absence_cause(inquiry: Inquiry, pod: Pod, need: Need) -> Cause:
         text, cure = f"{need.kind} {need.name} was deleted", "undo its deletion, or create it again"
     if resource == resources.PERSISTENT_VOLUME_CLAIMS:
         cure = "save the data that the pods still see, and undo the deletion; a new claim would be empty"
-    if not pod.is_hollow:  # A hollow node also starts pods whose needs never existed.
+    # A hollow node starts a pod even if the object is missing, so the object may never have existed.
+    if not pod.is_hollow:
         cause.message = f"{text}, so pods that run now cannot start again"
     cause.hint = f"{cure}. {_DO_NOT_RESTART}"
     return cause
@@ -152,7 +153,7 @@ async def _lost_image_cause(inquiry: Inquiry, pod: Pod, image: str) -> Cause:
 
 
 def _pull_secret_cause(inquiry: Inquiry, pod: Pod, need: Need) -> Cause:
-    """The warning for a missing pull secret. It is no error, because many charts name one for public images."""
+    """The warning for a missing pull secret. It is not an error: many charts name a secret even for public images."""
     text, where = f"the pull secret {need.name} does not exist", ref_to(resources.SECRETS, need.name, pod.namespace)
     hint = "if the images are private, create it before the pods restart; otherwise remove it from imagePullSecrets"
     return inquiry.cause("warning", "MissingPullSecret", text, where, describe_use(pod.name, need), hint=hint)

@@ -1,4 +1,4 @@
-"""Deployments that knarr has rolled back or cannot roll back, and mistakes in the annotations for that."""
+"""Deployments that knarr has rolled back or cannot roll back, and mistakes in the rollout annotations."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def annotation_causes(inquiry: Inquiry, item: Object) -> list[Cause]:
 
 def _annotation_problems(item: Object) -> Iterator[tuple[str, str]]:
     if item["kind"] not in rollouts.SWITCHES[rollouts.RESTART_ON_CHANGE]:
-        return  # A ReplicaSet has copies of its Deployment's annotations.
+        return  # Skip a ReplicaSet, because its annotations are only copies of its Deployment's.
     annotations = item["metadata"].get("annotations") or {}
     for name, kinds in rollouts.SWITCHES.items():
         if name in annotations and item["kind"] not in kinds:

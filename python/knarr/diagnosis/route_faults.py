@@ -1,8 +1,8 @@
-"""The faults of Ingresses, Gateways and their routes, and the rules that need nothing but the object.
+"""The faults of Ingresses, Gateways and their routes, and the checks that need only the object itself.
 
 Other faults depend on Traefik's options or on other namespaces, which a namespace's user may not read. The leading
-master finds those faults (cluster/ingress/monitor.py), and keeps one Event for each while it lasts. `why` reads these
-Events.
+master finds those faults (cluster/ingress/monitor.py), and keeps one Event for each fault until the fault ends. `why`
+reads these Events.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ DETAIL_ANNOTATION: Final = "knarr.dev/detail"
 GATEWAY_GROUP: Final = "gateway.networking.k8s.io"
 FAULTS_MAX: Final = 8  # the most faults per object
 #: The reasons that `why` takes from Events, each with a headline and a hint. A namespace's users can write Events, so
-#: their text is only evidence.
+#: an Event's text is shown only as evidence.
 REPORTED: Final = {
     "CertificateFailed": (
         "a certificate cannot be issued or renewed",
@@ -89,7 +89,8 @@ _CONDITION_HINTS: Final = {
 class Fault(NamedTuple):
     """A fault of a route.
 
-    `text` follows the name of the object and a colon. The reasons in REPORTED have their hints there.
+    In a message, `text` follows the object's name and a colon. If the reason is in REPORTED, the hint comes from
+    REPORTED instead of from `hint`.
     """
 
     reason: str
@@ -111,7 +112,7 @@ class Fault(NamedTuple):
 
 
 def is_route_reason(reason: str) -> bool:
-    """Whether an Event with this reason reports a fault of these modules."""
+    """Whether an Event with this reason is the leading master's report of a route's fault."""
     return reason in REPORTED or reason in _FOUND_BY_WHY
 
 
@@ -140,7 +141,7 @@ def acme_faults(ingress: Object) -> Iterator[Fault]:
 
 
 def tls_host_faults(ingress: Object) -> Iterator[Fault]:
-    """Compare the hosts in `tls` with the hosts in the rules. A difference in one direction only may be intended."""
+    """Compare the hosts in `tls` with the hosts in the rules. Extra hosts on just one side may be intended."""
     entries = ingress["spec"].get("tls") or ()
     routed = {rule.get("host") or "" for rule in ingress["spec"].get("rules") or ()}
     if not entries or not routed or "" in routed or not all(each.get("hosts") for each in entries):

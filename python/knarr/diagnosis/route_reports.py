@@ -61,7 +61,7 @@ async def _traefik_causes(inquiry: Inquiry) -> list[Cause]:
         cause = inquiry.cause("error", reason, text, where, f"its DaemonSet {TRAEFIK} does not exist", hint=hint)
         cause.set_missing(DAEMON_SETS, TRAEFIK, _NAMESPACE)
         return [cause]
-    if at(daemon_set, "status", "numberReady"):  # The Event is outdated or forged.
+    if at(daemon_set, "status", "numberReady"):  # Traefik is ready, so the Event is outdated or forged.
         return []
     verdict = await inquiry.check(daemon_set)
     evidence = f"{title(daemon_set)}: {verdict.summary}"

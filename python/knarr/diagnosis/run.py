@@ -141,7 +141,7 @@ async def diagnose_all(http: HttpClient, namespace: str = "", *, connect: bool =
 
 
 async def _custom_resources(inquiry: Inquiry) -> list[Resource]:
-    """The custom kinds to list. An unavailable API is "not checked" only if its APIService has no finding."""
+    """The custom kinds to list. Records an unavailable API as "not checked", unless its APIService has a finding."""
 
     def is_reported(api_version: str) -> bool:
         group, _, version = api_version.partition("/")
@@ -169,7 +169,7 @@ async def _running_pod_causes(inquiry: Inquiry, item: Object) -> list[Cause]:
 
 
 async def _causes_inside_pods(inquiry: Inquiry, pods: list[Pod]) -> list[Cause]:
-    """The faults of running pods that their status does not show, for one pod and for the whole verdict alike."""
+    """The faults that the status of running pods does not show. Used both for a single pod and for a full diagnosis."""
     causes = await next_start_causes(inquiry, pods) + await trouble_causes(inquiry, pods)
     return causes + await stale_causes(inquiry, pods) + await environment_causes(inquiry, pods)
 
@@ -243,7 +243,7 @@ async def _conclude(inquiry: Inquiry, http: HttpClient, subject: ObjectRef | Non
     faults = [cause for cause in faults if cause.reason not in _OWN_LIMITS and cause.history != "none"]
     faults.sort(key=lambda cause: SEVERITIES.index(cause.severity))
     if faults:
-        from knarr.diagnosis.last_edit import add_last_edits  # a healthy result needs nothing of the history
+        from knarr.diagnosis.last_edit import add_last_edits  # imported late: a healthy result needs no history
 
         verdict = verdict._replace(notes=[*verdict.notes, *await add_last_edits(inquiry, http, faults)])
     return _build_diagnosis(inquiry, subject, verdict)

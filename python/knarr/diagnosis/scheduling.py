@@ -25,12 +25,13 @@ from knarr.pods import Placement, host_ports, pod_total
 
 _CORDON: Final = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
 _NAMED_NODES_MAX: Final = 3
-_COMPARED_BYTES_MAX: Final = 20_000_000  # the size of a pod's constraints, times the number of nodes
+_COMPARED_BYTES_MAX: Final = 20_000_000  # the limit on the size of a pod's constraints times the number of nodes
 _EFFECTS: Final = ("NoSchedule", "NoExecute")
 _TAKEN_PLACE_REASONS: Final = ("HostPortInUse", "InsufficientResources", "PodAntiAffinity", "TopologySpread")
 _SELECTOR_MISMATCH: Final = ("NodeSelectorMismatch", "correct the nodeSelector or node affinity, or label a node")
-#: A pattern in the scheduler's message, a reason and a hint. The scheduler filters in the reverse order, so the
-#: first match is about the nodes that came closest. Source: kube-scheduler `pkg/scheduler/framework/plugins`.
+#: A pattern in the scheduler's message, a reason and a hint. The entries are in the reverse order of the scheduler's
+#: filters. So the first match is about the nodes that passed the most filters.
+#: Source: kube-scheduler `pkg/scheduler/framework/plugins`.
 _SCHEDULER_FAILURES: Final = (
     ("the pod has more than", "Unschedulable", "shorten that list in the pod's spec"),
     ("required features", "Unschedulable", "upgrade the nodes, or remove the newer fields from the pod's spec"),

@@ -1,4 +1,4 @@
-"""Names in the cluster's DNS that get no address, and the workloads that are configured with them."""
+"""Finds cluster DNS names that do not resolve, and the workloads that are configured with those names."""
 
 from __future__ import annotations
 
@@ -42,7 +42,8 @@ class _Use(NamedTuple):
 async def external_name_causes(inquiry: Inquiry, service: Object) -> list[Cause]:
     """The causes for an ExternalName that is an IP address.
 
-    An ingress controller may use such an address without DNS, so only a workload's use of the name is an error.
+    An ingress controller may use such an address directly, without DNS. So the cause is an error only if a workload
+    uses the Service's name.
     """
     target, name = service["spec"]["externalName"], name_of(service)
     try:
@@ -93,7 +94,8 @@ async def _why_no_dns_names(inquiry: Inquiry, stateful_set: Object, domain: str)
         return f"its serviceName is {domain}, and no Service has that name"
     labels = at(stateful_set, "spec", "template", "metadata", "labels") or {}
     selector = at(service, "spec", "selector") or {}
-    if any(labels.get(key, value) != value for key, value in selector.items()):  # Pods may get further labels.
+    # A label that the template lacks is no mismatch, because the pods may get further labels.
+    if any(labels.get(key, value) != value for key, value in selector.items()):
         return f"its serviceName is {domain}, and that Service selects other pods"
     return ""
 
@@ -117,7 +119,7 @@ async def _uses(inquiry: Inquiry, namespace: str) -> list[_Use]:
 def _hosts_of(workload: Object) -> Iterator[str]:
     """The host names that a workload uses.
 
-    A variable in a host is assumed to be the first pod's name or ordinal.
+    A variable inside a host name is replaced with the name or the ordinal of the workload's first pod.
     """
     spec = at(workload, "spec", "template", "spec") or {}
     for container in (*(spec.get("initContainers") or ()), *(spec.get("containers") or ())):

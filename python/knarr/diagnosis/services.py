@@ -81,7 +81,7 @@ async def check_service(inquiry: Inquiry, service: Object) -> Verdict:
 
 
 async def _ipv6_causes(inquiry: Inquiry, service: Object, pods: list[Pod]) -> list[Cause]:
-    """Ready pods that an IPv6 Service cannot use."""
+    """The causes for an IPv6 Service whose ready pods lack an IPv6 address."""
     ready = [pod for pod in pods if pod.ready and not pod.deleted]
     lacking = [pod for pod in ready if not pod.has_ipv6]
     if not lacking or "IPv6" not in (service["spec"].get("ipFamilies") or ()):
@@ -149,7 +149,7 @@ async def _workload_causes(inquiry: Inquiry, service: Object, workload: Object) 
     if _is_scaled_to_zero(workload):
         severity = "warning"
     elif verdict.summary and await inquiry.reader.pods(namespace_of(workload), workload["spec"]["selector"]) == []:
-        severity = "progressing"  # The workload's last pod went after its status was written.
+        severity = "progressing"  # The workload's status is outdated: its last pod has gone since.
     hint = "scale it up when it should serve again" if workload["spec"].get("replicas") == 0 else ""
     return [inquiry.cause(severity, "NoEndpoints", text, ref_of(service), evidence, hint=hint)]
 

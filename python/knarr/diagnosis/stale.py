@@ -36,7 +36,8 @@ async def _causes_of_pod(inquiry: Inquiry, pod: Pod, waiting: set[ObjectRef]) ->
     for reason, text, evidence in [each async for each in _outdated_parts(inquiry, pod)][: CAUSES_MAX + 1]:
         where = await inquiry.workload_of(pod.stub())
         cause = inquiry.cause("warning", reason, text, where, evidence)
-        # Keep another pod's warning against a restart: a restart ends all pods, so each must be able to start again.
+        # The workload's pods share this cause. If an earlier pod's hint warns against a restart, keep that hint,
+        # because a restart ends all pods and each pod must be able to start again.
         if not cause.hint.startswith(NOT_YET):
             hint = await restart_hint(inquiry, pod, where)
             cause.hint = f"{NOT_YET}: one of its new pods has not started" if where in waiting else hint

@@ -1,4 +1,4 @@
-"""What Traefik rejects in an Ingress or a Service, whatever its options are. Traefik only logs these faults.
+"""What Traefik rejects in an Ingress or a Service, however Traefik is configured. Traefik only logs these faults.
 
 Source: Traefik 3.8, pkg/provider/kubernetes/ingress, and its label parser paerser.
 """
@@ -96,7 +96,7 @@ def annotation_faults(options: dict[str, str]) -> Iterator[Fault]:
 
 
 def matcher_of(path: Object, options: dict[str, str]) -> str:
-    """The function of Traefik's rules that compares this path of an Ingress."""
+    """The name of the Traefik matcher, such as `PathPrefix`, for this path of an Ingress."""
     fixed = {"Exact": "Path", "Prefix": "PathPrefix"}.get(path.get("pathType", ""))
     return fixed or options.get("router.pathmatcher") or "PathPrefix"
 

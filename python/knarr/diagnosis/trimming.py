@@ -77,7 +77,7 @@ def _summarize_data(item: Object, writers: Sequence[Object]) -> None:
     item["written"] = max(map(seconds_or_zero, (item["metadata"].get("creationTimestamp"), *times)))
     item["certificates"] = ()
     if item["kind"] == "Secret" and data.get("tls.crt"):
-        with suppress(ValueError):  # The history has no values of Secrets.
+        with suppress(ValueError):  # A Secret from the history cannot be decoded, because its values are hidden.
             text = base64.b64decode(data["tls.crt"]).decode(errors="replace")
             item["certificates"] = normalized_certificates(text)[:_CERTIFICATES_MAX]
 

@@ -1,4 +1,4 @@
-"""The faults of volumes alone, for `knarr status`. The detectors are those of `why -A`."""
+"""Finds only the faults of volumes, for `knarr status`. It uses the same detectors as `why -A`."""
 
 from __future__ import annotations
 

@@ -83,7 +83,7 @@ async def check_deployment(inquiry: Inquiry, item: Object) -> Verdict:
 async def _go_back_hint(inquiry: Inquiry, item: Object, sets: list[Object], pods: list[Pod]) -> str:
     """The hint for a rollback.
 
-    Name the revision that still runs, because the revision before the newest may have failed too.
+    The hint names the revision that still runs, because the previous revision may have failed too.
     """
     revisions = {uid_or_name(each): annotations_of(each).get(REVISION, "") for each in sets}
     earlier = sorted((int(each) for each in revisions.values() if each.isdecimal()), reverse=True)[1:]
@@ -159,13 +159,14 @@ def _format_replicas(count: int, desired: int, state: str) -> str:
 async def _pod_causes(inquiry: Inquiry, item: Object, pods: list[Pod] | None) -> list[Cause]:
     """Collect the causes of a workload's pods."""
     causes = await inquiry.causes_of_pods(pod for pod in pods or () if not pod.ended or pod.deleted)
-    # Skip this check during a rollout, which may come with the deletion of objects that only the old template needs.
+    # Skip this check during a rollout, because objects that only the old template needs may be deleted on purpose.
     if not _is_replacing_pods(item):
         causes += await next_start_causes(inquiry, pods or ())
     causes += await trouble_causes(inquiry, pods or ())
     causes += await stale_causes(inquiry, pods or ())
     causes += await environment_causes(inquiry, pods or ())
-    if not inquiry.reader.covers(namespace_of(item)):  # Otherwise all Services are checked anyway.
+    # If the whole namespace is examined, the checks of the Services find these causes.
+    if not inquiry.reader.covers(namespace_of(item)):
         causes += await unreachable_pod_causes(inquiry, pods or [])
     return causes + _failed_pod_causes(inquiry, item, pods or [])
 

@@ -35,10 +35,12 @@ def to_utf8(data: bytes | str) -> bytes:
 
 
 def documents(data: bytes | str, *, lines_per_document: bool = False, odd_spaces: bool = False) -> Iterator[Any]:
-    """The documents that are not empty, one by one, so that those before a mistake can be used. Raises YamlError.
+    """Yield the non-empty documents one by one, so that a caller can use those before a mistake. Raises YamlError.
 
-    Two options follow kubectl further. lines_per_document: count the line in an error from the last `---`.
-    odd_spaces: do not reject indentation with no-break spaces."""
+    Two options imitate kubectl more closely.
+    lines_per_document: in an error, count the line number from the last `---`.
+    odd_spaces: do not reject indentation with no-break spaces.
+    """
     data = to_utf8(data).decode(errors="replace").encode()  # kubectl replaces bytes that are not UTF-8
     if not odd_spaces and (odd := find_odd_space(data)):
         from knarr.codec import YamlError
@@ -46,21 +48,22 @@ def documents(data: bytes | str, *, lines_per_document: bool = False, odd_spaces
         raise YamlError(f"yaml: line {odd.line}: {odd.problem}")
     if data.lstrip().startswith(b"{"):
         data = yield from _json_stream(data)
-    data = data.replace(b"\r\n", b"\n")  # as in kubectl, so that a twice converted file gets no empty lines
+    # Replace CRLF as kubectl does. Otherwise a file that was converted to CRLF twice would get empty lines.
+    data = data.replace(b"\r\n", b"\n")
     if not data.endswith(b"\n"):
         data += b"\n"  # kubectl ends every line, which matters to a block scalar
     line = 0
     for index, part in enumerate(SEPARATOR.split(data)):
         # If the file begins with `---`, kubectl counts that line as part of the first document.
         is_first = index == line == 1
-        part = part.removeprefix(codecs.BOM_UTF8)  # from `cat a.yaml separator b.yaml`
+        part = part.removeprefix(codecs.BOM_UTF8)  # Each part can have a byte order mark if files were concatenated.
         if not _DIRECTIVES.fullmatch(part):
             yield from _parse_yaml(part, int(is_first) if lines_per_document else line)
         line += part.count(b"\n") + 1
 
 
 def _json_stream(data: bytes) -> Generator[Any, None, bytes]:
-    """Yields the JSON values at the beginning, and returns the rest: YAML may begin with a brace, too."""
+    """Yield the JSON values at the start of `data`. Returns the rest, because YAML may begin with a brace too."""
     from knarr.codec import JsonError, json_loads  # not at the top, so that knarr.types does not load the core
 
     try:
@@ -90,7 +93,7 @@ def _parse_yaml(part: bytes, lines_before: int) -> list[Any]:
 
 
 def name_bad_character(data: bytes, error: str) -> str:
-    """A suffix for the parser's error that names the character which it rejects, or ""."""
+    """A suffix for the parser's error message that names the rejected character, or ""."""
     if not error.endswith(BAD_CHARACTER):
         return ""
     number = re.search(r"line (\d+)", error)

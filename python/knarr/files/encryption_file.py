@@ -1,7 +1,7 @@
 """A master's key file, an EncryptionConfiguration. The first key is the current one; keys are added, never removed.
 
-A second file, in pki, names the key that must be first. With it, a missing or wrong key is found before the store is
-opened, even if the key file is on a mount that is absent.
+A second file, in the pki directory, names the key that must be first. So a missing or wrong key is detected before the
+store is opened, even if the key file is on a mount that is absent.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ def render(keys: Sequence[Key]) -> bytes:
 
 
 def _device_of(path: Path) -> int | None:
-    """The file system that has this file, or would get it. None if its directory is missing."""
+    """The device number of the file's directory. The file need not exist. None if the directory is missing."""
     try:
         return path.resolve().parent.stat().st_dev
     except OSError:

@@ -49,7 +49,7 @@ class Required:
 
 @dataclass(frozen=True, slots=True)
 class Unsupported:
-    """A field that Kubernetes has and knarr would not obey."""
+    """Marks a field that exists in Kubernetes, but that knarr does not support."""
 
     why: str
 

@@ -2,7 +2,7 @@
 
 Text that is copied from a web page often has them.
 
-YAML takes them for letters. So the parser blames another place, or reads a key that begins with them.
+YAML treats these characters as letters. So the parser reports an error in the wrong place, or makes them part of a key.
 """
 
 from __future__ import annotations
@@ -11,10 +11,10 @@ import re
 from typing import Final, NamedTuple
 
 _ODD: Final = "\u00a0\u2000-\u200b\u202f\u205f\u3000"
-# These patterns are compiled on first use, because every command reads a kubeconfig and few need them.
+# These patterns are compiled on first use, because every command reads a kubeconfig and few need the patterns.
 _ANYWHERE: Final = f"[{_ODD}]"
 _AT_LINE_START: Final = rf"""[ -]*(?P<key>["']?[\w./-]+["']?:)?(?P<space>[{_ODD}])"""
-#: How a plain value begins if it was meant to be an item of a list, or a key with its value.
+#: Matches the start of a plain scalar that was meant to be a list item or a `key: value` pair.
 _MISREAD_VALUE: Final = rf"[{_ODD}][ {_ODD}]*-[ {_ODD}]|-[{_ODD}]|[a-z][\w./-]*:[{_ODD}]"
 
 
@@ -24,9 +24,9 @@ class OddSpace(NamedTuple):
 
 
 def find_odd_space(data: bytes) -> OddSpace | None:
-    """The first such space that breaks the structure of UTF-8 text.
+    """Find the first no-break space, or similar character, that breaks the structure of a YAML text in UTF-8.
 
-    Such spaces in comments and strings are harmless.
+    In comments and strings, these characters are harmless.
     """
     if data.isascii() or not re.search(_ANYWHERE, text := data.decode(errors="replace")):
         return None

@@ -1,7 +1,8 @@
 """Reads knarr's own files: the configuration, scenarios, registries.yaml and the scheduler's configuration.
 
-The syntax is that of manifests (documents.py). But these files must parse as in past releases, and errors name a
-line, so they are built from the syntax tree. As in the YAML specification, a mapping's own key wins over a merged one.
+The syntax is the same as for manifests (documents.py). But these files must parse as in past releases, and errors must
+name a line. So this module builds the values from the syntax tree itself. As in the YAML specification, a mapping's own
+key wins over a merged key.
 """
 
 from __future__ import annotations
@@ -66,7 +67,7 @@ class ValueBuilder:
     """Converts a syntax tree to Python values, whose mappings know the line of each key."""
 
     scalar: Callable[[YamlNode], Any] = YamlNode.value
-    # Unless this function raises, the last value wins.
+    # Called for a duplicate key. Unless it raises, the key's last value wins.
     on_duplicate: Callable[[str, int], None] = lambda _key, _line: None
     last_merge_wins: bool = False  # among several `<<` in one mapping
 

@@ -1,4 +1,4 @@
-"""Reads a KubeSchedulerConfiguration for the core, which validates it, and adds file and line to its errors."""
+"""Reads a KubeSchedulerConfiguration. The core validates it, and this module adds the file and line to any errors."""
 
 from __future__ import annotations
 

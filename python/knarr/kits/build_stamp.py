@@ -1,4 +1,7 @@
-"""Identifies this build. deploy/lib.sh writes the stamp, so that a new commit recompiles nothing."""
+"""Identifies this build.
+
+deploy/lib.sh writes the commit to a stamp file. The commit is not compiled in, so a new commit forces no recompilation.
+"""
 
 from __future__ import annotations
 

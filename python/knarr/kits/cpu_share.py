@@ -1,7 +1,7 @@
-"""The one algorithm by which tenants share CPU time: a token bucket for each, which is charged after the work.
+"""Shares CPU time among tenants. Each tenant has a token bucket, which is charged after the work is done.
 
-A tenant in debt waits before its next work. `shares.FairRate` adds the waiting for event loops; this module does not
-import asyncio, which the server's process does without.
+All sharing of CPU time uses this algorithm. A tenant in debt waits before its next work. `shares.FairRate` implements
+that wait for event loops. This module does not import asyncio, because the server's process does not load asyncio.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class _Debt(NamedTuple):
 class TenantRate:
     """A thread-safe token bucket for each tenant, with the size `burst` and the refill rate `per_second`.
 
-    only_if_contended: a tenant waits only if another tenant has made a request recently. That period begins
+    only_if_contended: a tenant waits only if another tenant has made a request recently. "Recently" begins
     CONTENTION_SECONDS before the start of the tenant's last work, because long work keeps others from making requests.
     delay_max: debt that would take longer to repay is forgiven.
     """
@@ -97,7 +97,7 @@ class TenantRate:
 
 
 class CpuShare(TenantRate):
-    """A TenantRate for requests that a client waits for. It limits a tenant to `cores` while another is active."""
+    """A TenantRate for requests that a client waits for. A tenant gets at most `cores` while others are active."""
 
     def __init__(self, cores: float, clock: Callable[[], float] = time.monotonic) -> None:
         super().__init__(cores, BURST_CPU_SECONDS, clock, only_if_contended=True, delay_max=DELAY_SECONDS_MAX)

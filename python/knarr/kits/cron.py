@@ -44,7 +44,7 @@ class ZoneClock:
         usual = midnight - int(self.local_time(midnight).replace(tzinfo=UTC).timestamp() - midnight)
         if self.local_time(usual - 1).date() < day <= self.local_time(usual).date():
             return usual
-        # The offset changes around this midnight. Zones are less than 15 hours from UTC.
+        # The UTC offset changes around this midnight, so bisect. Every zone is less than 15 hours from UTC.
         early, late = midnight - 15 * _HOUR, midnight + 15 * _HOUR
         while late - early > 1:
             middle = (early + late) // 2
@@ -88,8 +88,10 @@ class Schedule:
         return bool(times.every or (bits & 1 and self._runs_on(local.date())))
 
     def latest(self, first: int, now: int, distance: int) -> int:
-        """The last time that is not after now. first: an earlier time of the schedule; distance: the approximate
-        interval."""
+        """The last scheduled time that is not after `now`.
+
+        first: an earlier scheduled time. distance: the approximate interval between runs.
+        """
         if self._times.every:
             return now - (now - first) % self._times.every
         # Schedules may be irregular or dense: double the window until it contains a run, then bisect.

@@ -28,7 +28,7 @@ class Service:
         translate: Callable[[grpc.aio.AioRpcError], Exception],  # makes the exception for a failed call
         metadata: Callable[[], Metadata] = tuple,  # returns the headers of each call
         *,
-        is_patient: bool = False,  # The server runs on this host, so timeouts grow with the host's load.
+        is_patient: bool = False,  # Set for a server on this host. Timeouts then grow with the host's load.
         full_name: str = "",  # for another version of the service that has the same messages
     ) -> None:
         self._full_name = full_name or descriptor.full_name

@@ -12,7 +12,7 @@ RECORD_ATTRIBUTES = frozenset(vars(logging.makeLogRecord({}))) | {"message", "as
 
 
 class _MessageWithFields(str):
-    """Equals the constant message, but prints with its fields."""
+    """A log message that compares equal to its constant text, but is printed with its fields."""
 
     fields: tuple[str, ...] = ()
 
@@ -78,7 +78,10 @@ def log_to_stderr(level: str = "info") -> None:
 
 
 def set_python_level(level: str) -> None:
-    """Set Python's level to one of LEVELS. Libraries log no debug lines, which might contain credentials."""
+    """Set Python's log level to one of LEVELS.
+
+    The debug lines of libraries stay off, because they might contain credentials.
+    """
     logging.getLogger().setLevel(max(LEVELS[level], logging.INFO))
     logging.getLogger("knarr").setLevel(LEVELS[level])
 

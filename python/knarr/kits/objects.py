@@ -88,7 +88,7 @@ def controller_uid(item: _Readable) -> str:
 
 
 def find_condition[Condition: _Readable](conditions: Iterable[Condition] | None, type_: str) -> Condition | None:
-    """The condition of this type in a list. `condition` takes a whole object."""
+    """The condition of this type in a list. For a whole object, use the function `condition`."""
     return next((each for each in conditions or () if each.get("type") == type_), None)
 
 

@@ -47,7 +47,7 @@ class Archive:
     ) -> None:
         """Add an image. config: the OCI image's config fields (Entrypoint, Cmd, Env, User, WorkingDir).
 
-        is_base: gives it a history, without which buildah cannot cache the builds that start from it.
+        is_base: add a history to the image. buildah needs that history to cache the builds that start from the image.
         """
         config.setdefault("Env", ["PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"])
         target = {"architecture": self._architecture, "os": "linux"}

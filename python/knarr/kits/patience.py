@@ -1,4 +1,4 @@
-"""Timeouts that grow with the host's load, for waits whose timeout has a consequence.
+"""Timeouts that grow with the host's load, for waits in which a premature timeout would do harm.
 
 Use `Deadline` instead if the work shows its progress. See docs/maintainers/decisions/0033-slow-hosts.md.
 """

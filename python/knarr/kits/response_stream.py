@@ -51,7 +51,10 @@ async def _next_chunk(chunks: AsyncIterator[bytes]) -> bytes | None:
 
 
 async def _write(writer: Writer, chunk: bytes, stall_seconds: float | None) -> bool:
-    """Write a chunk; False if the client is gone. It polls, because a slow client could hold a thread forever."""
+    """Write a chunk. Returns False if the client is gone.
+
+    This polls instead of blocking in a thread, because a slow client could hold that thread forever.
+    """
     for start in range(0, len(chunk), PIECE_BYTES_MAX):
         piece, backoff = chunk[start : start + PIECE_BYTES_MAX], Backoff(*WRITE_RETRY_SECONDS)
         began = time.monotonic()

@@ -36,7 +36,7 @@ class Restic:
     token: str
     password: str
     cache: Path
-    wrapper: Sequence[str | Path] = ()  # a command that runs its further arguments
+    wrapper: Sequence[str | Path] = ()  # a command prefix, which gets restic's command line as its arguments
 
     async def run(
         self,
@@ -68,7 +68,7 @@ def remove_other_caches(directory: Path, names: Collection[str], now: float) -> 
     """Remove the caches in a directory, except the named ones and those in use. Blocks."""
     for cache in glob(directory, "*"):
         with suppress(OSError):  # The next call tries again.
-            # restic touches a repository's directory when it starts.
+            # When restic starts, it updates the mtime of the repository's directory in the cache.
             used = max(path.stat().st_mtime for path in (cache, *glob(cache, "*")))
             if cache.name not in names and now - used >= CACHE_IDLE_SECONDS:
                 tree.remove(cache)

@@ -1,6 +1,6 @@
-"""Pools with a share for each tenant: of concurrent calls, threads, a rate, or an amount such as bytes.
+"""Pools in which each tenant has a share. A pool limits concurrent calls, threads, a rate, or an amount such as bytes.
 
-A task names its tenant once, in `TENANT`. The tasks that it starts inherit it, so they get their share without asking.
+A task names its tenant once, in `TENANT`. Child tasks inherit `TENANT`, so they automatically use that tenant's share.
 """
 
 from __future__ import annotations
@@ -153,8 +153,8 @@ class FairRate(TenantRate):
 
 
 class FairBudget:
-    """A budget of `size`, such as bytes, of which one tenant gets at most `share`. When all of it is taken, each tenant
-    still gets `minimum`."""
+    """A budget of `size` units, such as bytes. One tenant gets at most `share`. Even when the whole budget is taken,
+    each tenant still gets `minimum`."""
 
     def __init__(self, size: int, share: int, minimum: int = 0) -> None:
         self.size = size

@@ -164,7 +164,8 @@ async def supervise(
     """Await `run()` until it returns. Whenever it raises, call it again after a back-off.
 
     A failure stays in `health` until the task calls `report_healthy`, returns, or runs longer than the failed run did.
-    health: by default the health of the supervised task that calls this. Without any, failures are only logged.
+    health: defaults to the TaskHealth of the calling supervised task. If the caller is not supervised either, failures
+    are only logged.
     """
     parent = _current.get()
     task = _SupervisedTask(name, health or (parent.health if parent else TaskHealth()), critical)

@@ -85,7 +85,7 @@ def make_directories(root: Path, parts: Iterable[str], mode: int, gid: int = -1)
 
 
 def open_file(name: str | Path, parent: int | None = None) -> BinaryIO:
-    """Open a regular file for reading. It never opens a FIFO or device, and does not wait for a lease."""
+    """Open a regular file for reading. It never opens a FIFO or device, and never waits for a file lease."""
     with open_nofollow(name, parent) as descriptor:
         if not stat.S_ISREG(os.fstat(descriptor).st_mode):
             raise OSError(errno.EINVAL, "not a regular file", str(name))
@@ -139,8 +139,11 @@ def _descend(current: int, name: str) -> int:
 
 
 def _ascend(root: Path, current: int, levels: list[_Level]) -> int:
-    """Move `current` up to the last directory in `levels`. If `current` was moved, its `..` is another directory and
-    would in the end lead above the root. Then start from the root again, and drop the levels that are gone."""
+    """Point the descriptor `current` at its parent, which is the last directory in `levels`.
+
+    If another process has moved the directory, `..` is a different directory, and following it could lead above the
+    root. In that case, descend from the root again, and drop the levels that are gone.
+    """
     with suppress(*_REPLACED), open_nofollow("..", current, _DIRECTORY) as parent:
         if os.path.samestat(os.fstat(parent), levels[-1].status):
             return os.dup2(parent, current, inheritable=False)
@@ -179,7 +182,7 @@ def measure(root: Path, may_continue: Callable[[int], bool] = lambda _files: Tru
 
 
 def remove(root: Path) -> None:
-    """Remove a tree, file or link, if it exists. It fails at a mount point below root, and leaves its contents."""
+    """Remove a tree, file or link, if it exists. A mount point below root raises OSError, and keeps its contents."""
     with suppress(FileNotFoundError):
         if not stat.S_ISDIR(root.lstat().st_mode):
             root.unlink()

@@ -9,5 +9,6 @@ The table is a pure function of objects, as a server returns them. Knows: routes
 Does not know: requests, clocks, why a pod is not ready, what a program answers, an ingress controller's annotations.
 
 Start reading at rows.py. routes.py leads from a URL to a Service, backends.py from there to pods, and policies.py says
-who may connect to those. Replicas are judged together, and selectors use indexes, so the work grows with the objects.
+who may connect to the pods. Replicas are judged together, and selectors use indexes, so the work is proportional to the
+number of objects.
 """

@@ -24,7 +24,8 @@ from knarr.diagnosis.trimming import count_ready_endpoints
 from knarr.kits.objects import Object, labels_of, name_of, namespace_of
 
 SERVICE_NAME: Final = "kubernetes.io/service-name"
-#: These Services have no endpoints if the API server has a loopback address, or if each node serves DNS itself.
+#: The Services that may lack endpoints in a healthy cluster. `kubernetes` has none if the API server has a loopback
+#: address. The DNS Service has none if each node serves DNS itself.
 SYSTEM_SERVICES: Final = (("default", "kubernetes"), DNS_SERVICE)
 
 PortsByKey = dict[int | str | None, Object]
@@ -106,7 +107,8 @@ class Backends:
     def _follow_alias(self, host: str, backend: Backend, source: Source, protocol: str) -> Way:
         """The way through an ExternalName Service.
 
-        For an ingress controller the way is uncertain, because its options decide whether it serves an alias.
+        For an ingress controller the way is uncertain, because the controller's options decide whether it follows
+        ExternalName Services.
         """
         if (alias := aliased_service(host)) and source == "cluster" and self._objects.namespaces is None:
             return self.way_to(Backend(*alias, backend.port), source, protocol)
@@ -137,7 +139,7 @@ class Backends:
         return self.way_to_targets(targets, source, service_ports, needs_ipv6=needs_ipv6, takes_unready=takes_unready)
 
     def ways_by_name(self, service: Object) -> Iterator[tuple[int, str, Way]]:
-        """The ways through a Service without ports, as Compose makes them.
+        """The ways through a Service without ports. Compose files produce such Services.
 
         Returns the number, protocol and way of each port that the pods declare, or on which they accept TCP
         connections.

@@ -21,7 +21,7 @@ from knarr.kits.objects import Object, at, labels_of, name_of, namespace_of
 from knarr.pods import selects
 
 Direction = Literal["ingress", "egress"]
-#: Who uses an entrance: any client in the cluster, one outside, an unknown controller, or the given pods.
+#: Who uses an entrance: any client in the cluster, a client outside it, an unknown controller, or the given pods.
 Source = Literal["cluster", "outside", "unknown"] | tuple[Replicas, ...]
 _Index = dict[tuple[Replicas, Direction], list[Object]]
 
@@ -79,7 +79,7 @@ class Policies:
     def _rules(self, replicas: Replicas, direction: Direction) -> list[Rule]:
         """The rules that apply to these pods.
 
-        Their size counts towards the limit on work, because the caller reads each.
+        The size of the rules is charged to the work budget, because the caller reads each rule.
         """
         if (replicas, direction) not in self._rules_and_sizes:
             rules = [
@@ -154,7 +154,7 @@ class Policies:
     def ruling(self, target: Target, source: Source, service_ports: tuple[int, ...] = ()) -> Ruling:
         """Whether the policies let a source reach a target.
 
-        service_ports: the numbers that clients use, which a policy may have by mistake.
+        service_ports: the Service's own port numbers. A policy may allow these by mistake, instead of the pod's port.
         """
         key = (target, source, service_ports)
         if key not in self._rulings:
@@ -293,7 +293,7 @@ class Policies:
         return any(peer.get("podSelector") for rule in rules for peer in rule.peers)
 
     def misled_client(self, target: Target, service_port: int) -> Obstacle | None:
-        """A client whose policy names these pods, but allows the Service's port instead of theirs."""
+        """Find a client whose egress rule selects the target's pods, but allows the Service's port by mistake."""
         if self._objects.foreign_policy:
             return None
         naming = self._egress_rules_by_target.get(target.replicas, ())
@@ -309,7 +309,7 @@ class Policies:
         """For each group of pods, the egress rules that select it by its labels, as (client, rule)."""
         found = defaultdict(list)
         for namespace in self._objects.namespaces_with_pods:
-            with suppress(TooMuchWork):  # One namespace's policies must not spoil the rows of others.
+            with suppress(TooMuchWork):  # Costly policies in one namespace must not affect other namespaces' rows.
                 for client in self._objects.replicas(namespace):
                     for rule in (each for each in self._rules(client, "egress") if each.ports):
                         named = rule._replace(peers=[each for each in rule.peers if each.get("podSelector")])

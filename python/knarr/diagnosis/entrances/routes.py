@@ -48,7 +48,7 @@ class IngressPath(NamedTuple):
 
 
 class _Controller(NamedTuple):
-    """An ingress controller. way: how far requests get before a route applies."""
+    """An ingress controller. way: the way to the controller itself, which requests take before any route."""
 
     way: Way
     source: Source = "unknown"
@@ -285,7 +285,10 @@ class Routes:
 
 
 def _shared_hosts(route: Object, listener: Object) -> list[str]:
-    """The narrower of each pair of names that overlap. A wildcard stands for any number of labels."""
+    """The host names that both the route and the listener accept.
+
+    If two names overlap, the narrower name is returned. A wildcard stands for any number of DNS labels.
+    """
     own = str(listener.get("hostname") or "")
     found = []
     for host in map(str, at(route, "spec", "hostnames") or [own]):

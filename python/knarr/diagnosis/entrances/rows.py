@@ -30,10 +30,11 @@ Code = Literal[
     "LoopbackOnly",  # port
     # The codes of policies have the fields `namespace`, `policies` and `port`.
     "Isolated",  # The policies have no rule at all.
-    "PortNotAllowed",  # The policies allow only other ports. servicePort: if that is the Service's port or nodePort.
+    # The policies allow only other ports. servicePort: the Service's port or nodePort, if they allow that instead.
+    "PortNotAllowed",
     "ClientNotAllowed",  # The rules for the port match no client of this entrance.
     "EgressNotAllowed",  # client. Egress policies stop every client that the pod would admit.
-    "DnsNotAllowed",  # client. Such a client could connect, but cannot look up the name.
+    "DnsNotAllowed",  # client. The client could connect, but its egress policies block DNS.
     # The following codes are only doubts.
     "NotRead",  # kind
     "NotJudged",  # kind: of a backend, a filter or a policy
@@ -41,7 +42,7 @@ Code = Literal[
     "ServedByHosts",
     "CertificatePending",  # namespace, name
     "HostConflict",  # other: the route that has the same host and path
-    "UnknownClient",  # policies, port. They admit only some clients, and the real clients are unknown.
+    "UnknownClient",  # policies, port. The policies admit only some clients, and the real clients are unknown.
     "TooComplex",
 ]
 
@@ -159,7 +160,7 @@ class Entrance:
 
     source: the Ingress, route or Service; for a hostPort, a pod.
     addresses: a load balancer's addresses.
-    is_local: whether it answers only at `way.nodes`, because of a traffic policy or a hostPort.
+    is_local: whether the entrance answers only at `way.nodes`, because of a traffic policy or a hostPort.
     """
 
     key: Key

@@ -147,7 +147,8 @@ def _seniority(item: Object) -> tuple[str, str, str]:
 def _winner(older: Entrance, newer: Entrance) -> Entrance:
     """The row that counts, if two routes have the same key.
 
-    A route that no controller serves loses. Between served routes the result is a doubt, because controllers differ.
+    A route loses if no controller serves it. If both routes are served, the older row gets a doubt, because controllers
+    resolve the conflict in different ways.
     """
     if _is_unserved(older) or _is_unserved(newer):
         return older if _is_unserved(newer) else newer

@@ -55,8 +55,8 @@ class CertificateSpec:
 def load_single_request(pem: bytes) -> x509.CertificateSigningRequest:
     """The request in a text with exactly one PEM block. Raises ValueError.
 
-    Libraries differ in which blocks they skip. With several, kubectl could show one to the approver, and the signer
-    sign another.
+    Libraries differ in which blocks they skip. If several blocks were allowed, kubectl could show one request to the
+    approver, while the signer signs a different request.
     """
     if not re.search(rb"(?:\A|\n)-----BEGIN CERTIFICATE REQUEST-----", pem):
         raise ValueError("PEM block type must be CERTIFICATE REQUEST")
@@ -121,7 +121,10 @@ def _empty_request(key: PrivateKey) -> x509.CertificateSigningRequest:
 
 
 def requested_key(text: str) -> ec.EllipticCurvePublicKey:
-    """Return the public key of a signing request. Raises ValueError unless that ECDSA key has signed it."""
+    """Return the public key of a signing request.
+
+    Raises ValueError unless the key is an ECDSA key, and the request is signed with that key.
+    """
     found = x509.load_pem_x509_csr(text.encode())
     key = found.public_key()
     if not isinstance(key, ec.EllipticCurvePublicKey) or not found.is_signature_valid:

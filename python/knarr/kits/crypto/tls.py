@@ -11,7 +11,8 @@ UntrustedCertificate = ssl.SSLCertVerificationError
 def client_context(*, ca_file: str = "", ca_data: str = "") -> ssl.SSLContext:
     """A context that trusts the given CAs, or else the host's. Raises OSError.
 
-    It accepts what Go accepts, on every version of Python: a CA without a key usage, and an intermediate CA alone."""
+    On every version of Python, the context accepts what Go accepts: a CA without a key usage, and an intermediate CA
+    without its root."""
     context = ssl.create_default_context(cafile=ca_file or None, cadata=ca_data or None)
     context.verify_flags = (context.verify_flags | ssl.VERIFY_X509_PARTIAL_CHAIN) & ~ssl.VERIFY_X509_STRICT
     return context

@@ -1,8 +1,8 @@
 """Finds out whether directories are writable. Each file system is probed once: free space, inodes and a test write.
 
 A mount can hang for ever, so each directory is touched only by a thread that nobody has to wait for. The write goes to
-a file without a name (O_TMPFILE), so it leaves nothing behind, not even in a mount point whose disk is absent. It
-costs a commit of the journal, so it is made only on request or when a fault is suspected. After an I/O error in the
+a file without a name (O_TMPFILE), so it leaves nothing behind, not even in a mount point whose disk is absent. The
+write costs a journal commit, so it is made only on request or when a fault is suspected. After an I/O error in the
 kernel's log, the write is made and also synced.
 
 A frozen file system (fsfreeze(8)) responds to everything but writes. rmdir(2) waits for the thaw before it looks at the
@@ -49,10 +49,10 @@ _IMPOSSIBLE_NAME: Final = "knarr-probe".ljust(256, "-")  # This name is longer t
 class Directory(NamedTuple):
     """A directory to probe. purpose: its name for the user, such as `volumes-dir`.
 
-    for_pods: its writers may be unable to use the space that is reserved for root.
-    has_eviction: the node's DiskPressure already says when it is nearly full.
-    is_foreign: a pod may write to it, but need not. It may have been read-only all along, and gets a test write only
-    after an I/O error.
+    for_pods: pods write to the directory, and they may be unable to use the space that is reserved for root.
+    has_eviction: the node's DiskPressure already says when the directory is nearly full.
+    is_foreign: a pod may write to the directory, but need not. So the directory may have been read-only all along, and
+    gets a test write only after an I/O error.
     """
 
     path: str
@@ -91,10 +91,11 @@ class _UncheckedPeriod(NamedTuple):
 
 
 class DirectoryProbe:
-    """Remembers the calls that still hang, and the writes that failed. Only one thread may use it at a time.
+    """Probes directories, and remembers the calls that still hang and the writes that failed.
 
-    freeze_seconds_max: if set, each probe looks for a freeze, and tolerates one this long. Otherwise, only a write
-    finds a freeze.
+    Only one thread may use an instance at a time.
+    freeze_seconds_max: if set, each probe checks for a frozen file system, and reports a freeze that has lasted this
+    long. Otherwise, only a probe with a test write finds a freeze.
     """
 
     def __init__(self, freeze_seconds_max: float = 0.0) -> None:
@@ -105,7 +106,8 @@ class DirectoryProbe:
         self._failed_writes: set[str] = set()
         self._were_writable: set[str] = set()
         self._disk_errors = DiskErrors()
-        self._tried_errors: dict[int, float] = {}  # by device: the time of the error after which a write has worked
+        # By device: the time of the last I/O error that was followed by a successful test write.
+        self._tried_errors: dict[int, float] = {}
 
     def probe(self, directories: Iterable[Directory], write: bool = False) -> list[Trouble]:
         """The trouble of each file system. A directory that does not exist is skipped. Blocks."""
@@ -170,7 +172,8 @@ class DirectoryProbe:
     def _judge_io_errors(self, device: int, directories: list[Directory]) -> Trouble | None:
         """The trouble that logged I/O errors show.
 
-        A file system that has given up logs no more errors, so only a write shows that the trouble is over.
+        A file system that has shut down after errors logs no further errors. So only a successful write shows that the
+        trouble is over.
         """
         if (latest := self._disk_errors.latest(device)) is None:
             return None
@@ -218,7 +221,10 @@ class DirectoryProbe:
         return None
 
     def _call[T](self, function: Callable[[str], T], path: str) -> T:
-        """Call the function in a thread. Raises its OSError, or _HangError, also while an earlier call hangs."""
+        """Call the function in a thread.
+
+        Raises the function's OSError. Raises _HangError if this call hangs, or an earlier call for the path still does.
+        """
         if path in self._hanging:
             raise _HangError
         results: list[T] = []

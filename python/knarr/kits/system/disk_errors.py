@@ -16,9 +16,9 @@ from knarr.kits.system.kernel_log import KernelLog
 from knarr.kits.system.presence import exists
 
 DEVICES: Final = Path("/sys/dev/block")
-#: The kernel's messages about I/O errors. The first pattern captures a whole disk, and the others the device of a file
-#: system. The first matches only reads and writes, because it is harmless when a disk rejects an operation that it
-#: does not support, such as DISCARD.
+#: The kernel's messages about I/O errors. The first pattern captures a whole disk. The other patterns capture the
+#: device of a file system. The first pattern matches only reads and writes, because a disk may harmlessly reject an
+#: unsupported operation such as DISCARD.
 _ERROR: Final = re.compile(
     r"(?:\w+: )?(?:I/O|critical [a-z ]+|timeout|device offline) error, dev ([^\s,]+), sector \d+ op 0x[01]:"
     r"|Buffer I/O error on dev(?:ice)? ([^\s,]+),"
@@ -31,7 +31,7 @@ _MOUNT: Final = re.compile(r"(?:EXT4-fs|XFS) \(([^\s)]+)\): (?:mounted filesyste
 
 class DiskError(NamedTuple):
     logged: float  # by the clock of the kernel's log
-    seen: float  # monotonic; -inf if the error was there before the first look
+    seen: float  # by `time.monotonic`; -inf if the error was already in the log when the log was first read
     device: str
 
 

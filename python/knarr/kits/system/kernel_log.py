@@ -48,10 +48,10 @@ class KernelLog:
 
 
 def clock_offset(note: str) -> float:
-    """The offset from a message's time to `time.monotonic`; 0 if the log accepts no line.
+    """The offset from a message's time to `time.monotonic`; 0 if the log cannot be written to.
 
-    The two clocks drift apart by seconds a day, and no system call reads the log's clock. So this writes a line to the
-    log.
+    The two clocks drift apart by seconds a day, and no system call reads the log's clock. So this function writes
+    `note` to the log, and reads back its timestamp.
     """
     with suppress(OSError), open(PATH, "r+b", buffering=0) as log:
         os.set_blocking(log.fileno(), False)

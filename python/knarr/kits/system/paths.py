@@ -31,7 +31,10 @@ def socket_dir(preferred: Path, longest_name: str, fallback: Path) -> Path:
 
 @contextmanager
 def short_socket_path(path: Path) -> Iterator[str]:
-    """A name for a socket that is short however deep its directory is. Only this process can use it. Raises OSError."""
+    """Yield a short path to a socket, however deep the socket's directory is.
+
+    The path is valid only in this process. Raises OSError.
+    """
     directory = os.open(path.parent, os.O_PATH | os.O_DIRECTORY)
     try:
         yield f"/proc/self/fd/{directory}/{path.name}"

@@ -1,7 +1,7 @@
 """Tells which files exist, and raises OSError if it cannot tell.
 
-`Path.exists`, `Path.glob` and their relatives take every error for a missing file. On a failing disk or a stale mount,
-or without free descriptors, their caller could create a new key or an empty store, or delete what seems unused.
+`Path.exists`, `Path.glob` and their relatives treat every error as a missing file. On a failing disk or a stale mount,
+or without free descriptors, a caller could then create a new key or an empty store, or delete what seems unused.
 Where an error should mean "no", use `os.path`.
 """
 

@@ -1,9 +1,9 @@
 """Processes of this machine. They are identified by pid and start time, and waited for through pidfds, even if they
 are not our children.
 
-A pid alone does not identify a process, because it is reused. Together with the start time (clock ticks since boot,
-/proc/PID/stat field 22) it does, until the next boot: state files therefore hold the boot's id too. So we never signal
-a process that we did not start. Source: proc(5), pidfd_open(2).
+A pid alone does not identify a process, because pids are reused. The pid and the start time (clock ticks since boot,
+/proc/PID/stat field 22) together are unique until the next boot, so state files hold the boot's id too. This ensures
+that we never signal a process that we did not start. Source: proc(5), pidfd_open(2).
 
 asyncio is imported where it is used, because the supervisor has no other need for it.
 """

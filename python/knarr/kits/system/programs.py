@@ -31,8 +31,11 @@ async def run_program(
     stdin: int = asyncio.subprocess.DEVNULL,
     grace_seconds: float = 0.0,
 ) -> ProgramResult:
-    """Run a program with only PATH and `variables` in its environment, and pass on each line of its two outputs.
-    It is killed if this process dies, or `grace_seconds` after a SIGTERM if this call is cancelled. Raises OSError."""
+    """Run a program with only PATH and `variables` in its environment, and pass each output line to the callbacks.
+
+    The program is killed if this process dies. If this call is cancelled, the program gets SIGTERM, and is killed after
+    `grace_seconds`. Raises OSError.
+    """
     environment = {"PATH": os.environ.get("PATH", os.defpath), **(variables or {})}
     process = await asyncio.create_subprocess_exec(
         *("setpriv", "--pdeathsig", "KILL", "--", *arguments),

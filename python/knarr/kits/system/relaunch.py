@@ -27,7 +27,7 @@ _FIRST_FIELD = 3  # the number of the first field that `stat_fields` returns
 
 @dataclass(slots=True)
 class ForkedChild:
-    """Has the part of Popen's interface that reaps a child."""
+    """A forked child process. It implements only the part of Popen's interface that reaps a child."""
 
     pid: int
 
@@ -42,7 +42,8 @@ class ForkedChild:
 def is_single_threaded() -> bool:
     """Whether the process has one thread.
 
-    Only then may a child go on without exec. It would inherit the locks of other threads, but not the threads.
+    Only then may a forked child continue without exec. Otherwise the child would inherit locks that other threads hold,
+    but not the threads that release them.
     """
     return len(os.listdir("/proc/self/task")) == 1
 
@@ -53,7 +54,7 @@ def fork_command(
     """Start a command in a new session, with only these descriptors. Raises OSError."""
     gc.freeze()  # A collection writes to every object, which would copy all shared pages.
     sys.stderr.flush()
-    # A signal must not reach the parent's handlers in the child.
+    # Block signals around the fork, so that the child never runs a handler that it inherited from the parent.
     handled = {number for number in signal.valid_signals() if callable(signal.getsignal(number))}
     mask = signal.pthread_sigmask(signal.SIG_BLOCK, handled)
     try:

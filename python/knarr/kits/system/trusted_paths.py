@@ -1,4 +1,4 @@
-"""Finds the local users who could replace a file that knarr obeys.
+"""Finds the local users who could replace a file that controls knarr's behavior.
 
 If a setting names a path, the path's owners are trusted, and so are the groups that may write to its directories.
 That trust does not extend to files that anybody may have created, as in /tmp, or to `nobody` and ids without an
@@ -57,7 +57,7 @@ class _Walk:
                 is_sticky = bool(self._status.st_mode & stat.S_ISVTX)
                 if not is_sticky:
                     self.require_closed()
-                if is_sticky or not is_link:  # Only in a sticky directory can a link's owner change it.
+                if is_sticky or not is_link:  # A link's owner matters only in a sticky directory.
                     self._check_owner(entry, status.st_uid, is_configured)
             if not is_link:
                 self._path, self._status = entry, status

@@ -1,5 +1,5 @@
 """The user namespace of this process. In an unprivileged system container, root has every capability, but the kernel
-honours them only for what that namespace owns."""
+honours the capabilities only for resources that the container's user namespace owns."""
 
 from __future__ import annotations
 

@@ -29,14 +29,14 @@ def shorten(text: str, length_max: int) -> str:
 def command(template: str, *names: str) -> str:
     """A command for a hint, with a name in place of each `{}`.
 
-    Users choose these names, and an administrator may paste the result. So whatever a shell or knarr could take for
-    more than a name is replaced by `NAME`.
+    Users choose these names, and an administrator may paste the result. So a name is replaced by `NAME` if a shell or
+    knarr could read it as anything but a name.
     """
     return template.format(*map(plain_name, names))
 
 
 def plain_name(name: str) -> str:
-    """The name, or `NAME` if it could be taken for more than that."""
+    """The name, or `NAME` if a shell or knarr could read it as anything but a name."""
     return name if _PLAIN_NAME.fullmatch(name) else "NAME"
 
 

@@ -103,7 +103,7 @@ class _Files(ManifestChange):
         self._stale: list[Item] = []
 
     def _trial_session(self, http: HttpClient) -> Session:
-        """A separate session for a plan, which runs in another thread and so cannot use the command's session."""
+        """A separate session for planning. Planning runs in another thread, so it cannot use the command's session."""
         session = copy.copy(self._session)
         vars(session).update(http=http, warn=lambda text: None, _warnings=set())
         return session

@@ -1,9 +1,9 @@
 """Moves an object from client-side to server-side apply.
 
-Server-side apply removes the fields that are gone from a configuration, but only those that its manager owns. After a
-client-side apply, they belong to another manager, so they would stay forever. Therefore kubectl transfers them
-after the first server-side apply, and applies again. The last-applied annotation gets a separate manager, so that it
-survives and users can return to client-side apply.
+Server-side apply removes a field that is gone from a configuration only if the applying manager owns the field. After a
+client-side apply, the fields belong to another manager, so they would stay forever. Therefore kubectl transfers their
+ownership after the first server-side apply, and applies again. The last-applied annotation gets a separate manager, so
+that the annotation survives and users can return to client-side apply.
 
 Sources: kubectl `pkg/cmd/apply/apply.go`; client-go `util/csaupgrade/upgrade.go`.
 """

@@ -1,5 +1,8 @@
-"""How the fields of built-in kinds are merged: from the table of Kubernetes' types that knarr's own server uses, so
-that no command has to download a server's OpenAPI."""
+"""How the fields of built-in kinds are merged.
+
+The rules come from the table of Kubernetes' types that knarr's own server uses. So no command has to download a
+server's OpenAPI.
+"""
 
 from __future__ import annotations
 

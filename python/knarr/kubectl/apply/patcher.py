@@ -40,8 +40,11 @@ class Patcher:
     overwrite: bool = True  # whether to overwrite fields that others have changed
 
     def send(self, live: Object, *, locked: bool = False, locally: bool = False) -> Object:
-        """Send the patch and return the updated object. Conflicts are retried, unless `locked` requires that the object
-        has not changed since `live`. `locally` only computes the result. Raises ApiError, CommandError."""
+        """Send the patch and return the updated object. Conflicts are retried. Raises ApiError, CommandError.
+
+        locked: fail instead of retrying if the object has changed since `live` was read.
+        locally: only compute the result, and send nothing.
+        """
         for attempt in range(_RETRIES + 1):
             if attempt:
                 time.sleep(0 if attempt == 1 else 1)

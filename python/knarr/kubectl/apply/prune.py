@@ -46,7 +46,10 @@ def prunable_kinds(session: Session, words: Sequence[str]) -> list[ServedResourc
 def find_stale(
     session: Session, kinds: Sequence[ServedResource], namespaces: Iterable[str], uids: set[str]
 ) -> Iterator[Item]:
-    """The applied objects whose uids are not among those of the files. Raises CommandError."""
+    """Find the objects that were applied earlier, but are no longer in the files. Raises CommandError.
+
+    uids: the uids of the objects in the files.
+    """
     places = [Place(kind, namespace) for namespace in namespaces for kind in kinds if kind.resource.namespaced]
     places += [Place(kind) for kind in kinds if not kind.resource.namespaced]
     for place in places:
