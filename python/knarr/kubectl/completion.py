@@ -3,8 +3,8 @@
     kubectl __complete get po           ->  pods, podtemplates, ...
     kubectl __complete get pods -n ''   ->  the names of all namespaces
 
-Each line of the answer is a word, a tab, and what it means. The last line is `:4`, or `:0` if the name of a file may
-follow, too. This is the protocol of spf13/cobra, which kubectl uses, so its scripts understand the answer as well.
+Each line of the answer is a candidate, a tab, and a description. The last line is `:4`, or `:0` if a file name may
+follow, too. This is the protocol of spf13/cobra, so kubectl's own completion scripts understand the answer as well.
 """
 
 from __future__ import annotations
@@ -84,8 +84,11 @@ def complete(
 
 
 def complete_objects(session: Session, kind: str, words: Sequence[str], current: str) -> list[tuple[str, str]]:
-    """The names that begin with `current`, for the program's other commands. kind: a resource, a section of the
-    kubeconfig, or "" if the arguments name it as for `get`. words: the arguments so far."""
+    """Return the names that begin with `current`. knarr's own commands use this for their completion.
+
+    kind: a resource, a section of the kubeconfig, or "" if the arguments name the kind, as they do for `get`.
+    words: the arguments so far.
+    """
     try:
         if kind in _SECTION_BY_COMMAND.values():
             candidates = _complete_config_entries(session, kind)

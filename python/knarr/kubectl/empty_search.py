@@ -39,7 +39,7 @@ def describe_search(query: LogQuery) -> str:
 
 
 def find_wrong_name(session: Session, query: LogQuery, resource: Resource | None) -> str:
-    """Name the namespace or object that neither exists nor has stored lines, or return ""."""
+    """Return a message if the query's namespace or object does not exist and has no stored logs. Otherwise ""."""
     namespace, name = query.namespace, query.pod or query.workload.partition("/")[2]
     whole = LogQuery(namespace=namespace, pod=query.pod, workload=query.workload, limit=1)
     if namespace and _is_missing(session, resources.NAMESPACES, "", namespace):

@@ -92,7 +92,7 @@ class Flags:
         return copy
 
     def value_of(self, flag: Flag) -> Any:
-        """The flag's value, or its default if a command's own flag with the same name hides it."""
+        """The value of `flag`. If the command declares its own flag with the same name, this is `flag.default`."""
         return self._values[flag.name] if self._declared.get(flag.name) is flag else flag.default
 
     def is_given(self, name: str) -> bool:

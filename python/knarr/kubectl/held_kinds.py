@@ -8,7 +8,10 @@ from knarr.client.errors import ApiError
 
 
 def why_held_back(word: str, get: Callable[[str], object]) -> str:
-    """The server's own explanation; empty if it has none. word: a kind or a resource, perhaps with its group."""
+    """Ask the server why it does not serve a kind yet. Returns "" if the reason is not an unfinished upgrade.
+
+    word: a kind or a resource, optionally with its group.
+    """
     from knarr.api import all_kinds  # Only a failing command pays for this import.
 
     name = word.rpartition("/")[2].partition(".")[0].lower()

@@ -8,7 +8,7 @@ from typing import Final
 from knarr.kubectl.command import Command
 from knarr.kubectl.flags import Flag
 
-#: Command lines by command, without the program and the command.
+#: The examples of each command. An example holds only the arguments that follow the command's name.
 EXAMPLES: Final[Mapping[str, tuple[str, ...]]] = {
     "annotate": ("pod web owner=alice", "pod web owner-"),
     "api-resources": ("--namespaced=false", "--api-group=apps -o wide"),

@@ -25,7 +25,7 @@ Options = Sequence[tuple[str, str]]
 """Names of flags, with their values."""
 
 _VERSION: Final = "kubectl.config.k8s.io/v1beta1"
-#: The names of the list of defaults and of the lists of options, by version.
+#: Two fields are named differently in each version of the file: the list of defaults, and an entry's list of options.
 _FIELDS: Final = {
     _VERSION: ("defaults", "options"),
     "kubectl.config.k8s.io/v1alpha1": ("overrides", "flags"),
@@ -45,10 +45,10 @@ class Preferences(NamedTuple):
     aliases: Mapping[str, Alias] = {}
     defaults: Sequence[tuple[str, Options]] = ()  # commands, each with its default flags
     credential_policy: CredentialPolicy = CredentialPolicy()
-    unknown_fields: str = ""  # a message, if the file has any
+    unknown_fields: str = ""  # a message about the file's unknown fields, or "" if there are none
 
     def mistake(self) -> str:
-        """Why no command can run with these preferences, or ""."""
+        """The error that would make every command fail with these preferences, or "" if they are valid."""
         if not all(re.fullmatch("[a-zA-Z]+", name) for name in self.aliases):
             return "invalid alias name, can only include alphabetical characters"
         return self.credential_policy.mistake()

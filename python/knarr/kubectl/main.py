@@ -35,7 +35,7 @@ def command_names(package: ModuleType = commands) -> list[str]:
 
 @cache
 def _module_names(package: ModuleType) -> Mapping[str, str]:
-    """The module of each command. pkgutil would need several milliseconds for this."""
+    """Map each command to its module's name. This avoids pkgutil, which would take several milliseconds."""
     entries = [entry for entry in os.scandir(package.__path__[0]) if not entry.name.startswith((".", "__"))]
     found = (entry.name.removesuffix(".py") for entry in entries if entry.name.endswith(".py") or _is_package(entry))
     return {_command_name(module): module for module in found}
@@ -110,7 +110,7 @@ def _print_hints(hints: Sequence[str]) -> None:
 
 
 def _run(arguments: list[str], program: str, fallback: Fallback, hints: list[str]) -> None:
-    """Find the command and run it. If it fails, it may have added to `hints`."""
+    """Find the command and run it. A failing command may append to `hints`."""
     arguments = with_help_flag(arguments)
     preferences = kuberc.load(arguments)
     alias = _expand_alias(arguments, preferences)

@@ -1,4 +1,4 @@
-"""`--at`, with which a command that only reads shows the cluster as it was."""
+"""`--at`: makes a read-only command show the cluster as it was at a past time."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def obeying_at(run: Run) -> Run:
         time = parse_past_moment("--at", line.flags.at)
         namespace = None if line.flags.all_namespaces else session.namespace
         denial = session.finish(check_past(session.http, time, namespace))
-        # The denial is not raised, because a file may name other namespaces.
+        # A denial for this namespace only adds a hint, because the objects in a file may be in other namespaces.
         if denial and (hint := permission_hint(denial)):
             session.hints.append(hint)
         session.http = client_at(session.http, time)

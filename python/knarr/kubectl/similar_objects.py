@@ -24,7 +24,7 @@ WORKLOADS: Final = (*workload_resources((*ROLLOUT_KINDS, *BATCH_KINDS)), resourc
 
 
 def similar_workload(session: Session, name: str) -> str:
-    """The workload or pod that a bare name may stand for, such as `deployment/web`; "" also if there is no server."""
+    """Suggest a workload or pod for a bare name, such as `deployment/web`. Returns "" without a match or a server."""
     try:
         return similar_object(session.http, WORKLOADS, session.namespace, name)
     except ApiError, CommandError, ConfigError, OSError:

@@ -1,4 +1,4 @@
-"""The devices of hollow nodes. This module publishes them in place of a driver. They are never prepared."""
+"""Publishes the devices of hollow nodes, as a DRA driver would. The devices are never prepared for pods."""
 
 from __future__ import annotations
 

@@ -15,10 +15,10 @@ from knarr.load.node_process import NodeProcess
 
 _RESERVED_FILES: Final = 128  # files that a run has open besides its connections
 _STREAMS_PER_CONNECTION: Final = 100  # requests and watches per connection
-_FILE_LIMIT_SHARE: Final = 0.75  # leaves room for other files, and for the second connection of a node that moves
+_FILE_LIMIT_SHARE: Final = 0.75  # leaves room for other files, and for a node's second connection during failover
 PORT_RANGE: Final = Path("/proc/sys/net/ipv4/ip_local_port_range")
-# Use less than half of that range. Linux gives connections its even ports first, and once they are all in use for one
-# server, each connect() searches them all before it takes an odd one.
+# Use less than half of the port range, because Linux assigns even source ports first. Once all even ports are in use
+# for one server, each connect() scans all of them before it takes an odd port.
 _PORT_SHARE: Final = 0.45
 _PROCESSES_MAX: Final = 16
 _CPU_SATURATION: Final = 0.95  # of all cores
@@ -27,7 +27,7 @@ _CPU_SATURATION: Final = 0.95  # of all cores
 class ConnectionBudget(NamedTuple):
     nodes: int
     per_node: int  # the connections in a set
-    sets: int  # Each node has a set. If there are fewer sets than nodes, they are used in turn.
+    sets: int  # Each node has a set. If there are fewer sets than nodes, the sets are assigned round-robin.
     processes: int
 
     @property
@@ -36,14 +36,14 @@ class ConnectionBudget(NamedTuple):
 
     @property
     def sharing_nodes(self) -> int:
-        """The number of nodes whose connections another node uses too."""
+        """The number of nodes that share their connections with another node."""
         return min(self.nodes, 2 * max(0, self.nodes - self.sets))
 
 
 def connection_budget(
     nodes: int, watches: int, others: int, *, per_node: int = 1, servers: int = 1, server_files: int | None = None
 ) -> ConnectionBudget:
-    """Give each node its own connections, as far as the servers can hold them even with one of several servers down.
+    """Give each node its own connections, up to the servers' capacity. Of several servers, one is assumed to be down.
 
     Each node holds `watches` watches, and the run holds `others` more. server_files: a server's limit of open
     files; by default, this process's limit. Increases this process's limit, and raises Refusal if it is too low.
@@ -59,7 +59,7 @@ def connection_budget(
 
 
 def _usable_ports() -> int:
-    """The source ports for the connections to one server."""
+    """The number of source ports to use for the connections to one server."""
     first, last = map(int, PORT_RANGE.read_text().split())
     return int((last - first + 1) * _PORT_SHARE)
 
@@ -100,5 +100,5 @@ class CpuUsage:
             "of": os.cpu_count(),
             "share": round(min(1.0, own / max(machine, own, 0.01)), 2),  # of all CPU time used on this machine
             "tired": machine / wall > _CPU_SATURATION * (os.cpu_count() or 1),  # no core was free
-            "stalled_seconds": round(stalled, 2),  # the longest delay of its timers
+            "stalled_seconds": round(stalled, 2),  # the longest delay of the harness's timers
         }

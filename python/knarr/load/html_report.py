@@ -12,7 +12,8 @@ from knarr.load.plot import Series, plot
 from knarr.load.report import Result
 
 _LATENCY: Final = "Latency: 99th percentile of each second (✕: failed)"
-_PLOT_WIDTHS: Final = {"wide": 960, "narrow": 380}  # by CSS class; a scaled plot's text would be too small
+#: Widths by CSS class. Each plot is drawn at both widths, because scaling it down would make its text too small.
+_PLOT_WIDTHS: Final = {"wide": 960, "narrow": 380}
 _STYLE: Final = """
 body { font: 15px/1.5 system-ui, sans-serif; max-width: 60rem; margin: 2rem auto; padding: 0 1rem; color: #222 }
 table { border-collapse: collapse; margin: 1rem 0 }

@@ -37,7 +37,7 @@ async def control_plane_addresses(client: HttpClient) -> list[tuple[str, int]]:
 
 
 async def find_process(client: HttpClient, word: str) -> RoleProcess:
-    """The process with that role, or the API server of the leader. Raises Refusal."""
+    """Find the process with the role `word`. For `leader`, find the leading master's API server. Raises Refusal."""
     members = await list_members(client)
     leading = next((each["address"] for each in members if each["leads"]), "")
     if word == LEADER:

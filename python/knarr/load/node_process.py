@@ -92,7 +92,7 @@ class NodeProcess:
     async def start(cls, group: NodeGroup) -> NodeProcess:
         """Start the child.
 
-        The child gets its own process group: after Ctrl-C, the nodes must still terminate the run's pods.
+        The child gets its own process group to survive Ctrl-C, because its nodes must still terminate the run's pods.
         """
         pipe = asyncio.subprocess.PIPE
         command = (sys.executable, "-P", "-c", f"import {__name__} as child; child.main()")
@@ -151,7 +151,7 @@ class NodeProcess:
         return age + self._age, code, body
 
     def take_stall(self) -> float:
-        """The longest time without CPU since the last call. A child that has stopped reporting is stalled now."""
+        """The child's longest time without CPU since the last call. An overdue report counts as a current stall."""
         longest, self._stalled_seconds = self._stalled_seconds, 0.0
         return max(longest, self._age - _REPORT_SECONDS)
 

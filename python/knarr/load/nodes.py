@@ -1,5 +1,5 @@
-"""Hollow nodes: pods that are bound to them become Ready, terminate if their annotations say so, and disappear when
-they are deleted.
+"""Hollow nodes. A pod on a hollow node becomes Ready, terminates if its annotations say so, and disappears when it is
+deleted.
 
 The core's threads do all of the work (rust/knarr-hollow), for tens of thousands of nodes in one process. In
 contrast, `knarr agent --runtime hollow` is the real agent without containers, and needs a process per node.
@@ -109,7 +109,7 @@ class HollowNodes:
         labels: Mapping[str, str] | None = None,  # for all objects that the nodes create
         agent: bool = False,  # use the watches and connections of knarr's agent, and get pod ranges
         addresses: Addresses = _TEST_ADDRESSES,
-        own_pods: tuple[str, Sequence[str]] | None = None,  # a load test and its namespaces; no other pods start
+        own_pods: tuple[str, Sequence[str]] | None = None,  # (run, namespaces): start only this load test's pods
     ) -> None:
         self._addresses = addresses
         self._own_pods = own_pods
@@ -213,6 +213,6 @@ def _default_node(name: str, labels: Mapping[str, str]) -> Object:
             "addresses": [{"type": "Hostname", "address": name}],
             "conditions": [{"type": "Ready", "lastTransitionTime": now, "lastHeartbeatTime": now} | ready],
             "declaredFeatures": list(DECLARED_FEATURES),
-            "nodeInfo": {"containerRuntimeVersion": "hollow://1"},  # its metrics then come from annotations
+            "nodeInfo": {"containerRuntimeVersion": "hollow://1"},  # makes the node's metrics come from annotations
         },
     }

@@ -32,7 +32,7 @@ from knarr.load.nodes import node_prefix
 _TOLERATION: Final = {"key": LABEL, "operator": "Exists"}
 _ACTIVATION_SECONDS_MAX: Final = 10.0  # Kubernetes loads new policies once a second.
 _POLL_SECONDS: Final = 0.1
-_PODS_PER_CHECK: Final = 2000  # so that other work gets its turn
+_PODS_PER_CHECK: Final = 2000  # a limit, so that one check does not block the event loop for long
 _SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
 _PROBE: Final = {
     "apiVersion": "v1",
@@ -83,8 +83,11 @@ def claim_guard_name(run: str) -> str:
 
 
 async def create_claim_guard(client: HttpClient, run: str) -> None:
-    """Keep the scheduler from choosing a hollow node for the claim of another workload, which would stay bound to it
-    after the run. Does nothing if the server has no such policies. Raises ApiError."""
+    """Create a policy that keeps the scheduler from choosing a hollow node for another workload's claim.
+
+    Such a claim would stay bound to the hollow node after the run. Does nothing if the server lacks
+    ValidatingAdmissionPolicies. Raises ApiError.
+    """
     claims = {"apiGroups": [""], "apiVersions": ["v1"], "operations": ["UPDATE"]}
     others = {"matchExpressions": [{"key": LABEL, "operator": "NotIn", "values": [run]}]}
     node = f"object.metadata.?annotations[?'{_SELECTED_NODE}'].orValue('')"
@@ -153,8 +156,11 @@ async def _create_bound_policy(
 
 
 async def wait_for_policy(client: HttpClient, namespace: str) -> None:
-    """Wait until the policy changes a pod in a dry run. A webhook may reject that pod, so this gives up after some
-    seconds. A pod that then gets a real node stops the run."""
+    """Wait until the policy is active, which shows when it mutates a test pod in a dry run.
+
+    A webhook may reject the test pod, so this gives up after some seconds. If the policy is not active then, and one of
+    the run's pods lands on a real node, the run stops.
+    """
     end = time.monotonic() + _ACTIVATION_SECONDS_MAX
     while time.monotonic() < end:
         with suppress(ApiError):

@@ -94,7 +94,7 @@ def plot(
 
 
 def _timeline_labels(result: Result, x: Scale, width: int) -> list[tuple[float, int, str, str]]:
-    """Position, row, text and color of each step and fault. A step for which no row has room gets only its number."""
+    """Position, row, text and color of each step's and fault's label. If no row has room, a step shows its number."""
     steps = sorted(result["steps"], key=lambda step: step["at"])
     moments = [(step["at"], f"{number} {step['step']}", "#555") for number, step in enumerate(steps, 1)]
     moments += [(fault["at"], fault["fault"], _RED) for fault in result["faults"]]
@@ -110,7 +110,7 @@ def _timeline_labels(result: Result, x: Scale, width: int) -> list[tuple[float, 
 
 
 def _layers(series: Sequence[Series]) -> list[int]:
-    """For each series, a layer above the layers of all earlier series that it touches."""
+    """Assign each series a layer. A series that overlaps earlier series gets a higher layer than all of them."""
     values, layers = [{at: value for at, value in each.points if value} for each in series], list[int]()
     for own in values:
         touched = (

@@ -21,11 +21,11 @@ class _Ending(NamedTuple):
 
 
 class StartupTracker:
-    """Measures the time until pods are Ready, minus the hollow nodes' `start_delay`. The time starts when the create
-    request is due or, for a pod that somebody else has created, when the watch first shows it.
+    """Measures the time until pods are Ready, minus the hollow nodes' `start_delay`. For a pod that a step creates, the
+    time starts when the create request is due. For any other pod, it starts when the watch first shows the pod.
 
-    A pod has failed if it ends without having been Ready, or waits for longer than the limit and never starts. It is
-    undecided if it is deleted, or the run ends, before that limit.
+    A pod has failed if it ends without having been Ready, or waits for longer than the limit and never starts. A pod is
+    undecided if its deletion or the end of the run comes before that limit.
     """
 
     def __init__(self, track: _core.Track, recorder: LatencyRecorder, start_delay: float) -> None:
@@ -36,7 +36,7 @@ class StartupTracker:
         self._start_delay = start_delay
         self._templates: set[str] = set()
         self._sent: dict[str, float] = {}
-        self._early: dict[str, _Ending] = {}  # of the steps' pods whose create request has not returned yet
+        self._early: dict[str, _Ending] = {}  # outcomes that were seen before the pod's create request returned
 
     def expect(self, template: str) -> None:
         """Announce that a step creates the pods TEMPLATE-N."""
@@ -63,7 +63,7 @@ class StartupTracker:
                 self._judge(ending.shown, ending)
 
     def count_waiting(self, since_before: float) -> int:
-        """How many pods from before this time have no result yet."""
+        """How many pods began to wait before `since_before` and have no result yet."""
         return sum(began < since_before for began in self._waiting().values())
 
     def end(self) -> int:

@@ -1,8 +1,8 @@
 """The control plane's processes on this machine, and their CPU time and memory.
 
-The process that listens at the server's address is one of them. The others are known by name, and are in the same
-network namespace. They also have a connection to that process, or the same knarr supervisor. Several clusters may run
-on one machine, so a process that cannot be attributed is left alone. Source: proc(5).
+The search starts with the process that listens at the server's address. The other processes are recognized by name.
+They must be in the server's network namespace, and either be connected to the server or share its knarr supervisor.
+Several clusters may run on one machine, so a process that cannot be attributed is left alone. Source: proc(5).
 """
 
 from __future__ import annotations
@@ -120,8 +120,11 @@ def _pids_by_netns() -> dict[str, list[int]]:
 
 
 def _pids_in_target_netns(address: str, port: int) -> list[int]:
-    """The processes of the network namespace in which our connections to an address arrive. The same address may exist
-    in several of them, and on another machine, so this looks for the far end of a real connection."""
+    """The processes of the network namespace that receives our connections to an address.
+
+    The same address may exist in several namespaces, and on another machine. So this opens a connection, and looks for
+    the namespace that holds its far end.
+    """
     namespaces = _pids_by_netns()
     if ip_address(address).is_loopback or ip_address(address).is_unspecified:
         return namespaces[_network_namespace(os.getpid())]
@@ -142,7 +145,7 @@ def listener_pid(address: str, port: int) -> int | None:
     for member in members:
         try:
             listening = _tcp_sockets(member, port, only_listening=True)
-        except OSError:  # it has ended
+        except OSError:  # the process has ended
             continue
         exact = {each.link for each in listening if each.local[0] == ip_address(address)}
         links = exact or {each.link for each in listening if each.local[0].is_unspecified}
@@ -153,7 +156,7 @@ def listener_pid(address: str, port: int) -> int | None:
 def _find_holder(links: set[str], pids: list[int]) -> int | None:
     """The process that has one of these files open.
 
-    The first files of each process are tried first, because a server may have thousands and opens its listeners early.
+    A first pass checks only the lowest descriptors: a server may have thousands, but opens its listeners early.
     """
     for count in (_FIRST_FILES, None):
         for pid in pids:
@@ -206,7 +209,8 @@ def _sibling_processes(server: int, roles: Iterable[str]) -> dict[int, str]:
             if (role := role_of(pid)) in roles:
                 candidates[pid] = role
     supervisors = {pid: _supervisor_of(pid) for pid in candidates}
-    # A process whose supervisor also runs a server belongs to that server. So connections are read only for the others.
+    # If a process's supervisor also runs a server, the process belongs to that server. Only the remaining processes
+    # have to be attributed by their connections.
     masters = {supervisors[pid] for pid, role in candidates.items() if role == "server"} - {None}
     siblings = {pid for pid in candidates if supervisors[pid] in masters & {supervisors.get(server)}}
     if others := [pid for pid in candidates if supervisors[pid] not in masters]:

@@ -16,7 +16,7 @@ Reporter = Callable[[str], None]
 
 class Progress:
     def __init__(self, what: str, total: int, max_seconds: float | None = None, rate: float | None = None) -> None:
-        """`max_seconds` is the timeout of a step that waits, and `rate` the asked rate of one that sends requests."""
+        """`max_seconds` is the timeout of a waiting step. `rate` is the target rate of a step that sends requests."""
         self.what = what
         self.total = total
         self.rate = rate

@@ -42,7 +42,7 @@ def name_of_condition(until: Condition) -> str:
 
 
 def object_test(resource: Resource, until: Condition) -> Test:
-    """The test for any condition but `gone`. It raises InputError if it cannot judge an object."""
+    """Build a predicate for any condition but `gone`. The predicate raises InputError if it cannot judge an object."""
     if until == "create":
         return lambda _: True
     if until == "bound":
@@ -61,7 +61,7 @@ def object_test(resource: Resource, until: Condition) -> Test:
 
 
 def describe_unmet(item: Object | None, until: Condition) -> str:
-    """What an object's status says about a condition that it lacks."""
+    """Explain from an object's status why it does not meet the condition."""
     try:
         return wait.describe_unmet_condition(item, "condition=Ready" if until in OWN_WORDS else until)
     except RolloutFailed as error:
@@ -74,7 +74,7 @@ def keeps_pods_running(resource: Resource) -> bool:
 
 
 def pods_asked_for(item: Object) -> int:
-    """How many pods a controller must create at least for a new built-in workload; 0 for any other object."""
+    """The minimum number of pods that a new built-in workload will get; 0 for any other object."""
     kind, spec = workload_kind(item["apiVersion"], item["kind"]), item.get("spec")
     if kind is None or not isinstance(spec, dict) or spec.get("paused") or spec.get("suspend"):
         return 0

@@ -1,7 +1,7 @@
-"""Removes everything that a run created, at its own end or later with `knarr load clean`.
+"""Removes everything that a run created, either when the run ends or later with `knarr load clean`.
 
-Objects are found by their label, in every kind. So this needs nothing from the run's process, and includes the objects
-whose create request was still in progress.
+Every kind is searched for objects with the run's label. So this needs no state from the run's process, and also finds
+the objects whose create request was still in progress.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ async def _find_ended_runs(client: HttpClient, say: Reporter) -> list[str]:
 
 
 class Removal:
-    """Removes one run. `count_pods` tells whether the deletion of its namespaces advances."""
+    """Removes one run's objects. `count_pods` is polled to see whether the deletion of namespaces makes progress."""
 
     def __init__(self, client: HttpClient, run: str, say: Reporter, count_pods: Callable[[], int] = lambda: 0) -> None:
         self._client = client
@@ -134,8 +134,8 @@ class Removal:
             await asyncio.sleep(_POLL_SECONDS)
 
     async def _delete_numbered(self, path: str, count: int) -> None:
-        """Delete objects 1 to `count` from the core's threads, which is ten times as fast for thousands of objects.
-        The caller retries those that fail."""
+        """Delete objects 1 to `count`. The core's threads send the requests, which is ten times as fast for thousands
+        of objects. The caller retries failed deletions."""
         numbers = range(1, count + 1)
         volley = _core.Volley(self._client.transport, "DELETE", [path], numbers, _RATE, together=_CONCURRENCY)
         try:
@@ -147,11 +147,11 @@ class Removal:
             volley.cancel()
 
     async def _delete_stranded_pods(self) -> str:
-        """Delete the pods on deleted hollow nodes, including the pods of other workloads.
+        """Force-delete the pods on deleted hollow nodes, including the pods of other workloads.
 
-        No node is left to confirm that they have terminated.
+        A graceful deletion would never finish, because no node is left to confirm that the pods have terminated.
         """
-        await self._delete_labelled([NAMESPACES])  # First, so that their controllers create no new pods.
+        await self._delete_labelled([NAMESPACES])  # Namespaces go first, so that their workloads create no new pods.
         prefix = node_prefix(self._run)
         stranded = [
             _identity(pod)
@@ -190,7 +190,7 @@ class Removal:
         except NotFound, Forbidden:
             if resource in (NAMESPACES, NODES, LEASES):
                 raise
-            return []  # Its CRD was just deleted, or this user has no access to the kind.
+            return []  # The kind's CRD was just deleted, or this user has no access to the kind.
 
     async def _delete(
         self, resource: Resource, identities: list[tuple[str, str]], grace_period: int | None = None
@@ -210,5 +210,5 @@ def _identity(item: Object) -> tuple[str, str]:
 
 
 def _has_no_grace_left(pod: Object) -> bool:
-    """Whether only finalizers keep the pod."""
+    """Whether the pod is deleted with a grace period of 0, so that only finalizers can delay its removal."""
     return bool(at(pod, "metadata", "deletionGracePeriodSeconds") == 0)

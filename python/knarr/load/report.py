@@ -20,7 +20,8 @@ STEP_HEAD: Final = ("STEP", "DONE", "BEGAN AT", "TOOK", "ASKED RATE", "REACHED R
 HARNESS: Final = "this harness"
 _AGENT: Final = "agent"
 _TOTAL: Final = "control plane"
-_HARNESS_SHARE_MIN: Final = 0.2  # of the CPU time. With less, the harness is not what keeps the machine busy.
+#: If the harness used less than this share of the CPU time, the report blames a busy machine on other programs.
+_HARNESS_SHARE_MIN: Final = 0.2
 _SERVER_ROWS_MAX: Final = 8  # rows of the server's metrics in the text
 
 
@@ -87,7 +88,7 @@ def format_result(result: Result) -> str:
         parts.append(format_table([STEP_HEAD, *step_rows(result)]))
     if result["served"]:
         head = ("BY THE SERVER'S METRICS", "COUNT", *figures)
-        # JSON and the HTML page contain all of them; show only the worst here
+        # Show only the worst rows. The JSON output and the HTML page contain all rows.
         worst = sorted(result["served"], key=lambda row: (row["held"], -row["p99_ms"]))[:_SERVER_ROWS_MAX]
         parts.append(format_table([head, *map(call_cells, worst)]))
     if result["processes"]:
@@ -220,8 +221,10 @@ def comparison_tables(one: Result, other: Result) -> list[list[Sequence[str]]]:
 
 
 def _usage_by_role(result: Result) -> dict[str, tuple[float, float]]:
-    """CPU seconds and MiB by role, and of the control plane. Processes of one role add up, unless one has replaced
-    another."""
+    """CPU seconds and peak MiB for each role, and for the whole control plane.
+
+    The memory of a role's processes is added up only where they ran at the same time.
+    """
     usage: dict[str, tuple[float, float]] = {}
     by_role: dict[str, list[dict[str, Any]]] = {}
     for row in result["processes"]:

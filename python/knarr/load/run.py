@@ -62,7 +62,7 @@ async def run(
     Raises Refusal after everything is removed."""
 
     def say_if_possible(text: str) -> None:
-        with suppress(OSError):  # The terminal may be gone, and the run must still be removed.
+        with suppress(OSError):  # The terminal may be gone, but the run's objects must still be removed.
             say(text)
 
     async with HttpClient(connection, user_agent="knarr-load") as client:
@@ -139,7 +139,7 @@ async def _check_cluster(client: HttpClient, scenario: Scenario, beside_workload
 @contextmanager
 def _handling_signals(handler: Callable[[], None]) -> Iterator[None]:
     numbers = [signal.SIGINT, signal.SIGTERM]
-    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # as it is under nohup
+    if signal.getsignal(signal.SIGHUP) != signal.SIG_IGN:  # nohup ignores SIGHUP; keep it ignored then
         numbers.append(signal.SIGHUP)
     loop = asyncio.get_running_loop()
     for number in numbers:
@@ -221,7 +221,7 @@ class _Run:
             self._work.cancel()
 
     async def _measure(self, show: Callable[[Result], None]) -> BaseException | None:
-        """Run the scenario and show its result. Returns the error that has ended it."""
+        """Run the scenario and show its result. Returns the error that ended the run, or None."""
         steps, began = self._steps, clock.now()
         self._work = work = asyncio.create_task(self._run_scenario())
         collector = asyncio.create_task(steps.collect_periodically())

@@ -157,12 +157,14 @@ class Scenario:
     # Seconds between two renewals of a Lease. None means 10 or, with the profile `agent`, what the masters announce.
     renewal: float | None = None
     watches: int = 18  # per node
-    profile: str = "kubelet"  # whose watches the nodes hold
+    profile: str = "kubelet"  # which watches the nodes open: those of a `kubelet`, or of knarr's `agent`
     node: Object = dataclasses.field(default_factory=dict)  # changes to the default Node
-    namespace: str | Object = ""  # a name, or the metadata of one
+    namespace: str | Object = ""  # a namespace's name, or its metadata
     namespaces: int = 1
     node_devices: Devices = dataclasses.field(default_factory=dict)
-    place_all_pods: bool = True  # also those that others create; this needs a policy, which slows down pod writes
+    # Whether pods that others create, such as an operator, also go to the hollow nodes. This needs an admission
+    # policy, which slows down pod writes.
+    place_all_pods: bool = True
     latency_limits: Mapping[str, float] = dataclasses.field(default_factory=dict)  # seconds, by the name of a row
 
     def all_steps(self) -> list[SingleStep]:
@@ -224,7 +226,7 @@ class _LocatedRefusal(Refusal):
 
 @contextmanager
 def _locate_errors(fields: Mapping[str, Any], key: str) -> Iterator[None]:
-    """Gives a Refusal the line of this key, if the fields are from a file and it has no line yet."""
+    """Add the line number of `key` to a Refusal that has none yet. This applies only to fields from a file."""
     try:
         yield
     except Refusal as refusal:
@@ -236,7 +238,7 @@ def _locate_errors(fields: Mapping[str, Any], key: str) -> Iterator[None]:
 def _parse_header(
     fields: Mapping[str, Any], name: str, given: Mapping[str, float | str]
 ) -> tuple[dict[str, Any], StepParser]:
-    """The scenario's own fields, and a parser for steps that knows its defaults."""
+    """Return the scenario's top-level fields, and a step parser that uses the scenario's defaults."""
     own = {field.name for field in dataclasses.fields(Scenario)} - {"name", "reader", "script"}
     found = _validate_fields(fields, {*own, *_DEFAULTS, "about"}, name)
     found |= _validate_fields(dict(given), given, "the command line")
@@ -251,7 +253,7 @@ def _parse_header(
 
 
 def _load_script(path: Path, name: str, given: Mapping[str, float | str]) -> Scenario:
-    """A scenario in Python: its `async def steps(load)`, and variables with the names of the YAML fields."""
+    """Load a Python scenario. The file defines `async def steps(load)`, and variables named like the YAML fields."""
     atexit.unregister(gc.freeze)  # Undo the command line's fast exit, so that the script's open files are flushed.
     try:
         module = runpy.run_path(str(path))

@@ -74,8 +74,11 @@ def quantile(share: float, buckets: dict[float, float]) -> float:
 def latency_rows(
     before: MetricsScrape, after: MetricsScrape, own_limits: Mapping[str, float] | None = None
 ) -> list[dict[str, Any]]:
-    """One row of latencies per kind of call between two scrapes. If the server was restarted, its counters began at
-    zero. These rows cover all clients, so the scenario's `own_limits` can only raise a limit."""
+    """One row of latencies for each kind of call made between two scrapes.
+
+    If the server has restarted in between, its counters were reset, so only the second scrape is used. The rows cover
+    all clients, not only the run, so the scenario's `own_limits` can raise a limit but not lower it.
+    """
     found = []
     for call, now in sorted(after.histograms.items()):
         then = before.histograms.get(call, {})

@@ -81,8 +81,10 @@ class LatencyRecorder:
         latencies.append(seconds)
 
     def gap(self, at: float) -> float | None:
-        """Seconds from a fault until the success of a request that began after it. If the run has changed objects, only
-        such changes count, because reads may work without a leader. None: no request succeeded."""
+        """Seconds from a fault at the time `at` until a request sent after the fault succeeds; None if none did.
+
+        If the run has sent writes, only writes count, because reads may work without a leader.
+        """
         calls = [call for call in self._samples if call.verb in _MUTATIONS and call.resource != "leases"]
         ends = [
             began + seconds

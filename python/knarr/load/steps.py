@@ -76,8 +76,8 @@ class StepRunner:
         self.hollow = nodes is not None
         self.finished_steps: list[dict[str, Any]] = []
         self.faults: list[dict[str, Any]] = []
-        self.gaps: list[str] = []  # what was asked for, and not seen
-        self.errors: list[Exception] = []  # of steps; a script may have caught them
+        self.gaps: list[str] = []  # messages about what the scenario asked for but the run did not observe
+        self.errors: list[Exception] = []  # the errors of steps, including those that a script has caught
         self.unstarted = 0  # pods that were not Ready when the run ended
         self.foreign_pods: ForeignPods | None = None
         self._client = client
@@ -87,7 +87,7 @@ class StepRunner:
         self._nodes = nodes
         self._say = say
         self._object_sets: dict[str, ObjectSet] = {}
-        self._pods_asked_for = 0  # by the workloads that the steps have created
+        self._pods_asked_for = 0  # the number of pods requested by the workloads that the steps have created
         self._watches: list[tuple[_core.HeldWatches, CallKind]] = []
 
     @property
@@ -227,7 +227,7 @@ class StepRunner:
         if resource == PODS:
             self.starts.expect(name)
         if lifetime is None and self._may_need_journal(objects):
-            self.observer.journal(resource)  # It starts now, to see when each object reaches its condition.
+            self.observer.journal(resource)  # Start the journal now, to see when each object reaches its condition.
         item = template | {"metadata": template["metadata"] | {"name": f"{name}-$N"}}
         body = json.dumps(with_run_label(item, self.run, hollow=self.hollow))
         paths = [resource.path(space) for space in objects.namespaces]
@@ -242,7 +242,7 @@ class StepRunner:
     def _may_need_journal(self, objects: ObjectSet) -> bool:
         """Whether a `wait` step may need a journal of these objects.
 
-        A script's later steps are unknown, so all its objects get one in advance, except pods, which may be very many.
+        A script's later steps are unknown, so all its objects get a journal. Pods do not, because they may be too many.
         """
         if self._plan.script is not None:
             return objects.resource != PODS
@@ -383,7 +383,7 @@ class StepRunner:
         before, had_gaps = None, False
         while True:
             gaps = self._workload_gaps(workloads)
-            if gaps or had_gaps:  # The workloads have created further pods.
+            if gaps or had_gaps:  # The workloads may have created more pods, so wait for those too.
                 asked_until = time.monotonic()
             had_gaps = bool(gaps)
             waiting = self.starts.count_waiting(asked_until)

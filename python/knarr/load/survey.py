@@ -1,4 +1,4 @@
-"""Looks at what a cluster holds before a run: its workloads, and the addresses that it uses."""
+"""Surveys a cluster before a run: which workloads it has, and which addresses are in use."""
 
 from __future__ import annotations
 

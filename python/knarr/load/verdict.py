@@ -15,7 +15,7 @@ from knarr.load.slo import POD_START
 _LAG_SECONDS: Final = 0.5  # A step has reached its rate if its last request is at most this late,
 _LAG_SHARE: Final = 0.05  # or late by this share of its duration.
 _STALL_SECONDS: Final = 1.0  # Shorter delays of the harness only count as latency.
-_UNDECIDED_SHARE: Final = 0.01  # what a 99th percentile leaves out
+_UNDECIDED_SHARE: Final = 0.01  # the share of pods that may be late without affecting the 99th percentile
 
 
 def judge(result: Result, seen_gaps: list[str], has_timed_out: bool) -> Result:
@@ -57,7 +57,7 @@ def _rate_gaps(result: Result) -> Iterator[str]:
 
 
 def _pod_gaps(result: Result) -> Iterator[str]:
-    """The gaps for pods whose outcome is unknown. They count only if their failure would break the limit."""
+    """Yield a gap for pods with an unknown outcome, but only if the limit would be missed had they all failed."""
     pods = result["pods"]
     total = sum(pods.values())
     row: dict[str, Any] = next((each for each in result["calls"] if _is_pod_start(each)), {})
@@ -77,7 +77,7 @@ def _sample_gaps(result: Result) -> Iterator[str]:
         yield f"the scenario has a limit for {name!r}, but measured only: {', '.join(sorted(measured)) or 'nothing'}"
     if not any(row["limit_ms"] for row in result["calls"]):
         yield "nothing that has a limit was measured"
-    if all("nodes" in fault for fault in result["faults"]):  # A `kill` is meant to break watches.
+    if all("nodes" in fault for fault in result["faults"]):  # After a `kill` step, broken watches are expected.
         for row in result["calls"]:
             if row["verb"] == "watch" and row["p99_ms"] is None and not row["limit_ms"]:
                 yield f"{call_name(row)}: {row['failed']} of {row['count']} failed"

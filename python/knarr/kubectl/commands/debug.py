@@ -211,7 +211,7 @@ def _warn_if_not_root(session: Session, pod: Object, container: Object) -> None:
 
 
 def _wait_for_container(session: Session, place: Place, container: str) -> None:
-    """Wait until the container runs or has ended, and say why it does not start. Raises ApiError."""
+    """Wait until the container runs or has ended. Meanwhile, print why it is waiting. Raises ApiError."""
     reported = set[str]()
     for pod in watch_object(session, place):
         if pod is None:

@@ -65,7 +65,7 @@ def _delete(session: Session, line: Line) -> None:
 
 
 def _point_to_undo(session: Session, deleted: list[Place]) -> None:
-    """After a deletion that also deletes data, suggest `knarr undo` if the cluster's history has that deletion."""
+    """Suggest `knarr undo` after deleting an object that holds data, if the history has recorded the deletion."""
     place = next((each for each in deleted if each.served.resource.group_resource in _WITH_DATA), None)
     if place is None:
         return

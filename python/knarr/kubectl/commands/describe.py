@@ -47,7 +47,10 @@ def _describe(session: Session, line: Line) -> None:
 
 
 def _description_renderers(session: Session, line: Line, target: Place | Item) -> list[Callable[[bool], str]]:
-    """One function per object that returns its description, with Events or without, or raises that object's error."""
+    """Return one function per object. Each returns the object's description, or raises the object's error.
+
+    The function's argument says whether to include Events.
+    """
     place = readable(session, target.place if isinstance(target, Item) else target)
     try:
         return [partial(_describe_item, session, item) for item in fetch_items(session, place, line.flags)]

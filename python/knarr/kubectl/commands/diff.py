@@ -1,6 +1,7 @@
 """kubectl diff: shows what `apply` would change.
 
-The server computes the result of each change in a dry run. Both states are written into files, for diff.
+The server computes the result of each change in a dry run. The live and the merged objects are written into files,
+which the `diff` program compares.
 
 Source: kubectl `pkg/cmd/diff/diff.go`.
 """

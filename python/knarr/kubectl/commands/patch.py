@@ -82,7 +82,7 @@ def _validate_flags(line: Line, how: str) -> None:
 
 
 def _read_patch(session: Session, flags: Flags) -> Any:
-    """The patch, from JSON or YAML. JSON is sent as it is, because the server explains mistakes in it."""
+    """Read the patch, which is JSON or YAML. JSON is sent unparsed, because the server reports its syntax errors."""
     try:
         text = to_utf8(session.read_file(flags.patch_file) if flags.patch_file else flags.patch)
     except OSError as error:

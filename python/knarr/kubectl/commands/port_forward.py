@@ -51,7 +51,10 @@ def _port_forward(session: Session, line: Line) -> None:
 
 
 def _listen_on_all(session: Session, ports: list[PortMapping], where: dict[str, bool]) -> list[_Listener]:
-    """Listen on all addresses. `where` maps each to whether it is required. One of the optional addresses is enough."""
+    """Listen on each port at all addresses. `where` maps each address to whether it is required.
+
+    A port fails if a required address cannot be bound, or if no address can.
+    """
     listeners: list[_Listener] = []
     for wanted in ports:
         port, errors, found = wanted, dict[str, str](), list[_Listener]()

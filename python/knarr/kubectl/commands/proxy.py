@@ -11,7 +11,7 @@ from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Line
 from knarr.kubectl.session import Session
 
-_KEEPALIVE_SECONDS = 15.0  # Go's default, which kubectl gets for 0
+_KEEPALIVE_SECONDS = 15.0  # Go's default, which kubectl uses for --keepalive=0
 
 
 def _proxy(session: Session, line: Line) -> None:

@@ -63,7 +63,7 @@ def _run(session: Session, line: Line) -> None:
     try:
         if flags.expose:
             created.append(post_object(session, SERVICES, _build_service(session, line)))
-    finally:  # The pod exists even if its Service is rejected.
+    finally:  # The pod exists even if its Service is rejected, so print the pod in any case.
         for item in [] if attached else created:
             show(item)
     if attached:

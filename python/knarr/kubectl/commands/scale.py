@@ -48,7 +48,7 @@ def _scale(session: Session, line: Line) -> None:
 
 
 def _set_replicas(session: Session, place: Place, flags: Flags, params: dict[str, str]) -> Object:
-    """Set the replicas, atomically with any precondition, and return the Scale. Raises CommandError."""
+    """Set the replicas and return the Scale. Preconditions are checked atomically. Raises CommandError."""
     path = place.path("scale")
     if flags.current_replicas == -1 and not flags.resource_version:
         return session.patch(path, "merge", {"spec": {"replicas": flags.replicas}}, params)

@@ -112,8 +112,10 @@ def parse_taints(words: list[str]) -> tuple[list[Object], list[Object]]:
 def apply_taints(
     known: list[Object], wanted: list[Object], removed: list[Object], *, overwrite: bool
 ) -> tuple[str, list[Object]]:
-    """Returns the operation's name for the output, and the node's new taints. Raises an error for each taint to remove
-    that the node does not have."""
+    """Add and remove taints. Returns the operation's name for the output, and the node's new taints.
+
+    Raises an error for each taint that should be removed but is not on the node.
+    """
     taints = wanted + [taint for taint in known if not _has_matching_taint(wanted, taint)]
     added = len(taints) != len(known)
     errors: list[Exception] = []

@@ -78,7 +78,7 @@ def _check_condition_locally(session: Session, line: Line, tests: list[Predicate
 
 
 def parse_for_flag(text: str) -> Predicate:
-    """The test for the value of --for. Raises CommandError, InputError."""
+    """Parse the value of --for into a predicate on objects. Raises CommandError, InputError."""
     if text.startswith("jsonpath="):
         _, *values = VALUE_SEPARATOR.split(text.removeprefix("jsonpath="))
         if len(values) > 1:

@@ -125,7 +125,7 @@ def _build_document(fields: Object, sections: dict[str, dict[str, Object]]) -> O
 
 
 def _with_required_fields(section: str, content: Object) -> Object:
-    """The fields in kubectl's order, with those that it always writes."""
+    """Add the fields that kubectl always writes, and put all fields in kubectl's order."""
     full = _REQUIRED_FIELDS[section] | {key: value for key, value in content.items() if value}
     if "exec" in full:
         full["exec"] = _order_fields(_EXEC | full["exec"], EXEC_FIELDS)

@@ -1,4 +1,4 @@
-"""What `kubectl describe` prints: an object, in words, with what belongs to it and what has happened to it.
+"""The output of `kubectl describe`: an object in readable form, with its related objects and its events.
 
 Each kind is described by one function, which `describes(group, kind)` registers. Kinds that belong together share a
 file. Such a function gets the Subject, which holds the object and can ask the server for more, and a Text to write to.

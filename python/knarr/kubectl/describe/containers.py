@@ -13,7 +13,7 @@ from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import format_bool, format_local_time, join_values
 from knarr.kubectl.session import Object
 
-#: The fields of a pod whose values kubectl looks up for the environment.
+#: If an environment variable refers to one of these pod fields, kubectl prints the field's value.
 _RESOLVED_FIELDS: Final = ("metadata.name", "metadata.namespace")
 
 

@@ -141,7 +141,7 @@ def _describe_allocated_resources(text: Text, pods: Sequence[Object], allocatabl
     text.row("Allocated resources:")
     inside = text.inside()
     inside.row("(Total limits may be over 100 percent, i.e., overcommitted.)")
-    specs = [{"spec": pod["spec"]} for pod in pods]  # The totals ignore resizes that are under way.
+    specs = [{"spec": pod["spec"]} for pod in pods]  # Omit the status, so that the totals ignore resizes in progress.
     both = sum_amounts(map(pod_requests, specs)), sum_amounts(map(pod_limits, specs))
     huge = sorted(name for name in capacity if name.startswith(_HUGE_PAGES))
     others = sorted(set(capacity) - {*_STANDARD, *huge, "pods"})

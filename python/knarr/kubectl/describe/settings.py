@@ -32,7 +32,7 @@ def describe_config_map(subject: Subject, text: Text) -> None:
 
 @describes("", "Secret", events=None)
 def describe_secret(subject: Subject, text: Text) -> None:
-    """Describe a Secret. Only a ServiceAccount token's value is shown, because users rely on reading it here."""
+    """Describe a Secret. Values are hidden, except for a ServiceAccount token, which users rely on reading here."""
     kind = subject.item.get("type", "")
     write_header(subject, text)
     text.row()

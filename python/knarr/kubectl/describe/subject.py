@@ -1,4 +1,4 @@
-"""The object that is described, and what else the server knows about it."""
+"""The object to describe, and queries for its events and related objects."""
 
 from __future__ import annotations
 

@@ -114,14 +114,14 @@ _TYPES: Final[dict[str, tuple[str, tuple[str, ...]]]] = {
     "image": ("Image (a container image or OCI artifact)", ("Reference", "PullPolicy")),
 }
 
-#: The types that have more fields as the source of a PersistentVolume.
+#: The volume types that have more fields in a PersistentVolume than in a pod, and the titles to show there.
 _PERSISTENT: Final = {
     "glusterfs": ("EndpointsName", "EndpointsNamespace", "Path", "ReadOnly"),
     "azureFile": ("SecretName", "SecretNamespace", "ShareName", "ReadOnly"),
     "scaleIO": (*_SCALE_IO, "SecretName", "SecretNamespace", "FSType", "ReadOnly"),
 }
 
-#: What is shown for a missing field, if it is not "".
+#: The value to show when a field is missing. The default for all other fields is "".
 _MISSING: Final[dict[str, object]] = {
     "readOnly": False,
     "optional": False,

@@ -87,7 +87,7 @@ def describe_deployment(subject: Subject, text: Text) -> None:
 
 
 def _new_and_old_replica_sets(subject: Subject) -> tuple[list[Object], list[Object]]:
-    """The ReplicaSet with the current pod template, if any, and the old ones, oldest first."""
+    """Return two lists: the ReplicaSet with the current pod template (if any), and the others, oldest first."""
     try:
         found = subject.search("replicasets", "/apis/apps/v1", labelSelector=selector_text(subject.spec["selector"]))
     except ApiError:

@@ -1,8 +1,8 @@
 """Describes a field of a kind, from the server's OpenAPI document.
 
-A schema may refer to others: `$ref` names one in the document, `allOf` has a list of them, and arrays and maps have one
-for their items. Descriptions and fields are collected from all of them. A schema may contain itself, so each function
-tracks the references that it has already followed.
+A schema may refer to others: `$ref` names a schema in the document, `allOf` lists several, and arrays and maps have a
+schema for their items. Descriptions and fields are collected from all these schemas. A schema may contain itself, so
+each function tracks the references that it has already followed.
 
 Source: kubectl `pkg/explain/v2/templates/plaintext.tmpl`.
 """
@@ -57,7 +57,7 @@ class Explainer:
         return next(filter(None, (self.text(part, path, visited) for part in resolved.get("allOf") or [])), "")
 
     def _resolve(self, schema: Object) -> tuple[str, Object]:
-        """The schema that a `$ref` names. The name is "" if there is none."""
+        """Return the schema's `$ref` and the schema that it refers to. Without a `$ref`, return "" and `schema`."""
         name = schema.get("$ref") or ""
         found = self._document
         for part in filter(None, name.partition("#")[2].split("/")):
@@ -139,7 +139,7 @@ def _indent(text: str, spaces: int) -> str:
 
 
 def wrap(text: str, width: int) -> str:
-    """Break lines at spaces. A word that is too long gets no line of its own. Source: mitchellh/go-wordwrap."""
+    """Break lines at spaces. A word of `width` or more stays on the current line. Source: mitchellh/go-wordwrap."""
     out, line, spaces, word = "", 0, "", ""
     for char in text:
         if char == "\n":

@@ -162,7 +162,7 @@ def _set_security_context(container: Object, profile: str, style: Style) -> None
 
 
 def _strip_copied_pod(pod: Object, options: DebugOptions) -> None:
-    """Remove what makes the copy a part of the application: Services find it by its labels, and probes restart it."""
+    """Strip labels, probes and the like from the copy, so that Services do not select it and probes do not kill it."""
     meta, spec = pod["metadata"], pod["spec"]
     if options.profile == "legacy":
         meta.pop("labels", None)

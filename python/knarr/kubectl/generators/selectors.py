@@ -1,4 +1,4 @@
-"""Label selectors as text (`app=web,tier in (a, b),!old`), turned into the form that objects have them in.
+"""Parses the text of a label selector (`app=web,tier in (a, b),!old`) into a LabelSelector object.
 
 Source: apimachinery `pkg/labels/selector.go`, and ParseToLabelSelector in `pkg/apis/meta/v1/helpers.go`.
 """

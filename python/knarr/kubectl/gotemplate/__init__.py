@@ -34,7 +34,7 @@ _KEYWORDS: Final = ("if", "with", "range", "break", "continue", "define", "templ
 
 
 class TemplateError(ValueError):
-    """A parse or execution error, with Go's message after `template: output:`."""
+    """A parse or execution error. Its message is Go's, without the prefix `template: output:`."""
 
 
 class Token(NamedTuple):

@@ -25,7 +25,10 @@ def is_true(value: Any) -> bool:
 
 
 def _check_comparable(left: Any, right: Any) -> None:
-    """Reject mismatched types. Unlike Go, allow int with float: earlier releases required `eq .spec.replicas 3.0`."""
+    """Reject a comparison of different types.
+
+    Unlike in Go, an int may be compared with a float, because earlier releases required `eq .spec.replicas 3.0`.
+    """
     if type(left) is not type(right) and {type(left), type(right)} != {int, float}:
         raise FunctionError("incompatible types for comparison")
 

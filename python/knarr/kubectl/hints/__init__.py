@@ -1,10 +1,10 @@
-"""Says where in its file an object's error was made, and how to correct it.
+"""Adds hints to an error about an object: where the mistake is in the file, and how to correct it.
 
 This package is imported only when something has failed.
 
-The server's errors are in Go's words, and some name no field. So field_types.py compares the object with its kind's
-fields, causes.py explains what the server's validation names, and locations.py finds the lines. A hint never shows a
-value that could be a password.
+The server's errors use Go's wording, and some name no field. So field_types.py compares the object with its kind's
+fields, causes.py explains the field errors of the server's validation, and locations.py finds the lines. A hint never
+shows a value that could be a password.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ _SYNTAX_CURES: Final = {
 
 
 def add_hints(session: Session, source: str, document: Any, error: Exception) -> None:
-    """Add hints for the error of one document, or for a YamlError of the whole file, to the session."""
+    """Add hints for an error to the session. The error is about one document, or is a YamlError of the whole file."""
     if len(session.hints) >= _HINTS_MAX:
         return
     data = to_utf8(session.manifests.get(source, b""))

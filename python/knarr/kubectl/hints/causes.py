@@ -18,7 +18,8 @@ from knarr.kubectl.session import Object, Session
 #: A command in a hint repeats these flags, so that it reaches the same cluster.
 _CLUSTER_FLAGS: Final = ("kubeconfig", "context", "cluster", "server")
 _IMMUTABLE: Final = "immutable|may not change|may not be changed|cannot change|updates to statefulset spec"
-#: Patterns for `Kind field` and for the message, and the fix. The first match counts. {delete} is a command.
+#: Each entry is (pattern for `Kind field`, pattern for the message, fix). The first matching entry is used.
+#: In a fix, {delete} is replaced by the command that deletes the object.
 _CURES: Final = (
     (
         "^Job ",
@@ -80,7 +81,7 @@ _LIVE_RIVAL_CURE: Final = (
     "conflicts with a field that only the object in the cluster has; add that field with the value null to remove it,"
     " or use `knarr replace -f`"
 )
-#: The value that a message begins with. It may be long, or secret.
+#: Matches the error type and the value at the start of a message. Hints omit the value, which may be long or secret.
 _SHOWN_VALUE: Final = re.compile(r'[A-Z][a-z ]+(: ("(\\.|[^"\\])*"|[\[{].*[\]}]|[^\s:]+(?=:)))?(: |$)', re.DOTALL)
 
 
@@ -121,9 +122,9 @@ def _cure_from_neighbours(document: Object, field: str, message: str) -> str:
 
 
 def _entry_named_in(message: str, mapping: Object) -> str:
-    """The key of the entry that a message quotes.
+    """Find the entry whose key or value the message quotes. Returns the entry's key, or "".
 
-    For a bad label, the server names only the mapping and the bad text.
+    This is needed because the server's error for an invalid label names only the mapping and the invalid text.
     """
     entries = ((key, text) for key, value in mapping.items() for text in (key, value))
     return next((key for key, text in entries if message.startswith(f'Invalid value: "{text}"')), "")

@@ -18,7 +18,7 @@ from knarr.kubectl.session import Object, Session
 #: The objects that lead to a field, from the outermost on, each with its path and its type.
 Ancestry = tuple[tuple[FieldPath, Schema], ...]
 
-_DEPTH_MAX: Final = 3  # how far below its place a field is looked for
+_DEPTH_MAX: Final = 3  # how many levels deeper to search for a misplaced field
 _NAMES_SHOWN_MAX: Final = 8
 _UNKNOWN_IN_MESSAGE: Final = re.compile(r'unknown field "([^"]+)"|\.(\S+): field not declared in schema')
 _COMPOSE_KEYS: Final = {
@@ -94,7 +94,7 @@ def same_name(word: str, known: Iterable[str]) -> str:
 
 
 def is_split_item(items: list[Any], index: int) -> bool:
-    """Whether an item without a name is the rest of the item before it, as in `- name: A` and `- value: b`."""
+    """Whether an extra dash split this item off the previous one, as in `- name: A` followed by `- value: b`."""
     if not 0 < index < len(items):
         return False
     first, rest = items[index - 1 : index + 1]
@@ -126,7 +126,7 @@ def _has_named_items(value: Any) -> bool:
 
 
 def _find_below(name: str, schema: Schema) -> FieldPath | None:
-    """The path to the nearest object that has such a field."""
+    """The path to the nearest object below `schema` that has a field called `name`, or None."""
     level: list[tuple[FieldPath, Schema]] = [((), schema)]
     for _ in range(_DEPTH_MAX):
         level = [
@@ -152,7 +152,7 @@ def _suggest(name: str, known: list[str]) -> str:
 
 
 def custom_mistakes(session: Session, document: Object, message: str) -> Iterator[Mistake]:
-    """The unknown fields that the server names in an object of a custom kind, except those in its metadata."""
+    """Yield a mistake for each unknown field that the server reports in a custom resource. Metadata is skipped."""
     paths = [tuple(steps_to("".join(groups), document)) for groups in _UNKNOWN_IN_MESSAGE.findall(message)]
     paths = [path for path in paths if path and path[0] != "metadata"]
     schema = _served_schema(session, document) if paths else {}

@@ -21,7 +21,7 @@ _FOUND_TYPES: Final = {
     list: "a list",
     dict: "a mapping",
 }
-#: For each shape of a scalar, the types of Python that fit, and what to call them.
+#: For each scalar type of the API: the Python types that it accepts, and its description in a hint.
 _SCALARS: Final[dict[str, tuple[tuple[type, ...], str]]] = {
     **dict.fromkeys(("string", "bytes", "Time", "MicroTime"), ((str,), "a string")),
     **dict.fromkeys(("int32", "int64"), ((int,), "a whole number")),
@@ -30,7 +30,7 @@ _SCALARS: Final[dict[str, tuple[tuple[type, ...], str]]] = {
     "IntOrString": ((int, str), "a whole number or a string"),
     "Quantity": ((int, float, str), "a quantity such as 512Mi"),
 }
-#: How to write the fields whose form differs from Compose's, by the names of their type and of the field.
+#: Advice for fields that are written differently than in Compose. The key is (type name, field name).
 _EXAMPLES: Final = {
     ("Container", "env"): "write each variable as `- {name: NAME, value: VALUE}`",
     ("Container", "envFrom"): "write each source as `- secretRef: {name: NAME}`",
@@ -61,7 +61,7 @@ def _schema_of(document: Object) -> Schema | None:
 
 
 def mistakes_of(document: Object, *, with_unknown_fields: bool) -> Iterator[Mistake]:
-    """The mistakes in a document's fields. Of a custom kind, only the metadata is checked."""
+    """The mistakes in a document's fields. For a custom resource, only the metadata is checked."""
     schema = _schema_of(document)
     if schema is None:
         schema = find_schema("v1", "ConfigMap")

@@ -57,7 +57,7 @@ def _unserved_kind(session: Session, api_version: str, kind: str) -> Iterator[Mi
         return
     versions = {each.resource.kind: each.resource.api_version for each in reversed(session.served) if each.preferred}
     own_group = [name for name, version in versions.items() if version == api_version]
-    # A kind of an unknown group with a domain is a custom kind, even if its name resembles a known kind.
+    # If the group is unknown and is a domain name, the kind is custom, even if its name resembles a known kind.
     group = api_version.rpartition("/")[0]
     is_foreign = "." in group and not group.endswith("k8s.io") and not any(group in each for each in versions.values())
     if kind in versions and not is_foreign:

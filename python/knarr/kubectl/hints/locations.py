@@ -15,7 +15,7 @@ from knarr.files.documents import SEPARATOR, FieldPath, is_list
 
 @dataclass(frozen=True, slots=True)
 class Location:
-    """An object as it is written."""
+    """An object as written in a file, and its position there."""
 
     value: Any
     root: YamlNode  # the root node of the document
@@ -36,10 +36,10 @@ class Location:
 
 
 def locate(data: bytes, document: Any) -> Location | None:
-    """Find where in a file a document was read from.
+    """Find a document's location in the file that it was read from.
 
-    This takes the most similar object with the same name, because the document may since have been given a namespace,
-    an annotation, or its List's kind.
+    This picks the most similar object with the same name. An exact match may not exist, because the document may have
+    gained a namespace, an annotation, or its List's kind after it was read.
     """
     namesakes = [each for each in _locations(data) if _name(each.value) == _name(document)]
     return max(namesakes, key=lambda each: _likeness(each.value, document), default=None)

@@ -11,9 +11,10 @@ from functools import cmp_to_key
 from typing import Final
 
 _INSERTION_MAX: Final = 12
-_LONG_MIN: Final = 50  # longer ranges get a better pivot, and a few items out of place are moved
+#: From this length on, a range gets a better pivot, and a nearly sorted range is finished by moving a few items.
+_LONG_MIN: Final = 50
 _MISPLACED_MAX: Final = 5
-_DESCENDING: Final = 12  # all comparisons for the pivot of a long range were inversions
+_DESCENDING: Final = 12  # the inversion count of `_choose_pivot` if all samples of a long range are descending
 _MASK: Final = (1 << 64) - 1
 
 
@@ -76,8 +77,10 @@ class _Sorter[T]:
             self._swap(at, at - 1)
 
     def _partition(self, start: int, end: int, *, with_equal: bool) -> tuple[int, bool]:
-        """Move what is less than the first item, or also equal to it, to the left. Returns where the rest begins, and
-        whether nothing had to move."""
+        """Partition around the first item. Smaller items go left, and with `with_equal` so do equal items.
+
+        Returns the index where the right part begins, and whether the range was already partitioned.
+        """
         items, less, pivot = self._items, self._less, self._items[start]
 
         def goes_left(at: int) -> bool:

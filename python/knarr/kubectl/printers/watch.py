@@ -85,7 +85,7 @@ def _table_printer(session: Session, target: Place) -> EventPrinter:
 
 
 def _event_printer(session: Session, printer: Callable[[Object], None]) -> EventPrinter:
-    """Build the printer for watch events: one line each in JSON, and like an object in other formats."""
+    """Build the printer for watch events. In JSON, each event is one line. Other formats print it like an object."""
     output = session.flags.output
 
     def show(item: Object, event: str) -> None:

@@ -1,7 +1,7 @@
 """The server behind `proxy`: passes requests to the API server, with the credentials of the kubeconfig.
 
-Each request gets a connection of its own, which ends with the response. So requests and responses need not be
-understood beyond their heads, and watches and upgraded connections (port-forward, exec) are copied like all others.
+Each request gets a connection of its own, which ends with the response. So the proxy parses only the heads of requests
+and responses, and copies watches and upgraded connections (port-forward, exec) like any other traffic.
 
 Because everyone who reaches the server has the user's rights, a request must pass the filter first. Browsers are kept
 out by their Host header: a page cannot pretend to be from localhost.
@@ -135,7 +135,8 @@ class ProxyServer:
                 await sending
                 if switched:
                     await _copy_stream(reader, to_server)
-                # If the server has stopped reading, its output may still be on the way. So wait for the client's EOF.
+                # Returning would end the connection, but a server that has stopped reading may still be sending output.
+                # So wait for the client's EOF.
                 await _copy_stream(reader, None)
 
             ends = [asyncio.create_task(_copy_stream(from_server, writer)), asyncio.create_task(follow_client())]
@@ -164,7 +165,8 @@ async def _wait_for_close(reader: asyncio.StreamReader, writer: asyncio.StreamWr
 
 async def _send_body(head: HttpHead, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
     """Forward exactly the request body. Any further bytes would be a second request that bypasses the filter."""
-    with suppress(OSError, ValueError, asyncio.IncompleteReadError):  # the server answers, or closes the connection
+    # Errors can be ignored: the API server will respond to the incomplete request, or close the connection.
+    with suppress(OSError, ValueError, asyncio.IncompleteReadError):
         if "chunked" not in head.get("transfer-encoding").lower():
             return await _copy_stream(reader, writer, int(head.get("content-length") or 0))
         size = 1

@@ -21,7 +21,7 @@ class DetachFilter:
         self._pending = b""
 
     def feed(self, typed: bytes) -> tuple[bytes, bool]:
-        """Return the bytes for the container, and whether to detach. A begun sequence waits for the next key."""
+        """Return the bytes to forward, and whether to detach. A partial sequence is buffered until the next key."""
         data, found, _ = (self._pending + typed).partition(self._sequence)
         if found:
             return data, True

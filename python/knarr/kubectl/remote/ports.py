@@ -30,7 +30,8 @@ def parse_ports(words: Sequence[str], item: Object, pod: Object) -> list[PortMap
 
 
 def parse_listen_addresses(words: Iterable[str]) -> dict[str, bool]:
-    """The addresses to listen on, and whether the user has named them. Raises CommandError."""
+    """Map each address to listen on to True if the user gave it, or False if `localhost` implies it. Raises
+    CommandError."""
     found: dict[str, bool] = {}
     for word in words:
         if word == "localhost":

@@ -3,8 +3,8 @@
     main thread     what the command prints  -->  standard output, standard error; finally its exit code
     second thread   standard input, the size of the window  -->  the command
 
-Both threads block, so no event loop is needed. The second one waits for standard input and for a pipe at the same time.
-Through the pipe it learns that the size of the window has changed, or that the command has ended.
+Both threads block, so no event loop is needed. The second thread waits on both standard input and a pipe. The pipe
+wakes that thread when the window is resized, or when the command has ended.
 """
 
 from __future__ import annotations
@@ -78,8 +78,8 @@ def attach(session: Session, place: Place, container: str) -> None:
 
 
 def attach_or_log(session: Session, place: Place, container: str, *, from_start: bool = False) -> None:
-    """Like `attach`. If the container has already ended, print its log instead. `from_start` first prints what it has
-    logged so far."""
+    """Like `attach`. If the container has already ended, print its log instead. With `from_start`, print the log so far
+    before attaching."""
     status = session.get(place.path())["status"]
     groups = ("containerStatuses", "initContainerStatuses", "ephemeralContainerStatuses")
     states = {found["name"]: found["state"] for group in groups for found in status.get(group) or []}
@@ -200,9 +200,9 @@ def _raw_mode() -> Iterator[None]:
 
 
 class _StdinForwarder:
-    """Sends standard input to a command, and with a terminal also the size of its window.
+    """Sends standard input to a command. On a terminal, it also sends the window size.
 
-    redraw: report a wrong size first, so that a program that has been running before draws its screen again.
+    redraw: report a wrong size first, so that an already running program redraws its screen.
     """
 
     def __init__(self, remote: Remote, detach: DetachFilter | None, *, tty: bool, redraw: bool) -> None:
@@ -216,7 +216,7 @@ class _StdinForwarder:
         self._pipe, self._writer = os.pipe()
         if self._sends_window_size:
             os.set_blocking(self._writer, False)
-            # Python writes the number of each signal that has a handler into the pipe
+            # Python writes a signal's number into the pipe only if the signal has a handler, so install an empty one.
             signal.signal(signal.SIGWINCH, lambda number, frame: None)
             signal.set_wakeup_fd(self._writer, warn_on_full_buffer=False)
         self._thread.start()

@@ -196,7 +196,7 @@ def read_raw_objects(
 
 @contextmanager
 def hinting(session: Session, source: str, document: Any) -> Iterator[None]:
-    """If the work on an object of a file fails, say after the error where the mistake is."""
+    """If the block fails for an object from a file, add hints that locate the mistake. They print after the error."""
     try:
         yield
     except (ApiError, CommandError) as error:
@@ -219,7 +219,7 @@ def _compose_error(source: str) -> CommandError:
 
 
 def matches_selector(selector: str, item: Object) -> bool:
-    """Whether an object has the labels. Raises CommandError."""
+    """Whether the object's labels match the selector. Raises CommandError."""
     try:
         return selector_matches(selector, (item.get("metadata") or {}).get("labels"))
     except ValueError as error:
@@ -347,7 +347,7 @@ def find_targets(
 def find_places(
     session: Session, line: Line, *, lists: bool = False, errors: list[Exception] | None = None
 ) -> Iterator[Place]:
-    """Like `find_targets`, but yield only the place of an object from a file."""
+    """Like `find_targets`, but yield only places. An object from a file is reduced to its place."""
     return (
         each.place if isinstance(each, Item) else each
         for each in find_targets(session, line, lists=lists, errors=errors)

@@ -1,4 +1,4 @@
-"""Before a deletion, says which claims' data could not be brought back, and how many objects go with a CRD.
+"""Warns before a deletion: which claims would lose their data for good, and how many objects a CRD's deletion removes.
 
 On a terminal, it also asks the user to confirm.
 """
@@ -25,7 +25,7 @@ _BUILT_IN_WITH_CLAIMS: Final = ("namespaces", "persistentvolumeclaims", "statefu
 
 
 def confirm_loss_of_data(session: Session, places: Iterable[Place], orphans: bool) -> None:
-    """Warn about data that a deletion would lose, and ask.
+    """Warn about data that a deletion would lose, and ask the user to confirm.
 
     orphans: whether dependents stay. Raises CommandError if the user declines.
     """
@@ -71,7 +71,7 @@ def _count_objects(session: Session, definition: str) -> int:
     served = next((each.resource for each in session.served if each.resource.group_resource == definition), None)
     try:
         page = session.get(served.path(), {"limit": "1"}) if served else {}
-    except ApiError:  # A user may delete what they may not list.
+    except ApiError:  # A user may be allowed to delete but not to list, so skip the warning.
         return 0
     return len(page.get("items") or ()) + int(at(page, "metadata", "remainingItemCount") or 0)
 
@@ -96,7 +96,7 @@ def _doomed_claims(session: Session, places: Iterable[Place], orphans: bool) -> 
 def _claims_in(session: Session, namespace: str) -> list[Object]:
     try:
         return list(read_items(partial(session.ask, "GET", PERSISTENT_VOLUME_CLAIMS.path(namespace))))
-    except ApiError:  # A user may delete what they may not list.
+    except ApiError:  # A user may be allowed to delete but not to list, so skip the warning.
         return []
 
 

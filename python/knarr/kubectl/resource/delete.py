@@ -102,7 +102,7 @@ def delete_objects(
 
 
 def confirm_deletion(session: Session, places: Iterable[Place], how: DeleteOptions) -> None:
-    """Raises CommandError if data would be lost for good, and the user declines."""
+    """Ask the user to confirm if data would be lost for good. Raises CommandError if the user declines."""
     if how.dry == "none":
         confirm_loss_of_data(session, places, orphans=how.propagation == "Orphan")
 

@@ -136,7 +136,7 @@ def _submit_all(
 
 
 def _identity(item: Object) -> tuple[Any, ...]:
-    """The fields that identify an object. An applied configuration has no uid."""
+    """An object's uid, or else its kind, namespace and name, because a last-applied configuration has no uid."""
     meta = item.get("metadata") or {}
     uid = meta.get("uid")
     return (uid,) if uid else (item.get("kind"), meta.get("namespace"), meta.get("name"))

@@ -64,7 +64,10 @@ def without_version(item: Object) -> Object:
 def change_objects(
     session: Session, line: Line, patch: Callable[[Item, Params], None], preview: Callable[[Object], None]
 ) -> None:
-    """Call `patch` with each object and the request's parameters, or `preview` if the flags ask not to write."""
+    """Call `patch` with each object and the request's parameters.
+
+    With --local, --list or --dry-run=client, call `preview` instead.
+    """
     flags = line.flags
     if flags.resource_version and not _names_single_object(line):
         raise CommandError("--resource-version may only be used with a single resource")

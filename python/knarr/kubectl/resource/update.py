@@ -72,8 +72,11 @@ def set_fields(
     failure: str,
     always: bool = False,
 ) -> None:
-    """Run a `set` command: patch the objects that `resources` names with the edits that `change` makes in place. With
-    `always`, an empty patch is sent too. Raises the errors of all objects."""
+    """Run a `set` command on the objects named by `resources`.
+
+    `change` edits each object in place, and the difference is sent as a patch. With `always`, an empty patch is sent
+    too. Raises the errors of all objects.
+    """
     flags = line.flags
     show = typed_printer(session, done)
     how = dry_run_mode(flags)

@@ -73,7 +73,7 @@ def fetch_targets(session: Session, words: Sequence[str]) -> Iterator[Item]:
 
 
 def pod_of(session: Session, item: Item, timeout: float) -> Item:
-    """The pod itself, or the pod of a workload that is best to run a command in. Raises CommandError, ApiError."""
+    """Return `item` if it is a pod. For a workload, pick its best pod for exec. Raises CommandError, ApiError."""
     if item.object["kind"] == "Pod":
         return item
     found = pods_of(session, item, "attach to", timeout, exec_sort_key)[0]

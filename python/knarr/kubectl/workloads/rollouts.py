@@ -92,7 +92,7 @@ def describe_template(template: Object) -> str:
 
 
 def same_template(left: Object, right: Object) -> bool:
-    """Whether two templates make the same pods. The hash of a ReplicaSet does not count."""
+    """Whether two templates make the same pods. The pod-template-hash label is ignored."""
     return _normalize_template(left) == _normalize_template(right)
 
 

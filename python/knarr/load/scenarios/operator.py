@@ -1,4 +1,4 @@
-"""A small operator gives each Web a Deployment, and reports the Web as Ready once that has a ready pod.
+"""A small operator gives each Web a Deployment, and reports the Web as Ready once the Deployment has a ready pod.
 
 To test your own operator, run it as usual, and keep only the two steps at the end.
 """
@@ -14,7 +14,7 @@ from knarr.sdk.client import Client
 about = "An operator turns custom objects into pods."
 nodes = 10
 count = 50
-rate = 3  # Kubernetes limits the requests of its controllers to 20 a second.
+rate = 3  # Low, because Kubernetes limits its controllers to 20 requests a second.
 latency_limits = {"ready web": 10}
 
 SCHEMA = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
@@ -67,7 +67,7 @@ async def report_readiness(client: Client) -> None:
 async def steps(load: Load) -> None:
     await load.client.create(load.own(CRD))
     await load.client.wait(CRD, "condition=Established")
-    # In the first five seconds of a new kind, Kubernetes delays each create by two seconds.
+    # Pause, because in the first five seconds of a new CRD, Kubernetes delays each create by two seconds.
     await load.step("pause", duration=5)
     async with asyncio.TaskGroup() as group:
         operator = [group.create_task(part(load.client)) for part in (create_deployments, report_readiness)]

@@ -1,4 +1,4 @@
-"""kubectl apply edit-last-applied: changes what is remembered as the last configuration."""
+"""kubectl apply edit-last-applied: edits the last-applied annotation."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""kubectl apply set-last-applied: remembers files as what was applied last, and changes nothing else."""
+"""kubectl apply set-last-applied: sets the last-applied annotation from files, and changes nothing else."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""kubectl create: creates the objects in files. Its subcommands make the objects themselves."""
+"""kubectl create: creates objects from files. Its subcommands build objects from flags instead."""
 
 from __future__ import annotations
 

@@ -73,7 +73,7 @@ def parse_tls_entries(given: tuple[str, ...]) -> list[Object]:
 
 
 def parse_rules(given: tuple[str, ...]) -> list[Object]:
-    """A rule for each host, with its paths."""
+    """Build `spec.rules`: one rule for each host, with that host's paths."""
     hosts: dict[str, list[Object]] = {}
     for rule in given:
         host, _, rest = rule.partition(",")[0].partition("/")

@@ -17,7 +17,7 @@ from knarr.kubectl.resource.update import CONTAINERS, SET_FLAGS, fetch_all, matc
 from knarr.kubectl.session import Object, Session
 from knarr.values import variable
 
-#: Kinds whose keys can become variables, with the field that refers to them.
+#: The kinds whose keys can become variables. Each maps to the valueFrom field that refers to such a key.
 _SOURCES: Final = {"Secret": "secretKeyRef", "ConfigMap": "configMapKeyRef"}
 
 
@@ -141,7 +141,7 @@ def _print_variables(session: Session, item: Object, container: Object, env: lis
 
 
 def _resolve_value(session: Session, item: Object, container: Object, source: Object) -> str:
-    """The value of a valueFrom. Like kubectl, it takes fields from the object itself, not from a pod of it. Raises
+    """Resolve a valueFrom. As in kubectl, a fieldRef reads the object itself, not one of its pods. Raises
     ApiError, CommandError."""
     from knarr.kubectl.describe.containers import resource_amount
 

@@ -25,7 +25,7 @@ def _set_images(session: Session, line: Line) -> None:
         spec = pod_spec(item)
         for name, image in images.items():
             containers = [each for each in matching_containers(spec, "*") if name in ("*", each["name"])]
-            if not containers:  # the other containers are still changed
+            if not containers:  # report the unknown name, but still change the other containers
                 errors.append(CommandError(f'error: unable to find container named "{name}"'))
             for container in containers:
                 container["image"] = image

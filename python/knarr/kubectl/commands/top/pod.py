@@ -76,7 +76,7 @@ def _container_rows(pod: Object, sort_by: str, *, swap: bool) -> list[list[str]]
 
 
 def _explain_missing_metrics(session: Session, pods: str, query: Params) -> None:
-    """Raises CommandError if there are pods, and says whether it is too early for their metrics."""
+    """Raise CommandError if there are pods. The message says whether they are too new to have metrics."""
     found = session.get(f"/api/v1/{pods}", query).get("items") or []
     for pod in found:
         age = (datetime.now(UTC) - parse_timestamp(pod["metadata"]["creationTimestamp"])).total_seconds()

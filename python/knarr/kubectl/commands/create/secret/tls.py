@@ -30,7 +30,7 @@ def _read(name: str) -> bytes:
 
 
 def _check_key_pair(certificate: bytes, key: bytes, certificate_file: str, key_file: str) -> None:
-    """Check that the key matches the certificate, or a server could not start with them. Raises CommandError."""
+    """Check that the key matches the certificate, because a TLS server needs a matching pair. Raises CommandError."""
     import ssl
 
     for data, what in ((certificate, "certificate"), (key, "key")):
