@@ -56,7 +56,7 @@ class WaitTimeout(Exception):
 
 
 class StepRunner:
-    """Runs the steps of a scenario. Objects get the label value `run`, and are spread over `namespaces` in turn."""
+    """Runs the steps of a scenario. Objects get the label value `run`, and go round-robin to `namespaces`."""
 
     def __init__(
         self,

@@ -26,12 +26,12 @@ from knarr.load.progress import ProgressBoard
 from knarr.sdk.objects import wrap_dicts
 from knarr.sdk.wait import Condition
 
-_VERSIONS_PER_POLL: Final = 2000  # so that other work gets its turn
+_VERSIONS_PER_POLL: Final = 2000  # a limit, so that one poll does not block the event loop for long
 
 
 @dataclass
 class ObjectSet:
-    """The objects from one template. They are spread over `namespaces` in turn."""
+    """The objects from one template. They are spread round-robin over `namespaces`."""
 
     resource: Resource
     name: str
@@ -44,7 +44,7 @@ class ObjectSet:
         return f"{self.namespaces[number % len(self.namespaces)]}/{self.name}-{number}"
 
     def paths(self, rest: str = "") -> list[str]:
-        """The paths of the objects by number."""
+        """One path template per namespace. `$N` stands for the object's number."""
         return [f"{self.resource.path(space)}/{self.name}-$N{rest}" for space in self.namespaces]
 
     def record_write(self, number: int, revision: int, at: float) -> None:
@@ -152,7 +152,7 @@ class PodWait:
 
 
 class JournalWait:
-    """Counts the objects that have reached any condition since their last write."""
+    """Counts the objects that have reached a condition since their last write. It supports every condition."""
 
     def __init__(self, journal: _core.Journal, objects: ObjectSet, until: Condition) -> None:
         self.total = len(objects.revisions)

@@ -16,7 +16,7 @@ from knarr.load.report import HARNESS
 from knarr.load.slo import LatencyRecorder
 
 _SAMPLE_SECONDS: Final = 1.0
-_SCRAPE_SECONDS: Final = 5.0  # used if the processes are not on this machine
+_SCRAPE_SECONDS: Final = 5.0  # the interval for scraping /metrics if the processes are not on this machine
 _REMOTE: Final = RoleProcess("server, by its /metrics", 0)
 
 

@@ -16,7 +16,7 @@ OPTIONS = (*FILE_OPTIONS, "tag")
 
 @dataclass(frozen=True)
 class LogEndpoint:
-    """A server that receives logs. Credentials are only in the files, so an endpoint can be shown and passed on."""
+    """A server that receives logs. This holds only the paths of credentials, so it is safe to show and pass on."""
 
     url: str
     ca_file: str = ""

@@ -4,10 +4,10 @@ The load balancer keeps a record in a condition, because the owner of a Service 
 
     Its ports on the nodes: TCP/80, TCP/443. Checksum of its addresses: 5d41402a
 
-The ports stay there while the Service has no address. The checksum tells knarr's addresses from another controller's.
-Release 0.4 and earlier ones neither write nor update the record.
+The ports stay in the record even while the Service has no address. The checksum tells knarr's addresses from another
+controller's. Release 0.4 and earlier ones neither write nor update the record.
 
-A condition has no room for fields, and any annotation could be forged. So the values are in fixed places of the
+A condition has no custom fields, and any annotation could be forged. So the values are in fixed places of the
 condition's message: a value follows the last colon, and ports are PROTOCOL/NUMBER anywhere. Readers ignore the other
 words, but hosts of release 0.5 still match on them, so the wording must not change while that release is supported.
 """
@@ -43,7 +43,7 @@ def listed_in(condition: Mapping[str, Any] | None) -> list[str]:
 
 
 def new_record(conditions: Entries, ports: Iterable[Port], addresses: Iterable[str], now: datetime) -> Object:
-    """The record of a Service that has these conditions so far."""
+    """Build the condition that records these ports and addresses. `conditions` are the Service's current ones."""
     listed = ", ".join(f"{protocol}/{number}" for protocol, number in sorted(ports)) or "none"
     return {
         "type": RECORD_CONDITION,
@@ -82,9 +82,9 @@ def is_foreign(
         return False
     if _record(conditions):
         return True
-    # There is no record, so only an earlier release has seen this Service. If the nodes' addresses have changed since,
-    # as in a restore, only the field managers tell knarr's addresses from kube-vip's. The managers can be forged, but
-    # that gains no more than any new Service gets.
+    # There is no record, so only an earlier release has seen this Service. The nodes' addresses may have changed since
+    # then, as in a restore, so only the field managers can tell knarr's addresses from kube-vip's. A user can forge the
+    # managers, but would gain nothing that a new Service does not get anyway.
     return _OWN_MANAGER not in status_managers(managed_fields)
 
 

@@ -3,9 +3,9 @@ can use it.
 
 There are two marks. Both are in the namespace itself and disappear with it:
 
-    a socket  `@knarr-node`, which the agent binds while it lives, and which disappears with the agent in any case
+    a socket  `@knarr-node`. The agent binds it, and the kernel releases it when the agent exits or crashes
     an alias  on the DNS link, "NODE DIRECTORY". The agent creates it, and `knarr down` removes it after everything
-              else. So it exists as long as pods may run, with or without an agent
+              else. So the alias exists as long as pods may run, with or without an agent
 
     alias         socket  directory has       pods on  result
                           a cluster          the bridge
@@ -147,7 +147,7 @@ def claim_namespace(
 ) -> Iterator[None]:
     """Mark this thread's namespace as the node's. The mark outlives the process. Raises ClaimError, OSError."""
     with lock_namespace():
-        # the bound socket is this process's own
+        # Treat the socket as free, because this process has just bound it.
         state = replace(read_state(bridge, holds_cluster), bound=False)
         if not check_ownership(state, mark.node, bridge):
             if not state.empty:

@@ -64,7 +64,7 @@ def _is_program(path: Path) -> bool:
 def is_other_network(path: Path, bridge: str) -> bool:
     """Whether the file is valid, and connects pods without our bridge.
 
-    A file that mentions our bridge or our file does not count, because Multus and Istio copy or name our file.
+    A file that mentions our bridge or our file is not another network: Multus and Istio copy or refer to our file.
     """
     if path.name == OWN_FILE:
         return False
@@ -77,6 +77,6 @@ def is_other_network(path: Path, bridge: str) -> bool:
 
 
 def replacement(directory: Path, bridge: str) -> str:
-    """The name of another network's file that comes before ours, or ""."""
+    """If the first file sorts before ours and defines another network, return its name. Otherwise return ""."""
     first = list_files(directory)[:1]
     return next((path.name for path in first if path.name < OWN_FILE and is_other_network(path, bridge)), "")

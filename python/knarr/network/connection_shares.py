@@ -1,8 +1,8 @@
-"""Shares the kernel's table of tracked connections among those who open them.
+"""Shares the kernel's conntrack table among namespaces and remote clients.
 
-Each connection is charged to an `Account`, which may use most of what the others leave. The kernel cannot count by
-account cheaply, and a flood can fill the table between two checks. So the kernel limits each account's rate of new
-connections, and the agent lowers that rate as the account approaches its share:
+Each connection is charged to an `Account`, which may use most of the space that other accounts leave free. The kernel
+cannot count by account cheaply, and a flood can fill the table between two checks. So the kernel limits each account's
+rate of new connections, and the agent lowers that rate as the account approaches its share:
 
     table in use      new connections a second
     up to a quarter   a quarter of the table; the agent reads only the table's size
@@ -151,8 +151,8 @@ class ConnectionTable(Table):
         from_pods = "; ".join(f"{each.ip} saddr vmap @{_map_name('pods', each)}" for each in self.families)
         inbound = "; ".join(map(_inbound_rules, self.families))
         # The hooks come after NetworkPolicies, so that denied clients cannot use up a pod's rate.
-        # `ct state new` would also match the later packets of a UDP flow without replies.
-        # From elsewhere to the node only TCP is limited, because a tunnel carries the packets of all namespaces.
+        # They test `ct status`, because `ct state new` would also match later packets of an unanswered UDP flow.
+        # From other hosts to the node, only TCP is limited, because a tunnel carries the packets of all namespaces.
         return self.replacement(f"""{maps}
     map bridges {{ type ifname : verdict; }}
     map host {{ type nf_proto : verdict; }}
@@ -178,10 +178,10 @@ class ConnectionTable(Table):
 
 
 class ConnectionUsage:
-    """The entries of each account, estimated from a sample. namespaces: by pod address.
+    """Estimates each account's conntrack entries from a sample. namespaces: the namespace of each pod address.
 
-    An evictable entry that no local pod has opened counts only against its client. Otherwise a flood to a closed port,
-    or of forged SYNs, would lock out its target's clients.
+    An evictable entry from a remote client to a local pod is charged to the client, but not to the pod's namespace.
+    Otherwise a flood of forged SYNs, or a flood to a closed port, would lock out the pod's real clients.
     """
 
     def __init__(

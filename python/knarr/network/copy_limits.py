@@ -30,7 +30,7 @@ class CopyLimit:
         self._bytes = FairBudget(SHARES * NAMESPACE_BYTES_MAX, NAMESPACE_BYTES_MAX, NAMESPACE_BYTES_MIN)
 
     def admit(self, key: Key, item: Object | None) -> bool:
-        """Count the new version of an object instead of its old one. Returns False if it does not fit."""
+        """Charge an object's new size in place of its old size. Returns False if the object exceeds the limit."""
         fits = self._bytes.request(*key, 0 if item is None else len(marshal.dumps(self._fields(item))))
         if not fits:
             self._bytes.set(*key, 0)
@@ -56,7 +56,7 @@ def peer_fields(pod: Object) -> list[Any]:
 
 
 def deny_all(policy: Object) -> Object:
-    """The policy without its rules. If its selector is large too, it isolates all pods of its namespace."""
+    """Strip a policy's rules, so that it allows nothing. An oversized selector is replaced by one for all pods."""
     spec = policy["spec"]
     selector = spec.get("podSelector") if len(marshal.dumps(spec.get("podSelector"))) <= SELECTOR_BYTES_MAX else {}
     return policy | {"spec": {"podSelector": selector, "policyTypes": spec.get("policyTypes")}}

@@ -1,12 +1,12 @@
-"""Cluster DNS on this node: gives the records of Services and endpoints to the core's DNS server, and assigns its
-address.
+"""Cluster DNS on this node: feeds the records of Services and endpoints to the core's DNS server, and assigns the DNS
+address to the node.
 
 The Service kube-dns has the same cluster address on all nodes, and each node answers queries itself. The address is
 assigned to an unconnected link of the node, so that queries from the node and its pods are delivered locally.
 
-The server does not bind port 53: it would conflict with a server of the host that listens on all addresses, such as
-dnsmasq, whichever starts first. The table `ip knarr-dns` redirects the queries to another port. It does the same for
-the network address of the node's pod range, where nodes that run kube-proxy send their queries.
+The server does not bind port 53, because the host may run a DNS server that listens on all addresses, such as dnsmasq.
+The two would conflict, whichever starts first. So the table `ip knarr-dns` redirects the queries to another port. The
+table also redirects queries for the network address of the node's pod range, which nodes with kube-proxy use for DNS.
 """
 
 from __future__ import annotations
@@ -111,7 +111,8 @@ class ClusterDns:
         return LISTEN_PORTS[-1]
 
     def withdraw(self) -> None:
-        """Leave the address to a Service's pods, until `configure` is called again. Raises OSError, NftError."""
+        """Stop answering at the DNS address, so that a Service's pods can. `configure` undoes this. Raises OSError,
+        NftError."""
 
         def remove_table() -> None:
             self._nft.remove(table)
@@ -131,7 +132,7 @@ class ClusterDns:
         self._links.check_if_changed(lambda: self._configure_link(addresses), addresses)
 
     def _configure_link(self, addresses: set[str]) -> None:
-        """Create or repair the DNS link. A recreated link gets back its alias, the node's claim on the namespace."""
+        """Create or repair the DNS link. A new link gets the old alias, which marks the namespace as this node's."""
         link = next(iter(ip_json("address", "show", "dev", LINK)), {})
         if not link:
             ip("link", "add", LINK, "type", "bridge")
@@ -198,8 +199,8 @@ NamedEndpoint = tuple[str, str, Ports]  # address, hostname, ports
 def split_by_health(backends: Backends) -> tuple[list[NamedEndpoint], list[NamedEndpoint]]:
     """The endpoints that the Service's name resolves to, and the other endpoints that are not terminating.
 
-    Healthy endpoints are preferred, and then those that are not being deleted. A Service that publishes unready pods
-    marks all as ready, so `serving` tells their health.
+    The name resolves to the best endpoints, ranked first by health and then by not terminating. Health is read from
+    `serving`, because a Service that publishes unready pods marks all its endpoints as `ready`.
     """
     ranked = [
         ((not endpoint.serving, endpoint.terminating), (endpoint.address, endpoint.hostname, each.ports))

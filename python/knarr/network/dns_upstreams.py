@@ -4,7 +4,7 @@ This module sends test queries only after the forwarder's own queries have faile
 domain itself, which a working server answers at once, so one slow domain does not count as a fault. The test queries
 go on until a server answers, so the fault ends even if no pod asks any more.
 
-Servers that have never answered may be absent on purpose. They are suspected only while pods ask for public names.
+Servers that have never answered may be absent on purpose, so they are tested only while pods ask for public names.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class Response(NamedTuple):
 
 
 class Forwarder(Protocol):
-    """What the watch needs of the DNS forwarder. A domain is a stub domain, or "" for all other names."""
+    """The DNS forwarder, as `UpstreamWatch` uses it. A domain is a stub domain, or "" for all other names."""
 
     @property
     def upstreams(self) -> Mapping[str, Sequence[Server]]: ...
@@ -66,8 +66,8 @@ class Suspicion:
 def is_public_name(name: str, search_domains: Collection[str], namespaces: Collection[str]) -> bool:
     """Whether a query is for a name on the internet.
 
-    The cluster's short names do not count. They are forwarded too, because resolvers also try them with each of the
-    host's search domains, and without any.
+    Short names of the cluster's Services and pods do not count. Such names reach the upstream servers too, because a
+    resolver also tries them with each of the host's search domains, and with no domain.
     """
     name = name.removesuffix(".")
     name = min((name.removesuffix(f".{domain}") for domain in search_domains), key=len, default=name)
@@ -100,7 +100,7 @@ def answers(server: Server, domain: str) -> bool:
 class UpstreamWatch:
     """Watches the upstream DNS servers.
 
-    report: gets the fields of each domain whose servers are dead.
+    report: called with the details of one fault for each domain whose servers are dead.
     """
 
     def __init__(self, forwarder: Forwarder, report: Callable[[Sequence[Fields]], None]) -> None:

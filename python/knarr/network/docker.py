@@ -1,5 +1,5 @@
-"""Allows pod traffic on a machine with Docker Engine, which makes the kernel drop all forwarded packets except those
-of its own containers.
+"""Allows pod traffic on a machine with Docker Engine. Docker makes the kernel drop all forwarded packets except those
+of Docker's own containers.
 
 Accepting a packet in another table does not help, because a single drop is final. But Docker first calls its chain
 DOCKER-USER, which is meant for such rules. Source: Docker's "Packet filtering and firewalls".

@@ -8,8 +8,8 @@ map `services`. The chain `of_N` writes a random number below N into the packet'
     endpoints  10.96.0.5 . tcp . 80 . 0x6b0000      : 10.244.0.7 . 8080
                10.96.0.5 . tcp . 80 . 0x6b0001      : 10.244.0.9 . 8080
 
-Adding or removing an endpoint changes one element, and one more because N changes. Each endpoint keeps its number as
-long as it exists. When one is removed, the last one takes its number.
+Adding or removing an endpoint changes one element, and one more because N changes. Endpoints keep their numbers, except
+that the last endpoint takes over the number of a removed endpoint.
 
 Session affinity must survive renumbering. So the map `ids` turns the random number into an id that depends only
 on the endpoint, `endpoints` is keyed by these ids, and the map `affinity_NAMESPACE` stores each client's id.
@@ -62,8 +62,11 @@ def service_key(family: Family) -> str:
 
 
 def affinity_key(family: Family) -> str:
-    """What tells the clients of a Service's port apart. With IPv6 it is a hash, because libnftables 1.0.6 aborts the
-    process if a rule updates a map whose key has over 16 bytes. A collision costs at most two clients' affinity."""
+    """The key of the affinity map, which identifies one client of one Service port.
+
+    With IPv6 the key is a hash, because libnftables 1.0.6 aborts the process if a rule updates a map whose key has over
+    16 bytes. At worst, a hash collision makes two clients lose their affinity.
+    """
     fields = f"{family.ip} saddr . {service_key(family)}"
     return fields if family is IPV4 else f"jhash {fields} mod 0xffffffff seed 0x1"
 
@@ -299,8 +302,11 @@ def port_key(port: ServicePort) -> str:
 
 
 def assign_numbers(numbering: Numbering, key: str, chosen: Iterable[tuple[Endpoint, int]]) -> Endpoints:
-    """The endpoints in the order of their numbers. Existing ones keep their number, new ones fill the gaps, and the
-    last ones move into the remaining gaps."""
+    """Number the endpoints, and return them in that order.
+
+    Existing endpoints keep their numbers. New endpoints fill the gaps that removed endpoints left. Any remaining gaps
+    are filled by moving endpoints from the end.
+    """
     wanted = list(dict.fromkeys((endpoint.address, port) for endpoint, port in chosen))[:ENDPOINTS_MAX]
     staying = set(wanted)
     kept: list[tuple[str, int] | None] = [each if each in staying else None for each in numbering.get(key, [])]
@@ -325,7 +331,7 @@ def assign_numbers(numbering: Numbering, key: str, chosen: Iterable[tuple[Endpoi
 
 @dataclass(slots=True)
 class Difference:
-    """The required changes: elements to delete and to add by map. The chains and maps must exist afterwards."""
+    """The changes to a table: the elements to delete and to add, and the chains and maps that must then exist."""
 
     delete: list[tuple[str, str]] = field(default_factory=list)
     add: list[tuple[str, str, str]] = field(default_factory=list)

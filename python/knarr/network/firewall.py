@@ -71,8 +71,8 @@ def accepted_matches(cluster_cidr: str, bridge: str, dns_address: str, api_addre
 
 
 def plan_commands(listed: str, desired: Matches) -> list[str]:
-    """The commands that put our rules in their place, given the output of `iptables -S`. A chain that accepts by
-    default gets no rules.
+    """Plan the commands that put our rules just before each chain's default deny. `listed` is the output of
+    `iptables -S`. A chain that accepts by default gets no rules.
     """
     lines = listed.splitlines()
     commands = []

@@ -117,8 +117,8 @@ def _probe_comes_back(connection: socket.socket, source: IPv4Address, destinatio
 class ForwardingWatch:
     """Watches whether pods' packets are forwarded.
 
-    attachments: returns the pods on the bridge. ranges: returns the address ranges of all pods. report: gets the
-    fault's fields, or nothing if there is none.
+    attachments: returns the pods on the bridge. ranges: returns the address ranges of all pods. report: called with
+    the fault's details, or with an empty list if there is no fault.
     """
 
     def __init__(
@@ -151,7 +151,7 @@ class ForwardingWatch:
                 report_healthy()
 
     async def step(self, now: float) -> None:
-        """One round. If it raises, the last result stays."""
+        """Run one check and report the result. If this raises, the previous report stays in effect."""
         attached = self._attachments()
         chains = await asyncio.to_thread(self._suspect_chains, attached, now) if attached else None
         self._losses = 0 if chains is None else self._losses + 1

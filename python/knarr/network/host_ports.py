@@ -34,14 +34,17 @@ TEARDOWN_SECONDS = 1.0
 
 
 def intact_sandboxes(listed: str) -> set[str]:
-    """The ids of the sandboxes whose chain is reached and has a destination, given `iptables -t nat -S`."""
+    """The ids of the sandboxes whose hostPort chain is reachable and has a DNAT rule, given `iptables -t nat -S`."""
     jumps = set(re.findall(r"^-A (\S+) (?:.* )?-j (\S+)", listed, re.MULTILINE))
     entries = re.findall(r'id: \\"(\w+)\\".* -j (\S+)', listed) if jumps >= SHARED_JUMPS else []
     return {sandbox_id for sandbox_id, chain in entries if (chain, "DNAT") in jumps}
 
 
 def has_rules(attachment: Attachment, family: Family) -> bool:
-    """Whether portmap forwards a port of this family: the pod has an address of it, and no hostIP rules it out."""
+    """Whether portmap forwards any of the pod's ports in this family.
+
+    The pod must have an address of the family, and a port's hostIP must be unset or of the same family.
+    """
     if not family.select(each["address"] for each in attachment.result["ips"]):
         return False
     addresses = (each.get("hostIP") or each.get("HostIP") for each in attachment.port_mappings)

@@ -3,8 +3,8 @@
     web    hairpin: {10.244.0.7}   services: {192.0.2.9 . tcp . 80: goto of_2}
     www    hairpin: {10.244.0.7}   services: {192.0.2.9 . tcp . 80: goto of_5}
 
-A key exists as long as any object has it. If several do, the first in sorted order decides its value: here `web`, and
-`www` once `web` is gone.
+A key exists as long as any object has it. If several objects have the same key, the first object in sorted order
+decides the value. In this example that is `web`, or `www` once `web` is gone.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ class MergedMaps[Value]:
         return merge_maps(self._parts[owner] for owner in sorted(self._parts))
 
     def put(self, owner: Owner, part: Maps[Value]) -> int:
-        """Replace an owner's entries; an empty part removes it. The caller must not modify the part afterwards.
+        """Replace an owner's entries; an empty part removes the owner. The caller must not modify the part afterwards.
         Returns how many entries have changed.
         """
         changes = list(diff_maps(self._parts.get(owner, {}), part))

@@ -1,8 +1,8 @@
-"""nftables tables, whose changes are each one kernel transaction, and the tables of Services: `ip knarr` and
-`ip6 knarr`.
+"""The base classes for nftables tables, and the tables of Services: `ip knarr` and `ip6 knarr`. Each change to a table
+is one kernel transaction.
 
-It uses libnftables in this process, because starting `nft` takes 20 ms, and a call here one or two. Source: nft(8),
-libnftables(3).
+This module calls libnftables in this process, because a call takes 1 or 2 ms, while starting `nft` takes 20 ms.
+Source: nft(8), libnftables(3).
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ MANY_OPEN_FILES = 512
 ELEMENTS_PER_COMMAND = 500
 # Transactions are limited in size, because libnftables needs two kilobytes for each element.
 ELEMENTS_PER_TRANSACTION = 5000
-# Unused chains and sets are deleted after this many names, or characters of rules, have been added.
+# Unused chains and sets are deleted once this many chains and sets, or this many characters of rules, have been added.
 SPARE_NAMES_MAX, SPARE_CHARACTERS_MAX = 1000, 200_000
 SPARE_NAMES_MIN, OWNERS_PER_SPARE_NAME = 50, 4
 """A small table keeps fewer unused names: each slows down every transaction, but finding them visits every owner."""
@@ -93,7 +93,7 @@ def load_libnftables() -> ctypes.CDLL:
 
 
 def reserve_context() -> None:
-    """Open a context of libnftables for the times when this process has many open files. Raises NftError.
+    """Open a libnftables context in advance, for use when this process has many open files. Raises NftError.
 
     libnftables calls select() on a context's socket, which aborts the process if the descriptor is above 1023.
     """
@@ -168,8 +168,10 @@ class Nft:
             return self.monitor.count_foreign_changes()
 
     async def close_if_unused(self) -> None:
-        """Close, unless a command has run since the last call. The next command opens it again. While it is open,
-        libnftables keeps half a megabyte for each table."""
+        """Close the libnftables context, unless a command has run since the last call. The next command reopens it.
+
+        This saves memory, because an open context keeps half a megabyte for each table.
+        """
         was_used = self._was_used
         self._was_used = False
         if self._context and not was_used:
@@ -236,8 +238,8 @@ class Table(ABC):
             return count
 
     async def follow(self, desired: DesiredState) -> int:
-        """Like `apply`, but writes only the changes of a large table. A table uses either method, not both. `desired`
-        must not change meanwhile."""
+        """Like `apply`, but for large tables: write the changes that `desired` has tracked, without comparing all
+        elements. A table uses either `apply` or `follow`, not both. `desired` must not change during the call."""
         changes = desired.take()
         try:
             return await asyncio.to_thread(self._apply_changes, changes, desired)
@@ -305,8 +307,10 @@ class Table(ABC):
         self.loaded = True
 
     def _send(self, commands: list[str], replaces: bool) -> None:
-        """Run commands in one transaction if possible. It must fit into the socket's buffer, which libnftables cannot
-        enlarge in a user namespace. There, a large transaction is split: otherwise the table could never be loaded.
+        """Run commands in one transaction if possible.
+
+        A transaction must fit into the socket's buffer, and libnftables cannot enlarge that buffer in a user namespace.
+        So a transaction that does not fit is split. Otherwise the table could never be loaded.
         """
         try:
             with self.nft.monitor.own_transaction(self.qualified_name, replaces):
@@ -402,7 +406,7 @@ class ServiceTable(FamilyTable):
         return base(self.pod_ranges, self.address_family)
 
     def _write(self, changes: Difference) -> int:
-        """Write changes in batches. A full load is one transaction, or Services would be missing for a moment."""
+        """Write changes in batches. A full load is not split, because Services would be missing between batches."""
         return sum(map(super()._write, split_by_port(changes, ELEMENTS_PER_TRANSACTION) if self.loaded else [changes]))
 
     def declaration(self, name: str) -> str:
@@ -418,7 +422,7 @@ class ServiceTable(FamilyTable):
         return f"typeof {client} : {NUMBER}; flags dynamic,timeout; timeout {AFFINITY_SECONDS}s;"
 
     def changed(self, changes: Difference, replaced: bool) -> None:
-        """Forget flows to removed endpoints. Packets of known flows skip the table, so they would still go there."""
+        """Delete UDP flows to removed endpoints. A tracked flow skips the table, so it would keep its old endpoint."""
         if wanted := self._udp.update(changes.delete, changes.add, replaced):
             self._flows.clean(wanted)
 

@@ -88,7 +88,8 @@ class NodeNetwork:
         pods: Callable[[], Iterable[LocalPod]],  # returns the pods with a running sandbox
         own_node: Callable[[], Mapping[str, Any]] = dict,
         host_ports: Callable[[], Mapping[Socket, Object]] = dict,  # returns the Pod for each hostPort
-        report: Callable[[str, str], None] = lambda _part, _message: None,  # gets each part's conflict or gap, or ""
+        # Called with each part of the network, and a message about its conflict or missing function ("" if none).
+        report: Callable[[str, str], None] = lambda _part, _message: None,
         report_fault: Callable[[FaultType, Sequence[Fields]], None] = lambda _fault, _instances: None,
     ) -> None:
         self._report = report
@@ -173,7 +174,7 @@ class NodeNetwork:
         self._firewall_due = Latch()
         self._masquerading_due = Latch()
         self._firewall_matches: dict[Family, firewall.Matches] = {}
-        # One watch serves the pod ranges and DNS. Only DNS needs the other namespaces.
+        # One watch of Namespaces serves both the pod ranges and DNS. The ranges need one Namespace, and DNS needs all.
         self._names = self._dns if names_here else None
         selector = "" if names_here else f"metadata.name={pod_ranges.NAMESPACE}"
         self._namespaces = Watch(
@@ -241,11 +242,12 @@ class NodeNetwork:
                 tasks.create_task(supervise(name, run, critical=critical))
 
             configure_kernel = partial(reconcile, self._configure_kernel, kernel.HINT, self._kernel_due)
-            # Not critical with another pod network, which may have no bridge.
+            # This task is not critical if another pod network is in use, because that network may have no bridge.
             start("kernel-settings", configure_kernel, critical=builtin)
             start("node-addresses", self._routes.nodes.informer.run)
             start("pod-ranges", self._namespaces.informer.run)
-            # Wait for the added ranges, or the other tasks would remove their existing routes and rules.
+            # Wait until the added pod ranges are known. Otherwise the other tasks would remove the existing routes and
+            # rules of those ranges.
             await self._namespaces.informer.synced.wait()
             hint = "check the output of `iptables -S`"
             start("firewall", partial(reconcile, self._open_firewall, hint, self._firewall_due))
@@ -280,7 +282,7 @@ class NodeNetwork:
                 start("host-ports", partial(reconcile, self._repair_host_ports, hint), critical=False)
 
     def _remove_former_addresses(self) -> None:
-        """Remove the virtual addresses that the previous process left behind from a different pool.
+        """Remove the virtual addresses that the previous process left behind and that are no longer configured.
 
         This must happen before the rules that guard those addresses are removed.
         """
@@ -375,7 +377,7 @@ class NodeNetwork:
         await asyncio.to_thread(self._link_local.ensure_removed if is_unused else self._link_local.configure)
 
     def _current_pods(self) -> list[Attachment]:
-        """The pods on the bridge, without those from a former pod CIDR, whose range must not be restored."""
+        """The pods on the bridge. Pods of a former pod CIDR are omitted, so that no repair restores that CIDR."""
         attached = self._local.attachments(self._config.bridge)
         return [each for each in attached if str(each.gateway.network) in self._pod_cidrs()]
 

@@ -77,6 +77,6 @@ async def run_cooperatively(steps: Iterable[None]) -> None:
     began = time.monotonic()
     for _ in steps:
         if time.monotonic() - began > TURN_SECONDS:
-            # Sleep instead of just yielding, because a request needs many iterations of the event loop.
+            # Sleep instead of just yielding, because another task's request needs many iterations of the event loop.
             await asyncio.sleep(TURN_SECONDS / 10)
             began = time.monotonic()

@@ -1,7 +1,7 @@
 """The addresses of the current thread's network namespace.
 
 A label marks the virtual IPv4 addresses. IPv6 has no labels, so virtual IPv6 addresses have a special metric instead.
-It has no effect, because they have no route.
+The metric does not affect routing, because these addresses have no route.
 
 Source: rtnetlink(7), `linux/if_addr.h`.
 """
@@ -33,7 +33,7 @@ class LinkAddress(NamedTuple):
     prefix: int
     link: int
     is_virtual: bool
-    # Whether other hosts can rely on the address: it is usable, not link-local, and not about to go.
+    # Whether other hosts can rely on the address: it is usable, and not link-local, temporary or deprecated.
     is_stable: bool = True
 
 
@@ -43,7 +43,8 @@ def _parse(body: bytes) -> LinkAddress:
     if family != socket.AF_INET6:
         is_virtual = attributes.get(LABEL, b"").endswith(LABEL_SUFFIX)
         return LinkAddress(socket.inet_ntoa(attributes.get(LOCAL, bytes(4))), prefix, link, is_virtual, not is_virtual)
-    address = socket.inet_ntop(family, attributes.get(LOCAL) or attributes[ADDRESS])  # LOCAL comes only with a peer.
+    # For IPv6, the kernel sends LOCAL only if the address has a peer. Otherwise ADDRESS holds the local address.
+    address = socket.inet_ntop(family, attributes.get(LOCAL) or attributes[ADDRESS])
     is_stable = scope == GLOBAL_SCOPE and not flags & (TEMPORARY | DAD_FAILED | DEPRECATED | TENTATIVE)
     return LinkAddress(address, prefix, link, attributes.get(METRIC) == VIRTUAL_METRIC, is_stable)
 
@@ -70,7 +71,7 @@ def virtual_addresses() -> set[str]:
 
 
 def is_refresh(kind: int, body: bytes) -> bool:
-    """Whether a notification only adds or extends a virtual address."""
+    """Whether a notification only adds a virtual address, or extends its lifetime."""
     return kind == NEW_ADDRESS and _parse(body).is_virtual
 
 

@@ -37,7 +37,7 @@ STATUS, SEEN_REPLY, ASSURED, SOURCE_NAT = 3, 0x2, 0x4, 0x10  # an attribute of a
 DESTINATION_NAT = 0x20  # another bit of STATUS
 TIMEOUT, STATUS_MASK = 7, 26  # further attributes
 IP, PROTO = 1, 2  # parts of a tuple
-SOURCE, DESTINATION = 1, 2  # addresses of IP
+SOURCE, DESTINATION = 1, 2  # the address attributes inside IP
 IPV6_OFFSET = 2  # what to add to these two attribute types for IPv6
 NUMBER, SOURCE_PORT, DESTINATION_PORT = 1, 2, 3  # fields of PROTO
 
@@ -70,7 +70,7 @@ class Attempt(NamedTuple):
 
 
 def unanswered_attempts(count: int) -> list[Attempt]:
-    """The unanswered IPv4 attempts that no rule has redirected, among the first `count` entries. Raises OSError."""
+    """The unanswered IPv4 attempts without DNAT, among the first `count` entries. Raises OSError."""
     excluded = SEEN_REPLY | DESTINATION_NAT
     wanted = encode_attribute(STATUS, bytes(4)) + encode_attribute(STATUS_MASK, excluded.to_bytes(4))
     attempts = []
@@ -97,7 +97,7 @@ def sample(count: int) -> list[Connection]:
 
 
 class UdpTargets:
-    """The UDP endpoints in the maps of the table. A change costs only as much as the ports that it affects."""
+    """Tracks the UDP endpoints in the Service table's maps. An update recomputes only the ports that it affects."""
 
     def __init__(self) -> None:
         self._elements: dict[Address, dict[str, str]] = {}
@@ -106,8 +106,8 @@ class UdpTargets:
     def update(
         self, deleted: Iterable[tuple[str, str]], added: Iterable[tuple[str, str, str]], replaced: bool = False
     ) -> Targets:
-        """Apply deleted and added elements. Returns all targets, including ports that have just lost their last
-        endpoint, or {} if no UDP port has changed."""
+        """Apply deleted and added elements. Returns {} if no UDP port has changed. Otherwise returns the endpoints of
+        all UDP ports, with an empty entry for each port that has just lost its last endpoint."""
         changed = set(self._elements if replaced else ())
         if replaced:
             self._elements = {}

@@ -107,8 +107,8 @@ def address_beside(node_ip: str, current: str = "") -> IPv6Interface | None:
 
 
 def detect_address(node_ip: str, current: str = "") -> str:
-    """The host's IPv6 address: one beside its IPv4 address, else on the default route's link, else "". Raises
-    OSError."""
+    """The host's IPv6 address, from the link that has `node_ip`, or else from the default route's link. Returns "" if
+    neither link has one. Raises OSError."""
     if not is_in_kernel():
         return ""
     if beside := address_beside(node_ip, current):
@@ -133,8 +133,9 @@ def enable_forwarding() -> None:
     """Forward IPv6, and filter it on bridges. Raises OSError.
 
     With forwarding, the kernel deletes the routes that routers have advertised, and ignores later advertisements,
-    unless accept_ra is 2. So each link that accepts them now gets that value first, and later links inherit it.
-    NetworkManager and systemd-networkd read advertisements themselves: their links have 0, and their routes stay.
+    unless accept_ra is 2. So this first sets accept_ra to 2 on each link that accepts advertisements, and in the
+    defaults for new links. NetworkManager and systemd-networkd read advertisements themselves, so their links have
+    accept_ra 0 and keep their routes.
     """
     if _read("all", "forwarding") == "0":
         for link in ("default", *sorted(set(os.listdir(_settings())) - {"all", "default"})):
@@ -148,7 +149,7 @@ def enable_forwarding() -> None:
 def prepare_own_link(name: str) -> None:
     """Turn IPv6 on for a link of the pod network.
 
-    Nobody else has its addresses, so they skip duplicate address detection, which takes a second. No pod may advertise
-    a router on it. Raises OSError.
+    Duplicate address detection is off, because it takes a second and nobody else has the link's addresses. Router
+    advertisements are ignored, so that no pod can pose as a router. Raises OSError.
     """
     set_link_settings(name, accept_ra="0", accept_dad="0", disable_ipv6="0")

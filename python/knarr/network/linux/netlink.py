@@ -54,7 +54,7 @@ def exchange(
 ) -> Iterator[tuple[int, bytes]]:
     """Send a request, and yield the type and body of each response message. Raises OSError.
 
-    check_dump: also raise the error with which a dump ends.
+    check_dump: also raise if the DONE message at the end of a dump carries an error.
     """
     kernel.send(HEADER.pack(HEADER.size + len(body), kind, REQUEST | flags, 0, 0) + body)
     while True:

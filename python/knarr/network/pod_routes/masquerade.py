@@ -24,8 +24,8 @@ ON_LINK = {IPV4: "224.0.0.0/4", IPV6: "ff00::/8, fe80::/10"}
 
 
 def render_table(bridge: str, cidrs: Sequence[str], cluster_cidr: str, routed: Sequence[str] = ()) -> str:
-    """The nftables script that replaces the masquerading table. cluster_cidr: the ranges of all pods; it may lack
-    IPv6 until the agent has read that from the cluster. routed: the ranges that the hosts' network can reach.
+    """The nftables script that replaces the masquerading table. cluster_cidr: the ranges of all pods. The IPv6 range
+    may be missing until the agent has read it from the cluster. routed: the ranges that the hosts' network can reach.
 
     Pods may send larger packets than the tunnel allows, so the rules set the maximum segment size when a TCP connection
     starts. This table repeats the LOOPBACK_GUARD of the table of Services, because that table may be loaded only after
