@@ -35,7 +35,7 @@ Part = Literal["service-proxy", "network-policy", "load-balancer", "dns", "port-
 
 
 class Survey(NamedTuple):
-    """The other programs that have left their marks in this network namespace."""
+    """The other service proxies and policy engines whose links or rules were found in this network namespace."""
 
     kube_proxy_rules: str
     policy_engine: str
@@ -55,9 +55,10 @@ def survey(other_network: bool) -> Survey:
 
 
 def describe(others: Survey, disabled: Collection[str], has_policies: bool) -> dict[Part, str]:
-    """A message for each part that is enabled although another program does its job, or disabled although none does.
+    """A warning for each of knarr's network parts, or "" if the part needs no warning.
 
-    The other parts get "".
+    A part gets a warning if it is enabled and another program does the same job, or if it is disabled and no other
+    program does the job.
     """
     messages: dict[Part, str] = {"service-proxy": "", "network-policy": "", "load-balancer": ""}
     if "service-proxy" not in disabled:
@@ -76,7 +77,7 @@ def describe(others: Survey, disabled: Collection[str], has_policies: bool) -> d
 
 
 def describe_dns(others: Survey, disabled: Collection[str], address: str, service: Key | None) -> str:
-    """Like `describe`. service: the Service whose pods serve the DNS address."""
+    """Like `describe`, for the cluster's DNS. service: the Service whose pods serve the DNS address."""
     if "dns" in disabled:
         if service is None:
             return f"pods cannot resolve names: no Service has the cluster IP {address} and a ready endpoint"

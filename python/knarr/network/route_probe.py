@@ -1,4 +1,4 @@
-"""Finds out whether another program's routes lead packets astray, by asking the kernel where it would send them.
+"""Finds out whether another program's routes misdirect packets, by asking the kernel where it would send a packet.
 
 The kernel's answer obeys the rules of `ip rule`, so it covers the tables of a VPN. No packet is sent.
 """
@@ -41,9 +41,9 @@ def misrouted_pods(attached: Sequence[Attachment]) -> Fields | None:
 
 
 def default_route_to_pods(attached: Sequence[Attachment]) -> Fields | None:
-    """The facts of a default route that ends at a pod or at the bridge.
+    """Describe the default route if it leads to a pod or to the bridge; otherwise return None.
 
-    In a table other than the main one, such a route is intentional. Raises OSError.
+    Only the main table counts, because such a route in another table is intentional. Raises OSError.
     """
     route = _route_to(OUTSIDE_ADDRESS)
     if route is None or (route.destination, route.table) != ("0.0.0.0/0", MAIN_TABLE):
@@ -74,8 +74,8 @@ def _link_name(route: Route) -> str:
 class RouteWatch:
     """Watches the routes to and from pods.
 
-    attachments: returns the pods that ought to be reached through the bridge. report: gets each fault's fields, or
-    nothing if there is none.
+    attachments: returns the pods that ought to be reached through the bridge.
+    report: called for each type of fault with the fault's fields, or with an empty list if the fault is absent.
     """
 
     def __init__(
@@ -107,7 +107,10 @@ class RouteWatch:
                 self._report(fault, [fields])
 
     def _find(self, attached: Sequence[Attachment]) -> dict[FaultType, Fields | None]:
-        """The faults of the routes. A host that has never had a default route is offline on purpose."""
+        """Check the routes for each type of fault.
+
+        A missing default route is no fault if the host has never had one, because such a host is offline on purpose.
+        """
         outside = _route_to(OUTSIDE_ADDRESS)
         to_pods = default_route_to_pods(attached)
         if outside is not None and not to_pods:

@@ -88,7 +88,7 @@ class Service:
     def families(self) -> tuple[Family, ...]:
         """The families of the Service's cluster IPs.
 
-        As in kube-proxy, its node ports and external addresses work only in these.
+        As in kube-proxy, the Service's node ports and external addresses work only in these families.
         """
         return tuple(map(family_of, self.cluster_addresses)) or (IPV4,)
 
@@ -104,7 +104,10 @@ class Service:
 
 
 class Endpoint(NamedTuple):
-    """One endpoint address of a Service. A tuple is made and compared several times as fast as a dataclass."""
+    """One endpoint address of a Service.
+
+    This is a NamedTuple because creating and comparing tuples is several times faster than with a dataclass.
+    """
 
     address: str
     hostname: str = ""
@@ -153,7 +156,7 @@ class Backends:
         return any(endpoint.node in names for each in self.slices.values() for endpoint in each.endpoints)
 
     def avoiding(self, nodes: frozenset[str]) -> Backends:
-        """A copy in which the endpoints on these nodes are not ready, unless no others are."""
+        """A copy with the endpoints on these nodes marked not ready. Returns `self` if no endpoint would stay ready."""
         slices = {}
         for name, each in self.slices.items():
             endpoints = (one._replace(ready=False) if one.node in nodes else one for one in each.endpoints)
@@ -234,7 +237,10 @@ def virtual_addresses(item: Object) -> dict[str, tuple[str, ...]]:
 
 
 def granted_ports(ingress: list[Object]) -> frozenset[tuple[str, int]] | None:
-    """The ports that the controller has checked; the spec may have others by now. None if the status names no port."""
+    """The ports in the load balancer's status, or None if the status names no port.
+
+    The controller has checked only these ports. The spec may have gained other ports since that check.
+    """
     ports = [port for each in ingress for port in each.get("ports") or ()]
     return frozenset(((port.get("protocol") or "TCP").lower(), port.get("port")) for port in ports) or None
 

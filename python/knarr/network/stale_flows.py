@@ -1,4 +1,7 @@
-"""Deletes stale UDP flows. That reads every tracked connection, which takes seconds once a pod has filled the table."""
+"""Deletes stale UDP flows from conntrack.
+
+Each deletion scans all tracked connections, which takes seconds if a pod has filled the table.
+"""
 
 from __future__ import annotations
 

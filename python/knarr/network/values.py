@@ -44,7 +44,8 @@ def canonical_address(text: str) -> str:
 def _is_canonical_ipv6(text: str) -> bool:
     """Whether the text is a canonical IPv6 address. This is a fast path, like `CANONICAL_IPV4`.
 
-    The C library's form differs from Python's only where it has dots, so a text with dots does not count.
+    The check uses the C library, whose output differs from Python's only for addresses written with dots. So any text
+    with a dot returns False.
     """
     try:
         return "." not in text and socket.inet_ntop(socket.AF_INET6, socket.inet_pton(socket.AF_INET6, text)) == text
@@ -74,7 +75,7 @@ def parse_ipv4_range(text: str) -> tuple[int, int]:
 
 
 def _normalized(text: str) -> str:
-    if "%" in text:  # Python accepts any text as the zone of an IPv6 address
+    if "%" in text:  # Reject IPv6 zones, because Python accepts any text as a zone.
         raise ValueError(text)
     return LEADING_ZEROS.sub("", text.strip())
 

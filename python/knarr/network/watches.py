@@ -48,7 +48,7 @@ class Watch:
         put: Callable[[Object, Warn], object],
         remove: Callable[[Key], object],
         *,
-        pacer: Pacer | None = None,  # delays the objects of a namespace that has used up its time
+        pacer: Pacer | None = None,  # delays the objects of a namespace that has used up its time budget
         limit: CopyLimit | None = None,
         **selection: Any,  # the informer's namespace, selectors and changed_fields
     ) -> None:
@@ -97,7 +97,7 @@ class Watch:
         return self._is_lost
 
     def report_conflicts(self, conflicts: dict[Key, str]) -> None:
-        """Record an Event for each new conflict. The argument has all current ones."""
+        """Record an Event for each new conflict. `conflicts` must hold all current conflicts."""
         for key, message in conflicts.items():
             if self._conflicts.get(key) != message and key in self.sink.versions:
                 self._warn(key, message)

@@ -81,8 +81,8 @@ def run(
     """Run controllers until SIGTERM or SIGINT. Without `kubeconfig`, connect like kubectl, or as the pod's account.
 
     `watch_namespace` confines the watches to one namespace. With `lease`, only the process that holds the Lease of
-    this name works; it is in the watched namespace, or else in kube-system. `port` serves /healthz, /readyz and
-    /metrics, on `address` or by default on all addresses. Raises ConfigError, LostLease, OSError.
+    this name runs the controllers. The Lease is in the watched namespace, or else in kube-system. `port` serves
+    /healthz, /readyz and /metrics, on `address` or by default on all addresses. Raises ConfigError, LostLease, OSError.
     """
     from knarr.controllers.runtime.main import run_in_new_loop
     from knarr.operators.running import Operator

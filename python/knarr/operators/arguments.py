@@ -21,7 +21,7 @@ class UsageError(TypeError, ValueError):
 
 
 def with_check(base: Any, check: Callable[[Any], None]) -> type:
-    """A subclass that checks each new instance. The built-in controllers use the base, and pay nothing."""
+    """Create a subclass that calls `check` on each new instance. Built-in controllers use `base`, to avoid the cost."""
 
     @functools.wraps(base.__init__)
     def __init__(self: Any, *args: Any, **kwargs: Any) -> None:

@@ -29,7 +29,7 @@ def with_condition(
     """A copy of an object's conditions with one of them set, for `set_status(web, conditions=...)`.
 
     `status` None means Unknown. `lastTransitionTime` changes only with the status, so the same arguments cause no new
-    write. With the object's `generation`, `wait` ignores the condition once the spec is newer.
+    write. If you pass the object's `generation`, `wait` ignores the condition once the spec has a newer generation.
     """
     check_items("conditions", conditions or (), Mapping)
     for name, text in (("type", type), ("reason", reason), ("message", message)):

@@ -1,4 +1,4 @@
-"""`Controller` and its parts as users get them: each checks its arguments."""
+"""The public versions of `Controller` and its parts, which check their arguments."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from knarr.operators.arguments import (
 )
 from knarr.operators.schemas import check_resource
 
-#: The permissions for those verbs of a Write that RBAC does not know.
+#: Maps each Write verb that is not an RBAC verb to the RBAC verbs that it needs.
 PERMISSIONS: Final = {"apply": ("create", "patch"), "absent": ("get",)}
 _VERBS: Final = ("create", "update", "patch", "delete", "deletecollection", "get", "list", "watch", *PERMISSIONS)
 _SPECIAL_VERBS: Final = ("approve", "attest", "bind", "escalate", "impersonate", "proxy", "sign", "use", "*")

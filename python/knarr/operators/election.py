@@ -1,9 +1,10 @@
 """Leader election for an operator whose roles may not allow its Lease.
 
 Without `lease=`, `roles()` cannot know which Lease name `run` will get, and RBAC has no way to allow every Lease except
-the control plane's. Such an operator uses a substitute: a Lease named after its account, and annotated with the
-requested name.
-Once a substitute exists, a candidate must hold each of the two Leases that it has access to.
+the control plane's. So the requested Lease may be forbidden. The operator then uses a substitute: a Lease that is named
+after its account, and annotated with the requested name.
+
+Once a substitute exists, a candidate must hold both Leases if it has access to both, or else the one that it can use.
 """
 
 from __future__ import annotations
@@ -27,7 +28,7 @@ _SUBSTITUTE_WARNING: Final = (
 
 
 class ElectionWithSubstitute(Election):
-    """A candidate for the Lease `name`, or for `substitute` if that one is forbidden."""
+    """A candidate for the Lease `name`. It uses the Lease `substitute` if access to `name` is forbidden."""
 
     def __init__(self, client: Client, name: str, identity: str, substitute: str) -> None:
         super().__init__(client, name, identity)
@@ -81,7 +82,8 @@ class ElectionWithSubstitute(Election):
     async def _create_substitute(self) -> None:
         """Create the substitute Lease.
 
-        It starts out as held, so that any holder of the requested Lease has stopped before anyone gets the substitute.
+        It is created with a dummy holder, so nobody can acquire it for one lease duration. By then, any holder of the
+        requested Lease has stopped.
         """
         metadata = {"name": self._substitute._name, "annotations": {_SUBSTITUTE_FOR: self._name}}
         spec = {"holderIdentity": f"the holder of {self._name}", "leaseDurationSeconds": DURATION_SECONDS}

@@ -19,7 +19,7 @@ from knarr.operators.schemas import check_resource
 
 
 class Row(ObjectRow):
-    """The base of a class that names the fields that an operator reads of one kind.
+    """The base class for rows. A subclass declares which fields of one kind the operator reads.
 
         class Pod(Row, resource=Resource("", "v1", "pods", "Pod")):
             phase: Annotated[str | None, "status.phase"]
@@ -131,8 +131,10 @@ def own(
 
 
 def set_status(row: Row, /, **fields: Any) -> Write:
-    """A merge patch of an object's status: `set_status(web, ready=2)`. None removes a field. It is in group 1, so it
-    is sent only after the plan's other writes have succeeded."""
+    """A merge patch of an object's status: `set_status(web, ready=2)`. None removes a field.
+
+    The write is in group 1, so it is sent only after the plan's other writes have succeeded.
+    """
     check_type("row", row, Row)
     resource = _resource_of("the row's class", type(row))
     return Write("patch", resource, row.namespace, row.name, {"status": fields}, "status", uid=row.uid, group=1)

@@ -1,4 +1,4 @@
-"""`Plan` and its parts as users get them: each checks its arguments."""
+"""The public versions of `Plan` and its parts, which check their arguments."""
 
 from __future__ import annotations
 
@@ -115,7 +115,10 @@ def _check_plan(plan: base.Plan) -> None:
 
 
 def check_result(result: object, check: Callable[[base.Plan], None]) -> base.Plan | Awaitable[base.Plan]:
-    """Check what a reconcile has returned, or will return. A plan may have changed since it was created."""
+    """Check the plan that a reconcile returns, directly or through an awaitable.
+
+    The constructor's check is not enough, because the reconcile may have modified the plan after creating it.
+    """
 
     def checked(plan: object) -> base.Plan:
         if not isinstance(plan, base.Plan):

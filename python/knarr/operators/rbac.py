@@ -18,10 +18,11 @@ from knarr.operators.declarations import PERMISSIONS, check_operator
 def roles(
     *controllers: Controller, namespace: str = "", watch_namespace: str = "", lease: str | None = None
 ) -> list[Object]:
-    """The ServiceAccount of a pod that runs these controllers, then each role and its binding, for `client.apply`.
+    """The RBAC objects for a pod that runs these controllers, ready for `client.apply`.
 
-    They allow what the controllers declare, Events, and the Lease. The ServiceAccount is the first controller's, in
-    `namespace`; the default is `watch_namespace`, or else `default`.
+    The list has the ServiceAccount first, then each role and its binding. The roles allow what the controllers declare,
+    plus Events and the Lease. The ServiceAccount is the first controller's. It is in `namespace`, which defaults to
+    `watch_namespace`, or else to `default`.
 
     Pass the same `watch_namespace` and `lease` as to `run`. With `watch_namespace`, only cluster-scoped kinds get a
     ClusterRole. `lease` allows exactly that Lease, by a Role, and `""` allows none. By default, the operator's role

@@ -1,15 +1,16 @@
-"""Finds the keys that an operator's own writes keep waking for ever, as when each reconcile generates a new password.
+"""Detects write loops, in which an operator's own writes keep waking the same key for ever.
 
-A reconcile continues such a series if all of this holds:
+An example is a reconcile that generates a new password each time. The consecutive reconciles of such a loop are called
+a "series". A reconcile continues a series if all of this holds:
 
-- It writes something other than last time, and a change of that kind has woken the key. So a repair of what others
-  keep changing does not count, and neither does a heartbeat by `requeue_after`.
+- It writes something other than last time, and a change to an object of the written kind has woken the key. So a
+  repair of what others keep changing does not count, and neither does a heartbeat by `requeue_after`.
 - Nobody else has changed what it reads.
 - It writes the same object again, or what it reads has not changed at all. So creating objects one by one until there
   are enough does not count.
 
-Any other reconcile ends the series, and so does a plan with `requeue_after=0`, which takes one of many steps on
-purpose. Nothing here reads a clock.
+Any other reconcile ends the series. So does a plan with `requeue_after=0`, because such a plan deliberately works in
+many steps. Nothing here reads a clock.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ _DELETED: Final = -1  # stands for the revision of a deletion
 
 
 class EndlessWritesError(UsageError):
-    """A series has reached its limit."""
+    """A key's own writes have woken the key too many times in a row."""
 
 
 class Progress(NamedTuple):
@@ -94,7 +95,7 @@ class _History:
 
 
 class Rewrites:
-    """The series of one controller's keys."""
+    """Tracks the write loops ("series") of one controller's keys."""
 
     def __init__(self) -> None:
         self._histories: dict[str, _History] = {}
@@ -136,8 +137,10 @@ class Rewrites:
                 history.next.woken_by.add(resource)
 
     def pause(self, key: str, writes: Sequence[Write], reads: Reads, now: float) -> float:
-        """The seconds that a plan must wait; 0 unless it continues a long series. Raises EndlessWritesError once for
-        each REWRITES_MAX plans of a series."""
+        """The seconds that a plan must wait. This is 0 unless the plan continues a long series.
+
+        Raises EndlessWritesError once per REWRITES_MAX plans of a series.
+        """
         digests: dict[_Target, int | None] = {_target(write): hash((write.verb, repr(write.body))) for write in writes}
         history = self._histories.get(key) or _History(_Round({}, set()), _Round({}, set()))
         changed = {each for each in digests if not each.object.name or digests[each] != history.last.digests.get(each)}
@@ -188,7 +191,7 @@ def _target(write: Write) -> _Target:
 
 
 def _find_rewritten(history: _History, reads: Reads) -> None:
-    """Fill in the fields of the next round that say whether it continues the series."""
+    """Decide whether the next plan continues the series, and store the result in `history.next`."""
     last, upcoming = history.last, history.next
     suspects = [each for each in upcoming.digests if each in upcoming.changed and each.object.resource in last.woken_by]
     if not suspects:

@@ -34,7 +34,7 @@ _log = library_logger(__name__)
 
 _WARNINGS_KEPT: Final = 1000  # A warning is not repeated while it is among this many recent ones.
 _WARNING_LENGTH_MAX: Final = 1000
-_RECHECK_SECONDS_MIN, _RECHECK_SECONDS_MAX = 0.25, 60.0  # while a declared kind is not served
+_RECHECK_SECONDS_MIN, _RECHECK_SECONDS_MAX = 0.25, 60.0  # the back-off while a declared kind is not served
 _FIRST_CHECK_SECONDS_MAX: Final = 10.0
 _STATUS_STEP_SECONDS: Final = 0.025  # The runner postpones frequent writes of a status; a key must not spin meanwhile.
 
@@ -56,7 +56,7 @@ class Operator(Hooks):
         self._warn_once = lru_cache(_WARNINGS_KEPT)(lambda message, text: _log.warning(message, extra={"cause": text}))
 
     def report(self, problem: str) -> None:
-        """Handle a probable mistake, with which the operator can still work."""
+        """Report a probable mistake that does not stop the operator from working."""
         self._warn_once("probable mistake in the operator", problem[:_WARNING_LENGTH_MAX])
 
     def create_election(self, client: HttpClient, lease: str, identity: str) -> Election:
@@ -157,7 +157,10 @@ class Operator(Hooks):
         return replace(controller, reconcile=reconcile)
 
     async def _compare_until_served(self) -> None:
-        """Compare each declared kind with the server's. A watched CRD may be installed after the start."""
+        """Check the declarations against the server's kinds.
+
+        Repeats until all watched kinds are served, because a CRD may be installed after the operator has started.
+        """
         pause = _RECHECK_SECONDS_MIN
         pending = {watch.resource for each in self.controllers for watch in each.watches}
         while True:
@@ -199,7 +202,7 @@ class Operator(Hooks):
                     self.report(problem)
 
     async def _fetch_schema(self, resource: Resource) -> Object | None:
-        """Fetch a kind's schema from OpenAPI, which every user may read, unlike the CRD."""
+        """Fetch a kind's schema from OpenAPI. Every user may read OpenAPI, but not every user may read the CRD."""
         document = await self._client.call("GET", f"/openapi/v3/apis/{resource.api_version}")
         kind = {"group": resource.group, "version": resource.version, "kind": resource.kind}
         schemas = document.get("components", {}).get("schemas", {}).values()
@@ -208,7 +211,8 @@ class Operator(Hooks):
     async def _why_unready(self) -> str:
         """Why the operator is not ready; "" if it is.
 
-        A replica that waits for the Lease counts as ready if it could take over. Otherwise no rolling update would end.
+        A replica that waits for the Lease counts as ready if it could take over. If only the leader were ready, a
+        rolling update would never finish.
         """
         if self.election is not None and self.election.last_error:
             return f"the Lease is not available: {self.election.last_error}"

@@ -1,8 +1,8 @@
 """Lets an operator finish what its own writes have started, so that even a short test detects endless writes.
 
-Only keys whose last plan wrote something new are followed. A key is dropped for good once it rests, fails, stalls, or
-keeps writing without continuing a series (see rewrites.py). Timeouts are counted in polls on the operator's own loop,
-so a busy machine gets more time.
+`settle` follows only the keys whose last plan wrote something new. It stops following a key for good once the key
+becomes idle, fails, stalls, or keeps writing without being in a write loop (a "series"; see rewrites.py). Timeouts are
+counted in polls on the operator's own event loop, so a busy machine gets more time.
 """
 
 from __future__ import annotations
@@ -17,9 +17,10 @@ from knarr.operators.running import Operator
 
 _POLL_SECONDS: Final = 0.005
 _JOIN_POLLS: Final = 20  # Keys that write within this many polls are followed too.
-_QUIET_POLLS_MAX: Final = 60  # This outlasts the time for which the runner postpones a woken key.
+_QUIET_POLLS_MAX: Final = 60  # Must be longer than the runner's delay for a woken key.
 _STALLED_POLLS_MAX: Final = 1000  # the longest wait for a response or a watch event
-_OTHER_PLANS_MAX: Final = 10  # The most plans that do not continue a series. A series begins with the third plan.
+# A key is dropped after this many plans outside a series. A series is recognized only from its third plan on.
+_OTHER_PLANS_MAX: Final = 10
 
 
 @dataclass(slots=True)

@@ -1,7 +1,8 @@
 """The views of an operator, which check their arguments before they call the core.
 
-A wrong shape always raises. Other mistakes, such as a swapped namespace and name, show only in the data, which tenants
-write. These go to `report`, which raises in tests and logs in production.
+An argument of the wrong type or shape always raises. Other mistakes, such as a swapped namespace and name, can only be
+inferred from the cluster's data, and tenants control that data. So those mistakes go to `report`, which raises in tests
+and only logs in production.
 """
 
 from __future__ import annotations
@@ -31,10 +32,11 @@ def reject(problem: str) -> None:
 def given(
     controller: Controller, objects: Iterable[Mapping[str, Any]], settings: Mapping[str, Any] | None = None
 ) -> Views:
-    """The views that `controller` would have of these objects, for a test of its reconcile without a cluster.
+    """Build the views that `controller` would have of these objects, to test its reconcile without a cluster.
 
-    Missing uids and resourceVersions are generated. `settings` become `views.settings`. Raises ValueError for a kind
-    that it does not watch, and for a field of a built-in kind that does not exist, in an object or in a row's path.
+    Missing uids and resourceVersions are generated. `settings` become `views.settings`. Raises ValueError if the
+    controller does not watch an object's kind, or if an object or a row's path names an unknown field of a built-in
+    kind.
     """
     check_type("controller", controller, Controller)
     check_mapping("settings", settings or {})
@@ -57,7 +59,7 @@ def given(
 
 
 class CheckedViews(Views):
-    """The views of one reconcile. `namespace` is the only watched one, if any."""
+    """The views of one reconcile. `namespace`, if set, is the only namespace that is watched."""
 
     __slots__ = ("_controller", "_key", "_namespace", "_report", "reads")
 
@@ -104,8 +106,9 @@ class CheckedViews(Views):
         return [self._lenses[watch.row] for watch in self._controller.watches]
 
     def check_order(self, watch: Watch, namespace: str, name: str) -> None:
-        """Report if the object exists only with namespace and name swapped, and `namespace` is not a known
-        namespace.
+        """Report a lookup that seems to have swapped the namespace and the name.
+
+        That is the case if the swapped lookup finds an object, and `namespace` is not a known namespace.
         """
         if not self._lenses[watch.row].get(name, namespace) or self._key.lstrip("/").partition("/")[0] == namespace:
             return
@@ -116,7 +119,8 @@ class CheckedViews(Views):
         resource = watch.resource
         if resource.namespaced and namespace and self._lenses[watch.row].get("", name):
             self._report(f"the given {resource.kind} {name} has no metadata.namespace")
-        # A miss is normal here, because a controller with keys of several kinds looks up each key in every kind.
+        # A miss is normal for the current key, or for an object of another watched kind. A controller with keys of
+        # several kinds looks up each key in every kind.
         if self._key == f"{namespace}/{name}" or any(lens.get(namespace, name) for lens in self._all_lenses()):
             return
         if "/" in name:

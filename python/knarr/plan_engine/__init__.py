@@ -1,4 +1,6 @@
-"""The copy of a cluster on which `knarr plan` makes a change. `Cluster.copy_of` uses its stand-ins too.
+"""The copy of a cluster on which `knarr plan` tries out a change.
+
+Stand-ins simulate the parts that the copy lacks, such as kubelets. `Cluster.copy_of` uses these stand-ins too.
 
 Knows: the server, the controllers and the scheduler. Does not know: the real cluster, or any credentials for it.
 

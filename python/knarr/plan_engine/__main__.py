@@ -21,7 +21,7 @@ _ALLOCATIONS_BETWEEN_COLLECTIONS: Final = 200_000
 
 
 class _Parent:
-    """The pipes to the parent. When it closes them, or dies, this process removes its folder and ends."""
+    """The pipes to the parent. If the parent closes them or dies, this process removes its folder and exits."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
@@ -53,7 +53,7 @@ class _Parent:
         return self.receive()
 
     def _exit_on_hangup(self) -> None:
-        """Exit when the parent closes the pipe. The main thread may be busy for a long time."""
+        """Exit when the parent closes the pipe. This has its own thread, because the main thread may be busy."""
         poller = select.poll()
         poller.register(sys.stdin.fileno(), select.POLLHUP)
         poller.poll()

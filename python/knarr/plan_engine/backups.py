@@ -17,7 +17,7 @@ from knarr.plan_engine.records import Ref
 from knarr.plan_engine.workloads import harm, unknown
 from knarr.planning.report import Harm, Unknown
 
-#: The ConfigMap in which the masters that back up volumes list themselves; see cluster/volumes/masters.py.
+#: Each master that backs up volumes registers in this ConfigMap; see cluster/volumes/masters.py.
 BACKUP_MASTERS: Final = ("kube-system", "knarr-volume-backups")
 
 

@@ -49,7 +49,7 @@ _PLUGINS: Final = {
 
 
 def disabled_plugins(coverage: Coverage) -> list[str]:
-    """The admission plugins that would refuse pods, only because their objects were not read."""
+    """The admission plugins to disable. They need objects that were not copied, so they would wrongly refuse pods."""
     return [
         plugin
         for resource, plugin in _PLUGINS.items()
@@ -175,7 +175,7 @@ class ControlPlane:
         return self._steps.step()
 
     def lose(self, node: str) -> None:
-        """Mark the node as the controller does once it has been silent for its grace period."""
+        """Set the node's Ready condition to Unknown, as the node lifecycle controller does after the grace period."""
         ready = {"type": "Ready", "status": "Unknown", "reason": "NodeStatusUnknown"}
         patch = {"status": {"conditions": [ready | {"lastTransitionTime": format_time(clock.now())}]}}
         self._inventory.request("patch", resources.NODES, ("", node), patch, "status")
@@ -184,12 +184,15 @@ class ControlPlane:
         self._steps.kubelets.completing_jobs.update(Ref("Job", namespace, name) for name in names)
 
     def deleted_volumes(self) -> list[str]:
-        """Let the copy come to rest, and return the volumes that are to go to a bin."""
+        """Run the copy until it is idle, and return the deleted volumes that would be moved to a recycle bin."""
         self._steps.settle()
         return list(harms.volumes_going_to_bin(self._course.before, self._inventory.state))
 
     def finish(self, blocked_pods: list[list[str]], bin_problems: dict[str, str]) -> Object:
-        """Return the parts of the report, after `deleted_volumes`. bin_problems: the texts, by volume."""
+        """Return the parts of the report. Call `deleted_volumes` first.
+
+        bin_problems: for each volume that a recycle bin would not keep, a text that says what happens to its data.
+        """
         course, after = self._course, self._inventory.state
         pending = new_pending_pods(course.before, after)
         findings = Findings(

@@ -1,7 +1,7 @@
 """The controllers of a copy, and the admission of the pods that they create.
 
-Left out are the controllers that follow the calendar or metrics (CronJobs, autoscalers, expiry), those that call nodes
-or sign with the cluster's keys, and those whose results the report computes itself (endpoints).
+A copy does not run the controllers that depend on the date or on metrics (CronJobs, autoscalers, expiry), or that call
+nodes or sign with the cluster's keys. It also omits the endpoint controllers, because the report computes endpoints.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ _NAMES: Final = (
 )
 _KNARRS_OWN: Final = ("restart_on_change", "rollback")
 _KIND_BY_CONTROLLER: Final = {name.lower(): name for name, kind in WORKLOAD_KINDS.items() if kind.creates == "Pod"}
-#: A workload that has created about this many times its number of pods is assumed to go on for ever.
+#: Once a workload has created about this multiple of its desired pod count, it is assumed to replace pods for ever.
 _REPLACEMENTS_MAX: Final = 5
 _SPARE_PODS: Final = 10
 
@@ -43,7 +43,8 @@ def controller_names(*, is_knarr: bool) -> tuple[str, ...]:
 class PodCreation(Hooks):
     """Passes the controllers' new pods through the real cluster's admission, and records which are refused.
 
-    `admit` gets a pod, and returns `{"pod": ...}`, `{"refusal": ...}` or `{}`. It is called once for each revision.
+    `admit` gets a pod, and returns `{"pod": ...}`, `{"refusal": ...}` or `{}`. It is called once for each revision
+    of a workload.
     """
 
     def __init__(self, admit: Callable[[Object], Object], state: State) -> None:
@@ -52,7 +53,7 @@ class PodCreation(Hooks):
         self._state = state
         self._verdicts: dict[tuple[Ref, str], tuple[Object, Object]] = {}
         self._created: Counter[Ref] = Counter()
-        self.refusals: dict[Ref, str] = {}  # The refusal of each direct owner whose last attempt has failed.
+        self.refusals: dict[Ref, str] = {}  # by direct owner: why its last attempt to create a pod was refused
         self.restless: set[Ref] = set()
         self.rolled_back: set[Ref] = set()
 
@@ -71,7 +72,7 @@ class PodCreation(Hooks):
             for event in (*plan.events, *(each.on_success for each in plan.writes if each.on_success)):
                 if event.reason == "RolledBack":
                     self.rolled_back.add(Ref("Deployment", event.regarding["namespace"], event.regarding["name"]))
-            # Nothing reads the Events of successes, and they are a third of all writes.
+            # Drop the Events that report a successful write. Nothing reads them, and they are a third of all writes.
             plan.writes = [replace(each, on_success=None) for each in plan.writes]
             return plan
 
@@ -125,7 +126,7 @@ def _sample(pod: Object, owner: Ref) -> Object:
 
 
 def with_changes(pod: Object, sample: Object, admitted: Object) -> Object:
-    """Apply to a pod the changes that admission made to a sample of its template. The pod's unique fields stay."""
+    """Find what admission changed in `sample`, and make the same changes to `pod`. The pod's unique fields stay."""
     metadata = dict(pod["metadata"])
     for name in ("labels", "annotations"):
         given = sample["metadata"].get(name) or {}

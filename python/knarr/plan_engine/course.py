@@ -42,14 +42,14 @@ class Course:
 
     def __init__(self, state: State) -> None:
         self.before = state.copy()
-        # Each pod's workload, by the pod's uid. It stays after the workload is deleted.
+        # Each pod's workload, by the pod's uid. An entry stays after its workload is deleted.
         self.workloads: dict[str, Ref] = {}
         self.disruptions: dict[str, str] = {}  # The reason for which a pod was evicted, by its uid.
         self.ready_before = self.count_ready(state)
         self.ready_lowest = Counter(self.ready_before)
         self.moments: list[Moment] = []
         self._latest = State(pods=dict(state.pods), routing=dict(state.routing))
-        self.restarted: set[str] = set()  # The pods whose containers have got other images.
+        self.restarted: set[str] = set()  # The pods in which a container's image has changed.
 
     def observe(self, state: State) -> None:
         for pod in state.pods.values():

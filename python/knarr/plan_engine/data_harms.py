@@ -1,4 +1,7 @@
-"""What a change does to the data at each workload's paths. diagnosis/data_losses.py compares the tables."""
+"""Finds what a change does to the data at each workload's mount paths.
+
+diagnosis/data_losses.py compares where each path's data is stored before and after the change.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +45,7 @@ class WorkloadState:
         return {pod.uid for pod in self.pods.get(ref, {}).values()}
 
     def objects(self, refs: set[Ref]) -> Iterator[Object]:
-        """What the table of data needs for these workloads."""
+        """Yield the objects that `data_table` needs: these workloads, their pods, and their namespaces' storage."""
         yield from self.outlines.storage({each.namespace for each in refs})
         for ref in sorted(refs & self.outlines.workloads.keys()):
             workload = self.outlines.workload(ref)
@@ -54,7 +57,7 @@ class WorkloadState:
 
 
 def touched_workloads(before: WorkloadState, after: WorkloadState) -> set[Ref]:
-    """The workloads that were created, edited or deleted, or have other pods."""
+    """The workloads that were created, edited or deleted, or whose set of pods has changed."""
     old, new = before.outlines.workloads, after.outlines.workloads
     return {ref for ref in {*old, *new} if old.get(ref) != new.get(ref) or before.uids(ref) != after.uids(ref)}
 
@@ -101,7 +104,7 @@ def _has_kept_claim(before: State, after: State, key: Key) -> bool:
 
 
 def _possible_move(before: WorkloadState, after: WorkloadState, ref: Ref) -> Iterator[Unknown]:
-    """The unknown for a pod that may leave its hostPath.
+    """Yield an `Unknown` if a replacement pod might land on another node, away from the workload's hostPath data.
 
     In the copy, the new pod stays on the node with the directory. The real scheduler may choose another node.
     """
@@ -135,7 +138,7 @@ def claim_paths(before: WorkloadState, claims: set[Key]) -> dict[Key, str]:
 def ended_pods(
     before: WorkloadState, after: WorkloadState, touched: set[Ref], restarted: set[str]
 ) -> Iterator[EndedPod]:
-    """The running pods that end, and so lose their own files.
+    """The running pods that the change removes or restarts, and that therefore lose their local files.
 
     restarted: the uids of the pods that get another image.
     """
@@ -149,7 +152,7 @@ def ended_pods(
 
 
 def _ephemeral_paths(workload: Object) -> dict[str, bool]:
-    """The paths of the volumes that go with a pod, and whether each may hold data.
+    """The mount paths of the volumes that are deleted with the pod, and whether each path may hold data.
 
     A volume in memory holds no data, and neither does a mount that is read-only or named like scratch space.
     """

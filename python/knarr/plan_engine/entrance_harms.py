@@ -1,4 +1,7 @@
-"""What a change does to the entrances. It replays the change, and compares the rows that each moment affects."""
+"""Finds what a change does to the entrances: the ports and routes through which clients reach pods.
+
+It replays the change. At each moment, it compares the affected rows of the table of entrances with the original rows.
+"""
 
 from __future__ import annotations
 
@@ -58,7 +61,7 @@ class _Replay:
         self._old_rows: dict[Key, Entrance] = {}
         # The failures of each entrance, and whether they last.
         self._failures: dict[Key, tuple[list[Failure], bool]] = {}
-        self._emptied: dict[Ref, bool] = {}  # The Services without a ready endpoint, with whether that lasts.
+        self._emptied: dict[Ref, bool] = {}  # For each Service without a ready endpoint, whether the outage lasts.
 
     def findings(self) -> list[Harm | Unknown]:
         scopes, whole, state = Scopes(self._course), Scope(), self._before.copy()
@@ -105,7 +108,8 @@ class _Replay:
     def _note(self, key: Key, failures: list[Failure], *, is_last: bool) -> None:
         """Record an entrance's failures at one moment.
 
-        A harm in the final state replaces earlier ones. A doubt never replaces a harm, and is listed beside it.
+        A definite failure in the final state replaces earlier failures. A possible failure (DOUBTED) never replaces a
+        definite one; both are listed.
         """
         earlier = self._failures.get(key, ([], False))[0]
         harms = [each for each in earlier if each.type != DOUBTED]
@@ -125,7 +129,7 @@ class _Replay:
             by_subject[group[0].subject].append(group)
 
         def take_closed_rows(service: Ref, codes: Collection[str], *, is_lasting: bool) -> list[Key]:
-            """Remove and return the rows that close for this reason, so that they are not reported twice."""
+            """Remove and return the Service's rows that fail with one of `codes`, so that none is reported twice."""
             own = (each for each in by_subject[service] if each[0].code in codes and each[1] <= is_lasting)
             return [key for each in own for key in groups.pop(each, ())]
 
@@ -147,14 +151,17 @@ class _Replay:
             yield _failure_finding(failure, keys, self._impact(keys, is_lasting=is_lasting), is_lasting=is_lasting)
 
     def _impact(self, keys: Iterable[Key], *, is_lasting: bool) -> Impact:
-        """Whether an outage is lasting or brief. The pods of a lost node are replaced only after minutes."""
+        """Whether an outage is lasting or brief.
+
+        An outage that involves a lost node counts as lasting, because replacing that node's pods takes minutes.
+        """
         rows = (self._old_rows[each] for each in keys if each in self._old_rows)
         return "lasting" if is_lasting or any(each.way.nodes & self._lost_nodes for each in rows) else "brief"
 
     def _unnoticed_losses(self) -> Iterator[Harm]:
         """The harms from requests that go to a lost node until the cluster notices the loss.
 
-        Unlike a real cluster, the copy notices the loss at once.
+        The replay does not show these harms, because the copy notices the loss at once, unlike a real cluster.
         """
         for node in sorted(name for name in self._lost_nodes if ("", name) in self._after.nodes):
             keys = [

@@ -1,4 +1,4 @@
-"""Compares a row of the table of entrances with what has become of it."""
+"""Compares a row of the table of entrances before a change with the same row during or after the change."""
 
 from __future__ import annotations
 
@@ -26,14 +26,15 @@ _MISLED: Final = "entrance-misled"
 #: These codes depend on which clients are running. So for an in-cluster port, they count only if a client has lost
 #: its access.
 _CLIENT_DEPENDENT_CODES: Final = ("ClientNotAllowed", "EgressNotAllowed", "DnsNotAllowed", "UnknownClient")
-#: Pods in these namespaces reach an application's Service only through a route, which has its own row.
+#: Clients in these namespaces are ignored. They reach an application's Service only to serve a route, and the route has
+#: its own row.
 _SYSTEM_NAMESPACES: Final = ("kube-system", BUILT_IN[0])
 
 
 class Failure(NamedTuple):
-    """What happens to a row. Rows with equal failures share a line of the report.
+    """How an entrance (a row) fails. Rows with equal failures share a line of the report.
 
-    code: the obstacle's, or "Removed".
+    code: the obstacle's code, or "Removed".
     clients: the blocked clients, if only some are blocked.
     """
 
@@ -59,7 +60,10 @@ def source_of(row: Entrance) -> Ref:
 
 
 def row_serving(key: Key, rows: Mapping[Key, Entrance]) -> Entrance | None:
-    """The row that gets the requests of a key: its own, or a route with a shorter path or a wildcard."""
+    """The row that serves requests to the address `key`.
+
+    This is the row with that key, or else a route with a shorter path or a wildcard host.
+    """
     if key in rows or key.kind != "route":
         return rows.get(key)
     scheme, _, rest = key.name.partition("://")
@@ -87,9 +91,9 @@ class Comparison:
         self._now = now
 
     def failures(self, old: Entrance, *, has_clients: bool) -> list[Failure]:
-        """The failures of an earlier row at this moment.
+        """The failures that `old`, a row from before the change, has at this moment.
 
-        has_clients: whether to compare who gets through the policies.
+        has_clients: whether to also compare which clients the NetworkPolicies admit.
         """
         if old.way.state == "closed":
             return []
@@ -110,7 +114,7 @@ class Comparison:
         return [failure] if failure else []
 
     def takeover_failure(self, new: Entrance) -> Failure | None:
-        """The failure for a new route that leads nowhere, and takes over requests that another route has served."""
+        """Return a failure if a new route takes over the requests of a working route, but cannot serve them."""
         old = row_serving(new.key, self._before.rows)
         end = new.way.end
         if old and old.key != new.key and not old.way.end and end and end.link in ("service", "pod", "policy"):
@@ -127,7 +131,7 @@ class Comparison:
         elif source.kind != "Service":
             cause = "it no longer has this host and path"
         elif not (item["spec"].get("ports") or self._before.state.routing[source]["spec"].get("ports")):
-            return []  # These rows come and go with the pods. The Service's name has a separate row.
+            return []  # For a Service without ports, these rows come and go with the pods. Its name has its own row.
         else:
             cause = "it no longer has this port"
         return [Failure(CLOSED, source, cause, "Removed")]
@@ -135,7 +139,9 @@ class Comparison:
     def _new_obstacle(self, old: Entrance, new: Entrance) -> Obstacle | None:
         doubt = new.way.doubt
         if doubt and doubt.code == "UnknownClass" and not (old.way.doubt and old.way.doubt.code == doubt.code):
-            return doubt  # The object had a class, so the address in its status is from the former controller.
+            # The class has just become unknown. Count that as an obstacle, because the address in the object's status
+            # is left over from the former controller.
+            return doubt
         return None if old.way.end and new.way.ready else new.way.end
 
     def _subject(self, old: Entrance, new: Entrance, end: Obstacle) -> Ref:
@@ -169,9 +175,9 @@ class Comparison:
                 yield Failure(CLOSED, policy, cause, code, clients=frozenset(clients))
 
     def _is_unpublished(self, old: Entrance) -> bool:
-        """Whether an entrance's port was open to everybody and public, and is no longer public.
+        """Whether the change unpublishes an entrance's port, which was public and open to all clients before.
 
-        Other namespaces then lose access to it, as outside clients do.
+        Other namespaces then lose access to the port, as outside clients do.
         """
         before, now = self._public_ports
         return _ports_behind(old) <= before - now and OUTSIDE in self._before.table.clients(old)
@@ -192,9 +198,9 @@ class Comparison:
         return [{port for row in rows for port in _ports_behind(row)} for rows in sides]
 
     def _failure_for_other_workloads(self, old: Entrance, new: Entrance) -> Failure | None:
-        """The failure for an entrance that now leads to other workloads.
+        """Return a failure if the entrance now leads to different workloads than before.
 
-        A new workload whose image has the same name counts as a new version, and not as another workload.
+        A new workload with the same image name as an old one counts as a new version, and not as a different workload.
         """
         if not old.way.targets:
             return None
@@ -220,9 +226,10 @@ class Comparison:
         return {each.partition("@")[0].rpartition("/")[2].partition(":")[0] for each in images}
 
     def _lost_nodes_failure(self, old: Entrance, new: Entrance) -> Failure | None:
-        """The failure for nodes that no longer answer on an entrance.
+        """Return a failure if some nodes no longer answer on an entrance.
 
-        A load balancer with its own address follows the pods, but the clients of one node's address do not.
+        If a load balancer has its own address, that address moves with the pods. But clients that use one node's
+        address keep connecting to that node.
         """
         has_own_address = old.key.kind == "published" and not old.key.name.endswith("of the nodes")
         if not new.is_local or not new.way.nodes or has_own_address:
@@ -270,8 +277,8 @@ class Comparison:
     def _unproven_port(self, old: Entrance, new: Entrance) -> str:
         """The name of a port that may not work, or "".
 
-        Either the port got no requests before, or a new program seems to use another port instead. A new program's
-        port is assumed to work if it has a probe.
+        A port is in doubt if it got no requests before, or if the pod runs a new program that seems to use another
+        port. A new program's port is assumed to work if a probe checks that port.
         """
         used = {(each.protocol, each.port) for each in old.way.targets}
         named = [_named_ports(each) for each in old.way.targets]

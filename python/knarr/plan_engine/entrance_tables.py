@@ -1,4 +1,4 @@
-"""The table of entrances for a moment of a copy, and the part of it that a step of the change can touch."""
+"""Builds the table of entrances for one moment of a copy, and finds the rows that a step of the change can affect."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class Scope:
 
 
 class Scopes:
-    """Indexes every version that an object has had during the change."""
+    """Finds the `Scope` of each moment, from an index of every version that an object has had during the change."""
 
     def __init__(self, course: Course) -> None:
         self._services: set[Ref] = set()
@@ -99,7 +99,7 @@ class Scopes:
         return self.with_routes(scope)
 
     def with_routes(self, scope: Scope) -> Scope:
-        """Add the routes that lead through these Services, and all routes that may take over their requests."""
+        """Extend a scope with the routes to its Services, and with all routes that may take over the same requests."""
         routes = {route for each in scope.sources for route in self._by_backend.get(each, ())}
         hosts = {host for each in (*routes, *scope.sources) for host in self._hosts.get(each, ())}
         if "" in hosts or Ref("Service", *BUILT_IN) in scope.sources:
@@ -149,7 +149,7 @@ class Tables:
         self.records: dict[str, Pod] = {}  # The pods of all tables, by uid.
 
     def of(self, state: State, scope: Scope) -> Entrances:
-        """A table that is right for the rows of the scope."""
+        """Build a table of entrances for `state`. Only the rows within `scope` are sure to be correct."""
         pods = (self._summary(key, pod) for key, pod in self._needed_pods(state, scope))
         items = (*state.routing.values(), *self._nodes)
         objects = Objects(items, pods, listeners=self._listeners, unread=self._unread, namespaces=self._namespaces)
@@ -174,7 +174,10 @@ class Tables:
 
     @cached_property
     def _nodes(self) -> list[Object]:
-        """The addresses of all nodes before the change, as one Node. They stay fixed, so that the rows' keys do too."""
+        """One synthetic Node with the addresses that all nodes had before the change.
+
+        Every table uses these addresses, so that a row keeps its key throughout the change.
+        """
         addresses = [{"address": each} for node in self._before.nodes.values() for each in node.addresses]
         return [{"apiVersion": "v1", "kind": "Node", "metadata": {"name": "all"}, "status": {"addresses": addresses}}]
 

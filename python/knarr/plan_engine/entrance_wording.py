@@ -1,4 +1,4 @@
-"""Why an entrance closes, or cannot be judged, in the user's words."""
+"""Messages that tell the user why an entrance closes, or why the plan cannot judge it."""
 
 from __future__ import annotations
 

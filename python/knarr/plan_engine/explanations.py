@@ -20,9 +20,9 @@ from knarr.values import selector_matches, selector_text
 def pending_reasons(
     inventory: Inventory, client: HttpClient, pods: list[Key], obstacles: Mapping[str, str]
 ) -> dict[Key, str]:
-    """The reason that `why` gives for each pod.
+    """The reason that `knarr why` gives for each pending pod.
 
-    `why` is asked once for all pods that got the same verdict from the scheduler.
+    Pods that got the same verdict from the scheduler share one diagnosis.
     """
     reasons: dict[Key, str] = {}
     known: dict[object, str] = {}
@@ -42,7 +42,7 @@ def pending_reasons(
 
 
 def _ask_why(client: HttpClient, key: Key) -> str:
-    """Ask `why` about a pod. Only the scheduler's evidence is kept, because other evidence differs between runs."""
+    """Diagnose a pod as `knarr why` does. Keeps only the scheduler's evidence, since the rest differs between runs."""
     from knarr.diagnosis import diagnose
 
     diagnosis = finish(diagnose(client, resources.PODS, key[1], key[0]))

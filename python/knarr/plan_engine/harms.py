@@ -23,7 +23,7 @@ def volumes_going_to_bin(before: State, after: State) -> Iterator[str]:
 def storage_harms(before: State, after: State, bin_problems: Mapping[str, str]) -> Iterator[Harm]:
     """The harms to claims and volumes.
 
-    bin_problems: what happens to the data of the volumes that a bin would not keep, by their names.
+    bin_problems: for each volume that a recycle bin would not keep, a text that says what happens to its data.
     """
     for key, claim in before.claims.items():
         now = after.claims.get(key)

@@ -13,7 +13,8 @@ from knarr.kits.objects import at, name_of
 from knarr.plan_engine.inventory import Inventory
 from knarr.planning.node_images import has_image
 
-#: Podman gives its builds the host `localhost`, and `.invalid` is reserved for names that never resolve.
+#: Matches the image names that no registry serves. Podman names its local builds `localhost/...`, and `.invalid` is
+#: reserved for hosts that never resolve.
 _WITHOUT_REGISTRY: Final = re.compile(r"(localhost|[^/]*\.invalid)/")
 LOADED_IMAGES: Final = ("kube-system", "knarr-images")
 
@@ -22,7 +23,7 @@ class MissingImage(NamedTuple):
     """An image that a node lacks. is_certain: False if the node does not list all of its images."""
 
     name: str
-    why: str  # why no pull brings the image
+    why: str  # why the image cannot be pulled
     is_certain: bool
 
 
@@ -43,7 +44,7 @@ def full_image_name(image: str) -> str:
 
 
 def loaded_images(config_map: Object | None) -> dict[str, tuple[str, ...]]:
-    """The nodes that get each image of `knarr image load`, by its full name. An empty list means all nodes."""
+    """Map the full name of each image from `knarr image load` to the nodes that get it. Empty means all nodes."""
     if not config_map:
         return {}
     from knarr.agent.images.sync import entries
@@ -67,7 +68,10 @@ class NodeImages:
         return loaded_images(self._inventory.get(resources.CONFIG_MAPS, LOADED_IMAGES))
 
     def pulled_although_loaded(self, spec: Object) -> set[str]:
-        """The loaded images that a pod pulls at each start, although they may not be in any registry."""
+        """The pod's images that come from `knarr image load` but have the pull policy Always.
+
+        Their pull may fail, because a loaded image need not be in any registry.
+        """
         containers = (*(spec.get("initContainers") or ()), *spec["containers"])
         images = {each.get("image", "") for each in containers if each.get("imagePullPolicy") == "Always"}
         return {each for each in images if self._loaded and full_image_name(each) in self._loaded}

@@ -59,7 +59,7 @@ def load_objects(server: ApiServer, resource: Resource, objects: list[Object]) -
 
 
 def gateway_kind(definition: Object) -> Resource | None:
-    """The kind of a copy's CRD, if the table of entrances reads it."""
+    """The resource that a CRD defines, if it is a Gateway API kind that the table of entrances reads; else None."""
     spec, names = definition["spec"], definition["spec"]["names"]
     if GROUPS.get(names["kind"]) != spec["group"]:
         return None

@@ -26,7 +26,7 @@ _CONDITIONS: Final = ("PodReadyToStartContainers", "Initialized", "ContainersRea
 class Kubelets:
     """The stand-in for all kubelets.
 
-    Each method acts on the inventory as it is, and returns whether it has changed anything.
+    Each method acts on the inventory's current state, and returns whether anything was changed.
     """
 
     def __init__(self, inventory: Inventory, coverage: Coverage, *, has_any_image: bool = False) -> None:
@@ -132,8 +132,8 @@ class Kubelets:
     def _unusable_claim(self, namespace: str, pod: Pod, users: dict[Key, set[str]]) -> str:
         """Why a pod cannot use one of its claims.
 
-        The check stands in for CSI attachers: most volumes stay attached to a node for as long as a pod there has not
-        ended.
+        The check simulates CSI attachers: most volumes cannot attach to a second node until the pods that use them on
+        the first node have ended.
         """
         state = self._inventory.state
         for name in pod.claims if self._coverage.has(resources.PERSISTENT_VOLUME_CLAIMS, namespace) else ():

@@ -16,7 +16,8 @@ from knarr.plan_engine.records import Pod, Ref, State
 from knarr.planning.report import Harm, Unknown
 
 _REQUESTS_MAX: Final = 100
-# The most failed requests. Each may cost a timeout, and a cluster that fails once usually lacks the feature.
+# Stop asking for sockets after this many failed requests. Each failure may cost a timeout, and usually means that the
+# cluster lacks the feature.
 _FAILURES_MAX: Final = 3
 _EFFECTS: Final = {
     "startup": "its new pods never become ready",
@@ -75,9 +76,9 @@ class Sockets:
 
 
 def judge_probes(course: Course, after: State, sockets: Sockets) -> Iterator[Harm | Unknown]:
-    """Judge the probes that the new pods have and the working pods did not.
+    """Check the new pods' probes that go to ports that were not probed before the change.
 
-    The copy itself lets every probe succeed.
+    This check is needed because every probe succeeds in the copy.
     """
     started: dict[tuple[Ref, Program], Pod] = {}
     for key in {key for moment in course.moments for key in moment.pods}:
@@ -108,13 +109,14 @@ def _judge_probe(
             return None
         fault = f"but the program listens on {format_names(list(map(str, ports))) or 'no port that others can reach'}"
     else:
-        # The pod's own declared ports count only for a new program, because an unchanged one keeps its old ports.
+        # Trust the new pod's declared ports only if its program has changed. An unchanged program still listens on its
+        # old ports, whatever the pod declares.
         witnesses = [*earlier, *(() if sockets.runs_as_before(workload.namespace, pod) else (pod.program,))]
         if not earlier or any(number == probe.port for each in witnesses for _, number, _ in each.ports):
             return None
         message = f"{goal}, and it is not known whether the program listens there. If not, {_EFFECTS[probe.kind]}"
         return Unknown(type="probe-port", message=message, **workload._asdict())
     message = f"{goal}, {fault}"
-    if isinstance(probe.port, int) or probe.kind != "liveness":  # A probe that cannot be sent restarts nothing.
+    if isinstance(probe.port, int) or probe.kind != "liveness":  # An unknown port name causes no restart.
         return Harm(type="probe", message=f"{message}, so {_EFFECTS[probe.kind]}", **workload._asdict())
     return None

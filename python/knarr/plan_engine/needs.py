@@ -41,7 +41,7 @@ class Needs:
                 yield need, f"{need.kind} {need.name} is being deleted"
 
     def pull_secrets_of(self, namespace: str, account: str) -> list[Need]:
-        """The Secrets that admission gives to a ServiceAccount's pods, if they name none."""
+        """The image pull Secrets that admission adds to a ServiceAccount's pods if a pod names none of its own."""
         found = self._find(namespace, "ServiceAccount", account)
         return [Need("Secret", name, is_for_pulls=True) for name in (found.pull_secrets if found else ()) if name]
 

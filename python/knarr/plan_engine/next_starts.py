@@ -1,9 +1,9 @@
-"""Whether each workload could start a pod once more after the change.
+"""Checks whether each workload could still start a new pod after the change.
 
-Running pods do not show what a new pod would lack.
+A running pod may keep working although a replacement pod would fail, for example because a Secret is gone.
 
-Only a new obstacle counts. So the same checks also run just before the first write that could change their results.
-They do not run for the namespaces that the change leaves alone.
+Only obstacles that the change causes are reported. So the checks also run once beforehand, just before the first write
+that could change their results. The checks skip the namespaces that the change does not touch.
 """
 
 from __future__ import annotations
@@ -112,7 +112,10 @@ class NextStarts:
         return refusal and f"its pods are refused: {refusal}"
 
     def _refusal(self, ref: Ref, workload: Object) -> str:
-        """Why the copy's admission refuses a pod that replaces a running one, or a CronJob's next pod."""
+        """Why the copy's admission would refuse the workload's next pod, or "".
+
+        Except for a CronJob, the next pod is assumed to replace a running pod, so a full quota does not count.
+        """
         if ref.kind == "Pod":
             return ""
         template = at(workload, *WORKLOAD_KINDS[ref.kind].template_path)
@@ -166,7 +169,7 @@ def _removed_image(workload: Object, removed: Collection[str]) -> str:
 
 
 def _fits_in_place_of_another(refusal: str) -> bool:
-    """Whether a quota refuses only an additional pod: the quota is full, but not overdrawn."""
+    """Whether a quota would admit the refused pod as a replacement, because the usage is still within the limit."""
     if (match := _EXCEEDED.search(refusal)) is None:
         return False
     used, limited = (

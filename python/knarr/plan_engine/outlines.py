@@ -17,7 +17,7 @@ from knarr.plan_engine.records import Key, Ref
 from knarr.pods import Placement, daemon_pod_spec
 
 _RESOURCES: Final = {each.kind: each for each in (*workload_resources(WORKLOAD_KINDS), resources.PODS)}
-# Most objects of these kinds are parts of other workloads, so they are not kept here.
+# These kinds are not listed in full, because most of their objects belong to another workload.
 _NUMEROUS_KINDS: Final = ("ReplicaSet", "Pod")
 _METADATA: Final = ("namespace", "name", "uid", "deletionTimestamp")
 

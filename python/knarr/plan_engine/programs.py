@@ -23,7 +23,7 @@ _RECENT_PROGRAMS_MAX: Final = 256  # A small cache is enough, because replicas a
 
 
 class Probe(NamedTuple):
-    """A probe that connects to its pod. port: a name only if the container has no such port."""
+    """A probe that connects to its pod. port: the port number, or the port's name if the container lacks that name."""
 
     kind: str
     port: int | str
@@ -39,7 +39,7 @@ class Program(NamedTuple):
 
     @property
     def gated_ports(self) -> frozenset[int]:
-        """The ports that accept connections before the pod is ready."""
+        """The ports of the startup and readiness probes. The pod becomes ready only once they accept connections."""
         return frozenset(port for kind, port in self.probes if kind != "liveness" and isinstance(port, int))
 
 

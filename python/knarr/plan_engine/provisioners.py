@@ -73,7 +73,7 @@ def _new_volume(claim: Object, storage_class: Object, node_labels: dict[str, str
         "storageClassName": storage_class["metadata"]["name"],
         "volumeMode": claim["spec"].get("volumeMode", "Filesystem"),
     }
-    if "/" in provisioner:  # No CSI driver has such a name.
+    if "/" in provisioner:  # This is not a CSI driver, because a driver's name has no slash.
         spec["hostPath"] = {"path": f"/{name}"}
     else:
         spec["csi"] = {"driver": provisioner, "volumeHandle": name}

@@ -94,7 +94,7 @@ class Volume(NamedTuple):
     has_bin: bool = False
     is_assumed: bool = False
     affinity: Object | None = None
-    exclusive_driver: str = ""  # The volume's CSI driver, if only one node can use it at a time.
+    exclusive_driver: str = ""  # The CSI driver, if only one node can use the volume at a time.
 
 
 @dataclass(slots=True)

@@ -65,7 +65,7 @@ def _own_node(pod: Object) -> str:
 
 
 def run_round(inventory: Inventory, names: list[str]) -> None:
-    """Returns when each waiting pod has a node, waits for a volume, or has the reason why it fits nowhere."""
+    """Run the scheduler until each waiting pod has a node, waits for a volume, or is marked as unschedulable."""
     waiting = [key for key, pod in waiting_pods(inventory).items() if pod["spec"].get("schedulerName") in names]
     if not waiting:
         return
@@ -87,7 +87,10 @@ def run_round(inventory: Inventory, names: list[str]) -> None:
 
 
 def _await_verdicts(inventory: Inventory, waiting: list[Key]) -> None:
-    """Wait for the verdicts, which the scheduler writes in the background. A gang that waits for volumes gets none."""
+    """Wait for the PodScheduled conditions, which the scheduler writes in the background.
+
+    A timeout is not an error, because the pods of a gang that waits for volumes never get the condition.
+    """
     deadline = Deadline(_VERDICT_SECONDS_MAX)
     while waiting := [key for key in waiting if not _is_decided(inventory.get(resources.PODS, key))]:
         deadline.progress(len(waiting))
@@ -108,7 +111,7 @@ def _has_verdict(pod: Object | None) -> bool:
 def _is_decided(pod: Object | None) -> bool:
     """Whether the scheduler is done with a pod.
 
-    A pod gets no verdict while it waits for a ResourceClaim from a template.
+    A pod that waits for a ResourceClaim from a template counts as done, because the scheduler gives it no verdict.
     """
     if pod is None or any(each.name is None for each in pod_claims(pod)):
         return True

@@ -4,7 +4,7 @@ A step lets the controllers react until they are idle, and then does the first o
 
     provision volumes --> schedule pods --> end terminating pods --> start new pods --> jump to the next timer
 
-New pods start last. Everything that could take a ready pod away has happened by then, so the worst moment is seen.
+New pods start last, after everything that could remove a ready pod. So the plan sees the moment of lowest availability.
 """
 
 from __future__ import annotations
@@ -35,8 +35,8 @@ _HORIZON_SECONDS: Final = 7 * 86400.0
 #: A key counts as polling once its timer has fired this often without any effect. The clock's jumps then no longer stop
 #: at that timer.
 _FIRINGS_MAX: Final = 3
-#: The last jumps of the clock before the copy counts as at rest. They give the polling keys time to reach their own
-#: deadlines.
+#: When only polling keys have timers left, the clock makes these final jumps, so that those keys reach their own
+#: deadlines. If still nothing changes, the copy is at rest.
 _LAST_JUMPS_SECONDS: Final = (130.0, 400.0)
 _CPU_SECONDS_MAX: Final = 900.0
 
@@ -128,7 +128,7 @@ class Steps:
         return True
 
     def _pass_time(self) -> bool:
-        """Jump from timer to timer until something changes. Returns whether it did."""
+        """Jump from timer to timer until something changes. Returns whether anything changed."""
         self.on_stall()
         version = self._inventory.version
         firings: Counter[tuple[str, str]] = Counter()

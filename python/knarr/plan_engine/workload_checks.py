@@ -1,4 +1,4 @@
-"""The checks that look into workloads: whether each keeps its data, gets its images, and could start once more."""
+"""Checks whether each workload keeps its data, can get its images, and could start a new pod after the change."""
 
 from __future__ import annotations
 
@@ -93,8 +93,9 @@ class WorkloadChecks:
         return {(namespace, name_of(each)): each["spec"].get("selector") or {} for each in services}
 
     def _takeovers(self, before: WorkloadState, after: WorkloadState) -> dict[Ref, list[Ref]]:
-        """For each workload with lasting volumes, the new workloads that take over requests from one of its
-        Services.
+        """Map each old workload that has persistent data to the new workloads that take over its requests.
+
+        A new workload takes over if it is selected by a Service that selected the old workload before.
         """
         added = sorted(after.outlines.workloads.keys() - before.outlines.workloads.keys())
         takeovers: dict[Ref, list[Ref]] = {}
@@ -109,9 +110,9 @@ class WorkloadChecks:
         return takeovers
 
     def _doubtful_images(self, before: WorkloadState, after: WorkloadState, refs: set[Ref]) -> Iterator[Unknown]:
-        """The unknowns about images that a node may lack.
+        """Yield `Unknown` findings about images that a node may lack.
 
-        The real scheduler may choose another node than the copy's, and a node may not tell all of its images.
+        The real scheduler may choose a different node than the copy did, and a node may not list all of its images.
         """
         for ref in sorted(refs & after.outlines.workloads.keys()):
             workload = after.outlines.workload(ref)
@@ -147,7 +148,7 @@ def _claim_of(harm: Harm, before: WorkloadState) -> Key | None:
 
 
 def _may_serve(view: WorkloadState, ref: Ref) -> bool:
-    """Whether a workload may be a server. A bare pod that probes no port counts as a tool.
+    """Whether a workload may be a server. A bare pod without a probed port counts as a tool, and not as a server.
 
     If a Service selects such a pod, that is reported as `ungated` instead.
     """

@@ -1,4 +1,4 @@
-"""What a change has done to the pods of each workload, and which of that is harm. Pure functions."""
+"""Finds what a change has done to the pods of each workload, and which effects are harmful. Pure functions."""
 
 from __future__ import annotations
 
@@ -17,13 +17,13 @@ from knarr.planning.harm_types import Impact
 from knarr.planning.report import Harm, Unknown, WorkloadChange
 
 _PREEMPTED: Final = "PreemptionByScheduler"
-#: The name of a refused pod is random, and would make the report differ from run to run.
+#: Matches the pod's name in a refusal. The name is removed because it is random, and would differ from run to run.
 _REFUSED_NAME: Final = re.compile(r'^(pods|Pod) "[^"]*" is (forbidden|invalid): ')
 
 
 @dataclass(frozen=True, slots=True)
 class Findings:
-    """What the controllers and `why` have said at the end."""
+    """The problems that the controllers and `knarr why` report at the end of the change."""
 
     reasons: Mapping[Key, str] = field(default_factory=dict)  # Why a pod is Pending.
     refusals: Mapping[Ref, str] = field(default_factory=dict)  # Why a direct owner cannot create its pods.
@@ -154,7 +154,8 @@ def _outages(ref: Ref, change: WorkloadChange, pods: _Pods, after: State, *, is_
     if ref.kind in (*BATCH_KINDS, "Node") or not change.ready_before:  # A Node owns its static pods.
         return
     workload = after.workloads.get(ref)
-    # Evictions rule out a deliberate stop, because a DaemonSet also wants zero pods when its nodes are lost.
+    # A stop counts as deliberate only if no pod was evicted. Wanting zero pods is no proof, because a DaemonSet also
+    # wants zero pods when its nodes are lost.
     is_unwanted = not workload.wanted and not pods.evicted and bool(pods.gone) if workload else not pods.evicted
     is_held = ref.kind == "StatefulSet" and pods.held > 0
     held = "; a pod on a lost node is not replaced until the Node is deleted" if is_held else ""

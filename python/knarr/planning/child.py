@@ -46,7 +46,7 @@ class Child:
         self.admit: Callable[[Object], Object] = lambda pod: {}
         self.read_sockets: Callable[[str, str], Object] = lambda node, namespace: {}
         self._errors = tempfile.TemporaryFile()  # noqa: SIM115 - `close` closes the file
-        # The child talks only to itself, and must not do so through a proxy.
+        # Drop the proxy variables, because the child connects only to its own API server.
         environment = {name: value for name, value in os.environ.items() if not name.lower().endswith("_proxy")}
         self._process = _start_engine(self._errors, environment)
         assert self._process.stdin is not None

@@ -1,4 +1,4 @@
-"""What is removed from an object before it enters a copy: Secrets' values, and every address that could be called."""
+"""Cleans objects before they enter a copy. Removes Secrets' values, and every address that the copy could call."""
 
 from __future__ import annotations
 
@@ -19,9 +19,10 @@ from knarr.planning.node_images import IMAGES, summarize_images
 #: The annotation with a Node's addresses, separated by spaces. They are moved out of the Node's status, so that the
 #: copy cannot call the real node.
 ADDRESSES: Final = "knarr.dev/real-addresses"
-#: The API version of an owner that was not copied. No server has it, so the garbage collector keeps the dependents.
+#: A reference to an owner that was not copied gets this API version. No server serves this version, so the garbage
+#: collector cannot look up the owner, and keeps the dependents.
 UNKNOWN_OWNER: Final = "not-copied.knarr.dev/v1"
-#: The finalizers that a controller of the copy removes. The copy never sees other finalizers.
+#: The finalizers that the copy's controllers can remove. Cleaning drops all other finalizers.
 _FINALIZERS: Final = (
     "foregroundDeletion",
     "orphan",
@@ -30,7 +31,8 @@ _FINALIZERS: Final = (
     "kubernetes.io/pvc-protection",
     resource_claims.FINALIZER,
 )
-#: Validation reads these annotations of a Secret. Any other annotation may contain a copy of its values.
+#: These annotations of a Secret stay unmasked, because validation reads them. Any other annotation is masked, because
+#: it may contain a copy of the Secret's values.
 _PLAIN_ANNOTATIONS: Final = ("kubernetes.io/service-account.name", "kubernetes.io/service-account.uid")
 _LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
 #: These kinds are copied without managedFields, because nobody applies them, and that field is a third of their size.
@@ -105,7 +107,7 @@ class Cleaner:
         return metadata
 
     def _mask_address(self, address: str) -> str:
-        """An unreachable address that changes with the real one. An address that is already masked stays as it is."""
+        """Hash a real address to an unreachable address. An address that is already masked stays as it is."""
         if address not in self._masks:
             network = _DISCARDED_RANGE if ":" in address else _RESERVED_RANGE
             digest = hmac.digest(self._key, address.encode(errors="replace"), "sha256")
@@ -116,7 +118,7 @@ class Cleaner:
     def _mask_secret(self, secret: Object) -> None:
         """Mask a Secret's values.
 
-        Equal values get equal masks. Unknown fields are dropped, because they may be misspelled data.
+        Equal values get equal masks. Unknown fields are dropped, because a misspelled `data` would hold secret values.
         """
         for name in secret.keys() - {"apiVersion", "kind", "metadata", "type", "immutable", "data", "stringData"}:
             del secret[name]

@@ -1,4 +1,4 @@
-"""The running pods that get a deadline. The copy's nodes never enforce one."""
+"""Reports the running pods that get a new or shorter `activeDeadlineSeconds`, which the copy's nodes do not enforce."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Asks the real server what its webhooks and policies make of a write, and decides whether a refusal counts.
+"""Uses dry runs to learn how the real server's webhooks and policies treat a write. Decides whether a refusal counts.
 
-A dry run sees the cluster without the earlier writes of the same change. So the server may refuse a pod for a quota
-that the change has raised. The copy has those writes, and decides such cases.
+A dry run sees the cluster without the earlier writes of the same change. For example, the server may refuse a pod
+because of a quota that the change has already raised. The copy has those earlier writes, so it decides such cases.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ class DryRuns:
 
     def __init__(self, real: HttpClient) -> None:
         self._real = real
-        # The plural and the namespace of each write. A Namespace counts as being in itself.
+        # The plural and the namespace of each write. For a Namespace object, the namespace is its own name.
         self._written: set[tuple[str, str]] = set()
         self._has_deleted = False
         self.unasked: set[str] = set()  # The resources for which a dry run was not possible.
@@ -45,7 +45,10 @@ class DryRuns:
         self._has_deleted |= is_deletion
 
     def send(self, method: str, path: str, target: Target, body: Any, content_type: str) -> Object | None:
-        """The server's response, or None if it says nothing about this change. Raises ApiError for a refusal."""
+        """Send a dry run, and return the server's response. Raises ApiError if the server refuses the write.
+
+        Returns None if the refusal does not count, for example because the server lacks the change's earlier writes.
+        """
         try:
             return finish(self._real.call(method, path, None, body, content_type))
         except ApiError as error:
@@ -54,7 +57,10 @@ class DryRuns:
             return None
 
     def admit(self, pod: Object) -> Object:
-        """What becomes of a controller's new pod: `pod` or `refusal`, or neither if the server cannot tell."""
+        """Pass a controller's new pod through the real server's admission.
+
+        Returns `{"pod": ...}`, `{"refusal": ...}`, or `{}` if the server cannot tell.
+        """
         namespace = pod["metadata"]["namespace"]
         target = Target("", "v1", namespace, "pods", "", "")
         try:

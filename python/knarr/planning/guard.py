@@ -18,7 +18,7 @@ _PATH: Final = re.compile(
     r"(?:/namespaces/(?P<namespace>[^/]+)(?=/(?!(?:status|finalize)$)))?"
     r"/(?P<plural>[^/]+)(?:/(?P<name>[^/]+)(?:/(?P<subresource>.+))?)?"
 )
-#: Other subresources, such as `proxy` and `exec`, ignore `dryRun`.
+#: The subresources that honour `dryRun`. Others, such as `proxy` and `exec`, ignore it.
 _SUBRESOURCES: Final = ("", "status", "scale", "resize", "eviction")
 _DRY_RUN: Final = {"dryRun": ["All"]}
 
@@ -41,7 +41,7 @@ def parse_path(path: str) -> Target | None:
 
 
 def request_of(method: Callable[..., Any], arguments: tuple[Any, ...]) -> tuple[str, str, Any]:
-    """The HTTP method, path and body in a call of a wire. Raises PlanError for streams and sockets."""
+    """Extract the HTTP method, path and body from a call to a `Wire`. Raises PlanError for streams and sockets."""
     if method.__name__ != "request":
         raise PlanError(f"a plan sends only single requests, not a {method.__name__}")
     verb, path, *body = arguments
@@ -54,7 +54,7 @@ def decoded(body: Any) -> Any:
 
 
 def as_dry_run(method: str, path: str, body: Any) -> tuple[str, Any]:
-    """The path and body of a write that changes nothing. Raises PlanError if it has no such form."""
+    """Turn a write into a dry run, and return the new path and body. Raises PlanError if the write has no dry run."""
     if method == "POST" and path.partition("?")[0] == IMAGES_PATH and "#" not in path:
         return f"{path}{'&' if '?' in path else '?'}looksOnly=true", body
     target = parse_path(path)
@@ -85,7 +85,7 @@ class ReadOnly:
 
 
 def read_only(client: HttpClient, wire: Wire | None = None) -> HttpClient:
-    """A blocking client with the same connections, which can change nothing. `wire` must block."""
+    """A blocking, read-only client that shares the connections of `client`. `wire` must be blocking too."""
     guarded = client.blocking()
     guarded.wire = ReadOnly(wire or Blocking())
     return guarded

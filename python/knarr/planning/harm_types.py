@@ -1,4 +1,7 @@
-"""The types of harm and of unknown, and the impacts: the names that `--accept` takes. The reference explains each."""
+"""The names that `--accept` takes: the types of `Harm` and of `Unknown`, and the impacts.
+
+docs/reference/plan.md explains each name.
+"""
 
 from __future__ import annotations
 

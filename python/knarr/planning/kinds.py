@@ -19,8 +19,9 @@ _CHECKS: Final = "some checks are skipped"
 _ENTRANCES: Final = "where addresses lead is not known in full"
 _REFERENCES: Final = "pods are assumed to find those that they use"
 
-#: The kinds that affect pods or entrances, each with the consequence of not being able to read it. They are listed in
-#: this order, dependents before owners, so that an object that is created meanwhile does not look like garbage.
+#: The kinds that affect pods or entrances. Each value says what happens if the user cannot read the kind.
+#: The kinds are read in this order, dependents before owners. Otherwise a dependent that is created between two lists
+#: could lack its owner in the copy, and look like garbage.
 COPIED: Final[dict[Resource, str]] = {
     resources.PODS: "",
     resources.REPLICA_SETS: "",
@@ -60,7 +61,7 @@ COPIED: Final[dict[Resource, str]] = {
 }
 #: No plan is possible without these kinds.
 REQUIRED: Final = (resources.PODS, resources.REPLICA_SETS)
-#: A test's copy also has these kinds, and all custom objects.
+#: A copy that is made for a test also has these kinds, and all custom objects.
 COPIED_FOR_TESTS: Final = (
     resources.HORIZONTAL_POD_AUTOSCALERS,
     resources.ROLES,
@@ -77,7 +78,7 @@ _PARTLY: Final = "they are known only in the namespaces of the change"
 class Coverage:
     """What was read. Resources are named as in `deployments.apps`."""
 
-    namespaces: list[str]  # Where a kind is listed if the user may not list it in the whole cluster.
+    namespaces: list[str]  # The namespaces to try for a kind that the user may not list cluster-wide.
     complete: list[str] = field(default_factory=list)  # The kinds that were read in the whole cluster.
     partial: dict[str, list[str]] = field(default_factory=dict)  # The other kinds, with the readable namespaces.
     unread_custom: list[str] = field(default_factory=list)

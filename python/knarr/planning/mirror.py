@@ -68,7 +68,8 @@ class Mirror:
         self._written: dict[Key, Object | None] = {}  # Each object after its last write, or None if it was deleted.
         self.idle_sleeps = 0
         self.blocked_pods: set[tuple[str, str]] = set()  # Pods whose last eviction was refused.
-        #: Whether the command waits for the deletion of such an object, without sleeping through this wire.
+        #: Whether the command waits until a deleted object of this kind is gone, without calling this wire's `sleep`.
+        #: If so, the deletion itself advances the copy until the object is gone.
         self.awaits_deletion: Callable[[Resource], bool] = lambda resource: False
         self.to_object: Callable[[Object], Object] = lambda item: item
 
@@ -106,7 +107,7 @@ class Mirror:
             raise NamespaceNotCopied(namespace)
 
     def _copied_resource(self, target: Target) -> Resource | None:
-        """The resource, if the copy has what the target names."""
+        """The target's resource, if that kind was copied for the target's namespace; else None."""
         resource = self._copied.get((target.group, target.version, target.plural))
         if resource == resources.NAMESPACES and target.name:
             return resource
@@ -175,7 +176,7 @@ class Mirror:
         return response
 
     def _dry_run(self, target: Target, write: _Write, before: Object | None) -> Object | None:
-        """The result of a dry run. None if the real server cannot tell, as for an object written before."""
+        """The result of a dry run. None if the real server cannot tell, as when the change already wrote the object."""
         if _key(target) in self._written:
             return None
         path, _, query = write.path.partition("?")
@@ -276,8 +277,9 @@ def _key(target: Target) -> Key:
 def _request_for_copy(
     resource: Resource, target: Target, write: _Write, before: Object | None, result: Object | None
 ) -> _Write:
-    """The write for the copy: the dry run's result, which has the webhooks' changes, or else the command's own
-    write.
+    """The write to send to the copy.
+
+    It stores the dry run's result, which includes the webhooks' changes. Without a result, the command's write is used.
     """
     # For a Service, use the command's own write, because a dry run gives all Services the same address and port.
     if result is None or resource == resources.SERVICES or target.subresource:
@@ -303,7 +305,7 @@ def _without_version_of(current: Object | None, body: Any) -> Any:
 
 
 def _guess_response(target: Target, before: Object | None, body: Object) -> Object:
-    """A response to a write that no server has seen. Commands read only its type and metadata."""
+    """Make up the response to a write that no server has answered. Commands read only its type and metadata."""
     identity = {"name": target.name} | ({"namespace": target.namespace} if target.namespace else {})
     metadata = identity | (before or {}).get("metadata", {}) | (body.get("metadata") or {})
     return (before or {}) | body | {"metadata": metadata}

@@ -8,7 +8,7 @@ from typing import Final
 from knarr.client.protocol import Object
 from knarr.kits.objects import annotations_of, at
 
-#: On a copy's Node: the checksums, separated by spaces, and `_WHOLE` if the node has no other image.
+#: An annotation of a copy's Node. It holds the checksums, separated by spaces, and `_WHOLE` if the list is complete.
 IMAGES: Final = "knarr.dev/real-images"
 _WHOLE: Final = "whole"
 _AGENT: Final = "knarr.dev/volumes"  # Every agent sets this annotation, and no kubelet does.
@@ -20,7 +20,7 @@ _NAMES_MAX_OF_KNARR: Final = 10
 
 
 def summarize_images(node: Object) -> str:
-    """The value of the annotation, for a real Node."""
+    """Compute the value of the `IMAGES` annotation from a real Node."""
     images = [each.get("names") or () for each in at(node, "status", "images") or ()]
     is_knarr = _AGENT in annotations_of(node)
     names_max = _NAMES_MAX_OF_KNARR if is_knarr else _NAMES_MAX_OF_KUBELET

@@ -1,4 +1,4 @@
-"""Asks the real nodes whether the pods that a change ends hold data: in an emptyDir, or in an image's VOLUME."""
+"""Asks the real nodes whether a change would end a pod that has data in an emptyDir or in an image's VOLUME."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from knarr.diagnosis.pod_facts import Facts, fetch_facts
 from knarr.planning.report import Harm, Unknown
 
 _REQUESTS_MAX: Final = 50
-_FAILURES_MAX: Final = 3  # the most failed requests, because each may cost a timeout
+_FAILURES_MAX: Final = 3  # Stop asking after this many failed requests, because each may cost a timeout.
 
 
 class EndedPod(NamedTuple):
@@ -36,7 +36,7 @@ class EndedPod(NamedTuple):
 def judge_ended_pods(
     real: HttpClient, pods: Iterable[EndedPod], *, is_knarr: bool, kept: Container[tuple[str, str]] = ()
 ) -> tuple[list[Harm], list[Unknown]]:
-    """Judge the ended pods, with at most one harm or unknown for each workload and path.
+    """Check the ended pods for lost data. Reports at most one `Harm` or `Unknown` for each workload and path.
 
     Only knarr's nodes can be asked.
 

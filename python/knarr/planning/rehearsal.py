@@ -1,4 +1,4 @@
-"""The course of a plan: copy the cluster, let the copy settle, run the command, and let it settle again."""
+"""The steps of a plan: copy the cluster, let the copy settle, run the command, and let it settle again."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ _MASTER: Final = "node-role.kubernetes.io/control-plane"
 
 
 class Rehearsal:
-    """A copy at rest, on which a command makes its change. `client` blocks, and reaches the copy."""
+    """An idle copy of a cluster, on which a command makes its change. `client` is a blocking client for the copy."""
 
     def __init__(self, real: HttpClient, namespaces: Iterable[str], child: Child) -> None:
         self.real = real  # a read-only client
@@ -139,10 +139,11 @@ def rehearse(
     wire: Wire | None = None,
     on_child: Callable[[Child], object] = lambda child: None,
 ) -> PlanReport:
-    """Run `command` on a copy of the client's cluster. It blocks. Raises PlanError, ApiError and the command's errors.
+    """Run `command` on a copy of the client's cluster. Blocks. Raises PlanError, ApiError and the command's errors.
 
-    `change` names the command in the report. `wire` is a blocking one for the real cluster. If the user may read only
-    some namespaces, the copy begins with `namespace`, and the command runs again for each other one that it uses.
+    `change` names the command in the report. `wire` is a blocking wire to the real cluster. If the user may read only
+    some namespaces, only `namespace` is copied at first. Whenever the command uses another namespace, the rehearsal
+    starts over with that namespace added.
     """
     real = read_only(client, wire)
     namespaces = {namespace}

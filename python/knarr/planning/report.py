@@ -37,7 +37,7 @@ class PlanReport:
 
     @property
     def verdict(self) -> Literal["no-harm", "harm", "cannot-tell"]:
-        """What the exit code of `knarr plan` says. Whatever is accepted does not count."""
+        """The verdict that sets the exit code of `knarr plan`. Accepted harms and unknowns do not count."""
         if not all(map(self.accepts, self.harms)):
             return "harm"
         return "no-harm" if all(map(self.accepts, self.unknowns)) else "cannot-tell"

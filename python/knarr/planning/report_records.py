@@ -47,7 +47,7 @@ class WorkloadChange(_Named):
 
 @dataclass(frozen=True, slots=True, order=True, kw_only=True)
 class Harm(_Named):
-    """A bad consequence for one object. `type` is a code for programs; docs/reference/plan.md lists them.
+    """A bad consequence for one object. `type` is a machine-readable code, listed in docs/reference/plan.md.
 
     `is_removal`: the change itself removes all addresses that this harm is about.
     """
@@ -60,7 +60,7 @@ class Harm(_Named):
 
 @dataclass(frozen=True, slots=True, order=True, kw_only=True)
 class Unknown(_Named):
-    """A consequence for one object that a plan cannot foresee. `type` is a code for programs."""
+    """A consequence for one object that a plan cannot foresee. `type` is a machine-readable code."""
 
     type: str
     message: str
@@ -68,7 +68,7 @@ class Unknown(_Named):
 
 @dataclass(frozen=True, slots=True, order=True, kw_only=True)
 class Unread:
-    """Something that the user may not read. `namespace` is "" if that holds for the cluster as a whole."""
+    """A resource that the user may not read in `namespace`. The namespace "" means the cluster as a whole."""
 
     resource: str
     namespace: str

@@ -27,12 +27,12 @@ OBJECTS_MAX: Final = 100_000
 _PAGE: Final = 250
 _LARGE_OBJECTS_PAGE: Final = 50
 _DEFAULT_SERVICE_RANGE: Final = "10.96.0.0/12"
-#: No pod uses Secrets of these types. Helm's Secrets are large, and the controller that restarts workloads writes its
-#: records anew.
+#: Secrets of these types are not copied, because no pod uses them. Helm's Secrets are also large. The restart records
+#: are recreated in the copy by the controller that restarts workloads.
 _SKIPPED_SECRETS: Final = ("helm.sh/release.v1", "knarr.dev/restart-record")
 _FILTERS: Final = {
     resources.SECRETS: {"fieldSelector": ",".join(f"type!={each}" for each in _SKIPPED_SECRETS)},
-    # A Service with a selector leads to its pods, so its slices add nothing.
+    # Skip the slices of Services with a selector, because the selector already identifies the pods.
     resources.ENDPOINT_SLICES: {
         "labelSelector": "endpointslice.kubernetes.io/managed-by!=endpointslice-controller.k8s.io"
     },
@@ -101,7 +101,7 @@ class Snapshot:
         yield from self._custom_owners()
 
     def _ipv6_service_ranges(self) -> Iterator[Batch]:
-        """The IPv6 ranges of Services. For a user who may not list them, the /64 of a Service's address stands in."""
+        """The IPv6 ranges of Services. If the user may not list them, the /64 of one Service's address is used."""
         try:
             listed = self._get(resources.SERVICE_CIDRS.path())["items"] or ()
             cidrs = [cidr for each in listed for cidr in each["spec"]["cidrs"] if ":" in cidr]
@@ -183,9 +183,10 @@ class Snapshot:
         ]
 
     def _is_owner_copied(self, owner: Object, namespace: str) -> bool:
-        """Whether the copy has an owner.
+        """Whether the copy includes the owner that this owner reference names.
 
-        A custom kind counts as copied: if it turns out to be unreadable, the copy does not serve it.
+        A custom kind always counts as copied. If the kind turns out to be unreadable, the copy does not serve it, so
+        the garbage collector keeps the dependents anyway.
         """
         key = owner.get("apiVersion", "").rpartition("/")[0], owner["kind"]
         if key[0] not in BUILT_IN_GROUPS:
@@ -222,7 +223,7 @@ class Snapshot:
                 yield served.resource, self._cleaned(served.resource, items)
 
     def _custom_owners(self) -> Iterator[Batch]:
-        """The custom objects that own copied objects, so that deleting them has its effect."""
+        """The custom objects that own copied objects. The copy needs them so that deleting an owner cascades."""
         while pending := sorted(self._referenced & self._custom.keys()):
             served = self._custom.pop(pending[0])
             if (items := self._custom_objects(served)) is not None:
@@ -233,7 +234,8 @@ class Snapshot:
     def _custom_objects(self, served: ServedResource) -> list[Object] | None:
         """The objects of a custom kind.
 
-        None unless the user can read them wherever the user can read pods, because an unread owner would look deleted.
+        Returns None unless the user can read the kind in every namespace where they can read pods. With a partial list,
+        an unread owner would look deleted.
         """
         resource = served.resource
         try:

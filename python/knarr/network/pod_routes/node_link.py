@@ -1,4 +1,7 @@
-"""The link with a node's address. Each node publishes it in its Node, so that both ends choose the same route."""
+"""Describes the network link that has a node's address.
+
+Each node publishes this description in its Node object, so that any two nodes choose the same route to each other.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +35,7 @@ class NodeLink(NamedTuple):
     needs_tunnel: bool = False
     answers_probes: bool = True  # False while another pod network is in use
     routes_ipv6: bool = False
-    ipv6: IPv6Interface | None = None  # the next hop for the IPv6 pods, from the same subnet
+    ipv6: IPv6Interface | None = None  # the next hop to the node's IPv6 pods, for nodes in the same subnet
 
     def annotation(self) -> str:
         fields = _StoredLink(

@@ -79,7 +79,7 @@ class PodRoutes:
     def _apply(self, changed: dict[str, Peer | None], cluster_cidr: str, keep_foreign: bool) -> dict[str, str]:
         try:
             return self._router.apply(changed, cluster_cidr, keep_foreign)
-        finally:  # Update the tunnel's guard even if one route was rejected, or it would shut out the other nodes.
+        finally:  # Update the tunnel's guard even if one route was rejected. A stale guard would block other nodes.
             self._guard_tunnel()
 
     def _guard_tunnel(self) -> None:

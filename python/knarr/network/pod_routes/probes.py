@@ -44,12 +44,12 @@ class Answers(NamedTuple):
     large: bool  # whether a ping of the largest size was answered
     small: bool = False  # whether a small ping was answered
     tcp: bool = False  # whether a connection to the gateway was answered, in case the peer ignores pings
-    host: bool = False  # whether a connection to the node's address was answered. It does not take the pods' path.
-    agent: bool = False  # whether that connection was accepted
+    host: bool = False  # whether a connection to the node's address, outside the pods' path, was answered
+    agent: bool = False  # whether the connection to the node's address was accepted
 
 
 async def probe(source: str, targets: Sequence[Target], ipv6_source: str = "") -> dict[Target, Answers]:
-    """Send one large ping to each target, and all probes to the targets that do not answer it. Raises OSError."""
+    """Send one large ping to each target. A target that does not answer gets the full set of probes. Raises OSError."""
     sources = {family_of(each): each for each in (source, ipv6_source) if each}
     with ExitStack() as stack:
         pingers = _open_pingers(stack, sources)

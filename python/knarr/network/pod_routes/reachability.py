@@ -52,7 +52,7 @@ class Fault(Enum):
 
 
 def plan_probes(name: str, here: LocalNode, peers: Iterable[Peer]) -> Plan:
-    """The peers that the node of this name probes.
+    """Choose the peers that the node `name` should probe.
 
     peers: the nodes that answer probes, and that this node has a route to.
     """
@@ -85,7 +85,7 @@ def describe(faults: Mapping[Target, Fault]) -> list[Fields]:
     """The report's fields for the first fault, naming all peers that have it; empty if there is no fault."""
     if not faults:
         return []
-    # A fault of IPv4 usually explains the same peer's fault of IPv6.
+    # Report IPv4 faults first, because an IPv4 fault usually explains the same peer's IPv6 fault.
     faults = {target: fault for target, fault in faults.items() if family_of(target.gateway) is IPV4} or faults
     first, fault = min(faults.items(), key=lambda item: item[0])
     alike = [each.name for each in sorted(faults) if (faults[each], each.is_tunneled) == (fault, first.is_tunneled)]
@@ -100,7 +100,10 @@ def describe(faults: Mapping[Target, Fault]) -> list[Fields]:
 
 
 class Reachability:
-    """Probes in rounds. report: gets the fields of each new fault, or nothing when there is none."""
+    """Probes other nodes periodically.
+
+    report: called with the fields of each new fault, or with an empty list if there is no fault.
+    """
 
     def __init__(
         self, client: Client, plan: Callable[[], Awaitable[Plan]], report: Callable[[Sequence[Fields]], None]
@@ -134,7 +137,7 @@ class Reachability:
             if rounds >= (SILENT_ROUNDS if fault is Fault.SILENT else ROUNDS)
         }
         if self._reported is None and faults and not lasting:
-            return  # The report of the previous agent may still be right.
+            return  # The faults are not confirmed yet, so keep the report from before the agent restarted.
         if (found := describe(lasting)) != self._reported:
             if found or self._reported:
                 log.warning("the path to other nodes' pods has changed: problem=%s", found or "none")

@@ -112,7 +112,10 @@ def parse_peer(node: Mapping[str, Any], warn: Warn = ignore_warning) -> Peer | N
 
 
 def why_unroutable(here: LocalNode, peer: Peer, cluster: Sequence[Network]) -> str:
-    """Why the kernel would reject the routes to this node's pods, or they would divert other traffic; "" if not."""
+    """The reason not to add routes to the peer's pods, or "".
+
+    Either the kernel would reject the routes, or the routes would divert other traffic.
+    """
     address = peer.address
     segment = here.segment
     edges = (segment.network_address, segment.broadcast_address) if segment.prefixlen < 31 else ()
@@ -122,7 +125,7 @@ def why_unroutable(here: LocalNode, peer: Peer, cluster: Sequence[Network]) -> s
 
 
 def why_outside(ranges: Sequence[Network], cluster: Sequence[Network]) -> str:
-    """Which of these ranges is not within the cluster's ranges; "" if all are."""
+    """A message that names the first range outside the cluster's ranges; "" if all are inside."""
     for network in ranges:
         alike = [each for each in cluster if each.version == network.version]
         if not any(each.prefixlen <= network.prefixlen and network.network_address in each for each in alike):
@@ -153,8 +156,10 @@ def is_direct(here: LocalNode, peer: Peer) -> bool:
 
 
 def direct_route(here: LocalNode, peer: Peer, family: Family) -> str:
-    """The value in ROUTES for this family's pods of a peer; "" if they are behind the tunnel. An IPv6 route names its
-    link, because an IPv6 address need not come with a route to its subnet."""
+    """The ROUTES value for a direct route to the peer's pods in this address family; "" if they need the tunnel.
+
+    An IPv6 route names its link, because a host can have an IPv6 address without a route to that address's subnet.
+    """
     if not is_direct(here, peer):
         return ""
     if family is IPV4:

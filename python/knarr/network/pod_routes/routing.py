@@ -169,7 +169,8 @@ class Router:
                 self._plan_routes_to(name)
         self._desired.take()
         self._holds_gateway = self._needs_gateway()
-        # Without a route, a packet for a pod would take the default route, which the VPN does not encrypt.
+        # On a VPN, add unreachable routes as a fallback. Otherwise a packet for a pod without a route would take the
+        # default route, which the VPN does not encrypt.
         is_encrypted = local_node.is_on_vpn and not self._keep_foreign
         self._unreachable = {str(each) for each in cluster} if is_encrypted else set()
         for family in self._families:
@@ -180,7 +181,10 @@ class Router:
         self._resync_at = time.monotonic() + RESYNC_SECONDS
 
     def _kernel_matches_desired(self, subscription: socket.socket) -> bool:
-        """Whether the announcements since the last call lead to the desired state. Our own writes are among them."""
+        """Whether the kernel is in the desired state, judging by its announcements since the last call.
+
+        The announcements include our own writes.
+        """
         announcements = netlink.read_notifications(subscription)
         if announcements is None:
             return False
@@ -242,9 +246,9 @@ def read_local_node(own: Peer, always_tunnel: bool) -> LocalNode:
 
 
 def hold_gateway(gateway: str, family: Family = IPV4) -> None:
-    """Make this address local, and remove any earlier gateway.
+    """Add a local route for the gateway address, and remove the route of any earlier gateway.
 
-    Probes need the address, and the bridge appears only with the first pod.
+    Probes need this address even before the first pod starts, when the bridge does not exist yet.
     Raises OSError.
     """
     ours = f"table local proto {PROTOCOL}"
@@ -278,7 +282,10 @@ def is_expected_tunnel(tunnel: dict[str, Any], local_node: LocalNode) -> bool:
 
 
 def make_tunnel(local_node: LocalNode) -> None:
-    """Create the VXLAN link. Its address is the pod range's unused first address, from which the node reaches pods."""
+    """Create the VXLAN link.
+
+    The link gets the unused first address of the pod range. The node uses that source address to reach remote pods.
+    """
     hardware = hardware_address(local_node.address)
     mtu = local_node.tunnel_mtu
     kind = f"vxlan id {VXLAN_ID} local {local_node.address} dstport {VXLAN_PORT} nolearning"

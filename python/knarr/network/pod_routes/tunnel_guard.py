@@ -1,13 +1,13 @@
 """The table `ip knarr-tunnel`, which lets only nodes send to the tunnel.
 
-VXLAN has no authentication, and the kernel takes its packets on every link and address. So a packet must go from a
-node's address to this node's. A source address can be forged, so the packet must also come in on the link that has this
-node's address, or on the link that leads back to its source. Packets that the host forwards for other
-hosts are left alone.
+VXLAN has no authentication, and the kernel accepts VXLAN packets on every link and address. So the table requires a
+node's address as the source, and this node's address as the destination. A source address can be forged, so the packet
+must also come in on the link that has this node's address, or on the link that leads back to its source. Packets that
+the host forwards for other hosts are left alone.
 
-A pod's packet would leave with its node's address, or with one that the pod has forged. So pods may send nothing to
-the tunnel's port on any node. These rules ignore the VXLAN id: with UDP_SEGMENT, many datagrams pass the rules as one
-packet, which shows only the header of the first.
+A pod's packet could pass these checks, because it leaves with its node's address or with a forged address. So pods may
+send nothing to the tunnel's port on any node. The rules for pods ignore the VXLAN id: with UDP_SEGMENT, many datagrams
+pass the rules as one packet, and the rules see only the first datagram's header.
 """
 
 from __future__ import annotations

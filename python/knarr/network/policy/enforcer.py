@@ -65,7 +65,7 @@ class Enforcer:
         cluster_cidr: str,
         local: LocalPods,
         own_network: Callable[[], bool] = lambda: True,  # returns whether pods use knarr's bridge
-        enabled: bool = True,  # False only removes the tables, and counts the policies
+        enabled: bool = True,  # if False, the enforcer only removes its tables and counts the policies
         bridge: str = "",  # the bridge that is guarded even without policies; "" for any
     ) -> None:
         self._tables = {family: PolicyTable(nft, cluster_cidr, family) for family in FAMILIES}
@@ -86,7 +86,7 @@ class Enforcer:
         self._guards_ports = True
         self._watch = watch = partial(Watch, client, record=record, changed=changed)
         self.policies = PolicyWatch(client, record, changed, state, self._needed_namespaces)
-        self._bound_pods: set[Key] = set()  # the pods in the pod network, also before they have a sandbox
+        self._bound_pods: set[Key] = set()  # the pods in the pod network, even those without a sandbox yet
         self._labels: dict[Key, tuple[str, dict[str, str]]] = {}
         own = f"spec.nodeName={node}"
         self.pods = watch(
@@ -152,13 +152,13 @@ class Enforcer:
             self.peers.pause()
 
     async def secure_pod(self, uid: str, new: bool = False) -> None:
-        """Wait until the policies and the guard of the pod's running sandbox are in force. Raises NetworkError.
+        """Wait until the policies and the port guard apply to the pod's running sandbox. Raises NetworkError.
 
         new: the pod has had no container yet. The API is queried only for a new pod, so that containers can restart
         while the API is down.
         """
         running = [each for each in self._local.pods() if each.pod["metadata"]["uid"] == uid]
-        if not running or not self._enabled:  # A pod in the host's network is not found.
+        if not running or not self._enabled:  # `running` is empty for a pod in the host's network.
             return
         namespace = running[0].pod["metadata"]["namespace"]
         await self._wait_for_policies(namespace, new)
@@ -181,8 +181,10 @@ class Enforcer:
             raise UnknownAttachment(f"network policies cannot be enforced: {reason}")
 
     async def _wait_for_policies(self, namespace: str, new: bool) -> None:
-        """Wait until the policy watch has the namespace's policies. It may lag behind the pod watch, for example
-        while it reconnects. Raises NetworkError."""
+        """Wait until the policy watch has the namespace's policies. Raises NetworkError.
+
+        The policy watch may lag behind the pod watch, for example during a reconnect.
+        """
         backoff = Backoff(0.02, 2.0)
         obstacle = NOT_LISTED
         try:
@@ -207,7 +209,7 @@ class Enforcer:
 
     @property
     def has_policies(self) -> bool:
-        """Whether the cluster has any policy, also if none concerns this node."""
+        """Whether the cluster has any policy, even if no policy concerns this node."""
         return self.policies.informer.cluster_has_policies
 
     def has_egress_policy(self, namespace: str, address: str) -> bool:
@@ -286,8 +288,11 @@ class Enforcer:
             await self._guard_ports(port_elements(attachments, isolated=()))
 
     async def _enforce(self, starting: set[str]) -> None:
-        """Apply the policies, waiting briefly for their peers so that allowed connections are not dropped. The
-        table of the previous process stays until all peers are known. starting: the namespaces whose pods wait."""
+        """Apply the policies. Waits briefly for the lists of peer pods, so that allowed connections are not dropped.
+
+        After a restart, the previous process's table stays until all peers are known.
+        starting: the namespaces that have pods waiting to start.
+        """
         state = self._state
         while True:
             state.set_running(self._running_pods())

@@ -20,7 +20,7 @@ Values = dict[str, set[str] | None]
 
 @dataclass(frozen=True, slots=True)
 class LabelSelector:
-    """A parsed selector. `text` is its form for a watch, and may match more pods."""
+    """A parsed selector. `text` is the selector string for a watch, and may match more pods than the original."""
 
     digest: str
     text: str = field(compare=False, repr=False)

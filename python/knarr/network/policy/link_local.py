@@ -1,8 +1,8 @@
 """The table `ip6 knarr-link-local`, which keeps pods from using their IPv6 link-local addresses.
 
-The kernel gives every link such an address, even in an IPv4 cluster. Policies, shares and firewall rules do not cover
-that address, so pods may use it only for neighbour discovery. Without an IPv6 range, they may send no IPv6 at all. No
-pod may act as a router. The table exists with or without policies, and IPv4 packets never enter it.
+The kernel gives every link such an address, even in an IPv4 cluster. Policies, quotas and firewall rules do not cover
+that address, so pods may use it only for neighbour discovery. If the cluster has no IPv6 range, pods may send no IPv6
+at all. No pod may act as a router. The table exists with or without policies, and IPv4 packets never enter it.
 """
 
 from __future__ import annotations

@@ -1,6 +1,7 @@
 """The sets of peer pods for this node's policies. A policy names a set by selectors, or by the name of a port.
 
-A user is a namespace whose policies name a set. Several users can share a set, and each is charged for all its members.
+A "user" of a set is a namespace whose policies name that set. Several users can share a set. All of the set's members
+count against the limit of each user.
 """
 
 from __future__ import annotations
@@ -91,7 +92,7 @@ class PeerSets:
         return source.pods.matches(pod.labels) and self._selects_namespace(source, pod.namespace)
 
     def use(self, user: str, source: PeerSelector | Port) -> int:
-        """Add a user to a set, creating the set if needed. Returns its number of members."""
+        """Register the namespace `user` as a user of a set, creating the set if needed. Returns the set's size."""
         peer_set = self._sets.get(source) or self._create_set(source)
         if user not in peer_set.users:
             peer_set.users.add(user)

@@ -50,7 +50,8 @@ class PeerWatches:
     def widen_if_duplicated(self, scope: Scope, pod: Key) -> None:
         """Widen the scope if too many watches deliver this pod."""
         similar = (each for other, each in self._running.items() if other.namespace == scope.namespace)
-        # Allow twice the copies before widening to all pods, which costs the masters far more than one namespace.
+        # Watching all pods costs the masters far more than watching one namespace. So tolerate twice as many duplicates
+        # before widening to all pods.
         if sum(pod in each.watch.sink.versions for each in similar) > COPIES_MAX * (1 if scope.namespace else 2):
             self._widened_until[Scope(scope.namespace)] = time.monotonic() + WIDENED_SECONDS
 

@@ -1,6 +1,6 @@
 """NetworkPolicies as nftables elements: what may be forwarded to and from the pods of one node.
 
-A pod that a policy selects finds its chain by its address, in the map `ingress` or `egress`. The chain has one rule
+The maps `ingress` and `egress` lead from the address of each selected pod to that pod's chain. The chain has one rule
 for each combination of allowed peers and ports, and drops everything else. Pods with the same policies share a chain.
 Selected peers are a set of addresses, which is shared by all rules with the same selectors:
 
@@ -79,12 +79,12 @@ class PeerSelector(NamedTuple):
 
     @property
     def weight(self) -> int:
-        """The number of sets that this selector counts as against its namespace's limit."""
+        """How much of its namespace's limit on sets this selector uses. A large selector counts as several sets."""
         return 1 + (self.pods.key_count + (self.namespaces.key_count if self.namespaces else 0)) // KEYS_PER_SET
 
 
 class IpBlocks(NamedTuple):
-    """A rule's ipBlocks of one family, as one set. The kernel needs quadratic time to create many sets."""
+    """A rule's ipBlocks of one family. They form one set, because the kernel creates many sets in quadratic time."""
 
     ranges: str
 
@@ -285,7 +285,7 @@ def parse_pod_at(item: Object, addresses: tuple[str, ...], here: bool, warn: War
 
 @dataclass(frozen=True, slots=True)
 class PolicyChain:
-    """The chain of pods with the same rules. otherwise: the verdict if none matches."""
+    """The nftables chain that all pods with the same rules share. otherwise: the verdict if no rule matches."""
 
     direction: str
     rules_: tuple[AllowRule, ...]

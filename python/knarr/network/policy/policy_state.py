@@ -1,7 +1,7 @@
-"""This node's policies and pods, their possible peers, all namespaces, and the elements that follow from them.
+"""Computes the nftables elements from this node's policies and pods, their possible peers, and all namespaces.
 
-Each namespace is computed separately, and has a share of rules, sets and members. The oldest policies get that
-share first. A policy that does not fit isolates its pods and allows nothing.
+Each namespace is computed separately, and has a quota of rules, sets and members. The oldest policies are admitted
+first. A policy that exceeds the quota isolates its pods and allows nothing.
 """
 
 from __future__ import annotations
@@ -70,7 +70,7 @@ class PolicyState:
         self.pods: dict[PodKey, Pod] = {}
         self.dirty: set[str] = set()  # the namespaces whose chains are out of date
         self.scopes: set[Scope] = set()  # the watches that the chains need
-        self.desired = {IPV4: DesiredState()}  # IPv6 is added with the first local pod that has it
+        self.desired = {IPV4: DesiredState()}  # IPv6 is added once a local pod has an IPv6 address
         self.pacer = Pacer()
         self._local_pods: dict[str, set[PodKey]] = {}
         self._sandboxes: set[str] = set()  # the first address of each sandbox
@@ -120,8 +120,10 @@ class PolicyState:
         self._new_labels[name] = None
 
     def set_running(self, pods: Iterable[Pod]) -> None:
-        """Set the pods that have a sandbox on this node. The API may not show their addresses yet, or may still show
-        them for earlier pods."""
+        """Set the pods that have a sandbox on this node.
+
+        These pods override the API, which may not show their addresses yet, or may still show them for earlier pods.
+        """
         sandboxes = {pod.addresses[0]: pod for pod in pods}
         for address in self._sandboxes | sandboxes.keys():
             self._set_pod(("", address), sandboxes.get(address))
@@ -145,11 +147,11 @@ class PolicyState:
         return self._set_pod((meta["namespace"], meta["name"]), parse_pod(item, self.node, warn))
 
     def put_peer(self, watch: str, item: Object) -> bool:
-        """Like `put_pod`, for a pod from a peer watch. Warnings are left to the pod's own node."""
+        """Like `put_pod`, for a pod from a peer watch. Only the pod's own node reports warnings about the pod."""
         name, pod = (item["metadata"]["namespace"], item["metadata"]["name"]), parse_pod(item, self.node)
         if pod is None:
             return self.remove_pod((*name, watch))
-        if self._last_peers.get(name) != (pod := pod._replace(here=False)):  # the watches share one copy of its labels
+        if self._last_peers.get(name) != (pod := pod._replace(here=False)):  # all watches share one copy of the pod
             self._last_peers[name] = pod
         return self._set_pod((*name, watch), self._last_peers[name])
 
@@ -195,8 +197,10 @@ class PolicyState:
         return self.desired[family]
 
     def sync_round(self, urgent: Iterable[str] = ()) -> Iterator[None]:
-        """Like `sync_all`, in short steps between which objects may change. Namespaces without time left stay
-        dirty, except for the urgent ones."""
+        """Like `sync_all`, but in short steps. Objects may change between the steps.
+
+        A namespace that has used up its time budget stays dirty, unless it is urgent.
+        """
         self._add_families()
         yield from self.sync_peers()
         self._urgent.update(self.dirty.intersection(urgent))

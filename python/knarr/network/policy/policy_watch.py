@@ -1,13 +1,14 @@
 """A node's one watch of NetworkPolicies. It delivers the policies of the namespaces in which the node has pods.
 
-The node must also know whether the cluster has any policy at all, because then its pods may not forge addresses:
+The node must also know whether the cluster has any policy at all. Once a policy exists anywhere, no pod may forge
+addresses. The watch has two states:
 
     no policy   The watch covers all namespaces. It is silent, and a new pod does not change it.
        |  ^
-       |  |     down: an event arrives. up: the node holds no policy, and a list of one item is empty.
+       |  |     down: an event arrives. up: the node holds no policy, and a list with `limit=1` is empty.
        v  |
-    policies    The watch has the parameter `namespaces`. For a further namespace it stops, that namespace is listed,
-                and it continues from its own revision. Events that the list already includes are skipped.
+    policies    The watch has the parameter `namespaces`. To add a namespace, the informer stops the watch, lists that
+                namespace, and resumes at the watch's revision. Events that the list already includes are skipped.
 
 All lists read the newest revision, so a master that lags cannot make a node forget a policy.
 """
@@ -56,7 +57,7 @@ class PolicySink(VersionSink):
         self.emptied = Latch()
 
     def add_namespace(self, namespace: str, body: bytes) -> str:
-        """Take a namespace's whole list. Returns its revision."""
+        """Load the complete list of a namespace's policies. Returns the list's revision."""
         self.listed[namespace] = 0
         try:
             revision, _ = self.page(body)
@@ -106,7 +107,10 @@ class PolicyInformer(Informer):
         self._is_list_due = False
 
     def update_namespaces(self) -> None:
-        """Follow the node's pods. Call it regularly. A namespace stays for a while after its last pod."""
+        """Update the watched namespaces to match the node's pods. Call it regularly.
+
+        A namespace is still watched for a while after its last pod has left the node.
+        """
         if not self.cluster_has_policies:
             return
         now = time.monotonic()
@@ -171,7 +175,7 @@ class PolicyInformer(Informer):
         for namespace in sorted(self._last_needed.keys() - sink.listed.keys()):
             body = await self._client.request("GET", self.resource.path(namespace), params={})
             revision = sink.add_namespace(namespace, body)
-            if len(sink.listed) == 1:  # No watch has run meanwhile, so the watch's revision may have expired.
+            if len(sink.listed) == 1:  # The watch was paused without namespaces, so its revision may have expired.
                 self._revision = revision
             self._progress.set()
 

@@ -1,13 +1,13 @@
 """The table `bridge knarr-policies`, which ties each port of the bridge to the addresses of its pod.
 
-Policies recognize pods by their addresses. So a pod may send only IP and ARP, and only from its own addresses: VLAN
-frames would not pass the policies at all. Its link-local address serves only to find neighbours, and it may advertise
-no other address than its own. A pod with an ingress policy receives only what is addressed to it, because a broadcast
-would not find its chain.
+Policies recognize pods by their addresses, so a pod may send only from its own addresses. It may send only IP and ARP,
+because VLAN frames would bypass the policies. A pod may use its link-local address only for neighbour discovery, and
+may advertise only its own addresses. A pod with an ingress policy receives only packets that are addressed to it,
+because a broadcast would bypass the pod's chain.
 
-A cluster without policies needs the guard too: the shares of connections and DNS are counted by address, and a pod
-could take its neighbours' traffic with ARP. In such a cluster, pods with network privileges are exempt, so that they
-can route.
+A cluster without policies needs the guard too: the quotas for connections and DNS are counted by address, and a pod
+could steal its neighbours' traffic by ARP spoofing. In such a cluster, pods with network privileges are exempt, so that
+they can route.
 """
 
 from __future__ import annotations
@@ -49,7 +49,8 @@ IPV6_RULES = f"""
 class TargetChain:
     """A chain that accepts neighbour advertisements whose target is one of these addresses.
 
-    Older nftables has no name for the target field, and cannot look it up in a set together with the port.
+    A set cannot replace this chain: older nftables has no name for the target field, and cannot look that field up in a
+    set together with the port.
     """
 
     addresses: tuple[str, ...]

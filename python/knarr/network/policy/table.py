@@ -10,8 +10,11 @@ from knarr.network.policy.policies import named_port_key
 
 
 class PolicyTable(FamilyTable):
-    """The table of NetworkPolicies, for what is forwarded to and from this node's pods. A pod can always reach
-    itself. The IPv6 table needs no ranges, so it also serves pods that got their addresses from another network."""
+    """The table that applies NetworkPolicies to packets forwarded to and from this node's pods.
+
+    A pod can always reach itself. The IPv6 table does not depend on the pod ranges, so it also covers pods that got
+    their addresses from another network.
+    """
 
     name = "knarr-policies"
 
@@ -23,7 +26,8 @@ class PolicyTable(FamilyTable):
             first = f"ip saddr {{ {self.pod_ranges} }} udp dport {VXLAN_PORT} @th,96,24 {VXLAN_ID} drop"
             to_node = f"chain input {{ type filter hook input priority filter; {first}; {PAST_THE_BRIDGE} drop; }}"
         else:
-            # Unlike ARP, neighbour discovery passes this hook. Only a packet that was not routed has this hop limit.
+            # Accept neighbour discovery, which passes through this hook, unlike ARP. A hop limit of 255 proves that the
+            # packet was not routed.
             first = f"icmpv6 type {{ {DISCOVERY} }} ip6 hoplimit 255 accept"
             to_node = ""
         return self.replacement(f"""

@@ -113,15 +113,15 @@ class HealthPorts:
             server.close()
 
     def begin_update(self, eligible: bool) -> None:
-        """Record the start of a table update. A later call of `apply` marks it as successful."""
+        """Record the start of a table update. A later call of `apply` marks the update as successful."""
         self.eligible = eligible
         if self.updating_since is None:
             self.updating_since = self.clock()
 
     async def apply(self, counts: dict[int, tuple[Key, EndpointCounts]]) -> None:
-        """Answer on these ports and on the proxy's own port.
+        """Serve health checks on the ports in `counts` and on the proxy's own port.
 
-        A port that another program uses is tried again with the next call.
+        If another program uses a port, the next call tries that port again.
         """
         self.counts, self.updating_since, self.updated = counts, None, _now()
         ports = {*counts, self.proxy_port, self.status_port} - {0}

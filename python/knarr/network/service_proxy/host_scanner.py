@@ -61,7 +61,7 @@ class HostScanner:
         self._reported: set[str] = set()
 
     async def resolve_names(self) -> None:
-        """Follow the addresses of the servers that are given by name, until cancelled."""
+        """Resolve the servers' host names periodically, until cancelled."""
         while self._names:
             for name in self._names:
                 try:
@@ -80,7 +80,7 @@ class HostScanner:
             except ValueError:
                 self._unusable[host_port] = pod
                 continue
-            # Without IPv6, a hostIP such as `::` takes no port at all.
+            # Skip a hostIP of an unused address family: without IPv6, `::` occupies no port at all.
             if not host_port.address or family_of(canonical_address(host_port.address)) in families:
                 self._pods[normalized] = pod
 
@@ -94,7 +94,7 @@ class HostScanner:
             return HostScan(servers=servers)
         addresses, listening = await asyncio.to_thread(lambda: (local_addresses(families), listeners()))
         if not self._own_network:
-            listening -= self._pods.keys()  # such a runtime may itself listen on its pods' hostPorts, to reserve them
+            listening -= self._pods.keys()  # The runtime may listen on its pods' hostPorts to reserve them.
         return HostScan(frozenset(addresses), frozenset(listening), frozenset(self._pods), servers)
 
     def report(self, problems: Mapping[Socket, str], record: RecordEvent) -> None:

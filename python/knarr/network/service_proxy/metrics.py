@@ -40,12 +40,15 @@ class SyncTimer:
         self._pending: dict[tuple[str, str], tuple[float, str]] = {}  # the time and the address type
 
     def put(self, item: Mapping[str, Any]) -> None:
-        """Record an EndpointSlice's trigger time if it is new. After a pod's removal, a slice has its old time."""
+        """Record an EndpointSlice's trigger time.
+
+        Ignores a time that was seen before, because a slice keeps its old trigger time when a pod is removed.
+        """
         metadata = item["metadata"]
         if not (stamp := (metadata.get("annotations") or {}).get(TRIGGER_TIME)):
             return
         key = metadata["namespace"], metadata["name"]
-        with suppress(ValueError, OverflowError):  # users may write the annotation
+        with suppress(ValueError, OverflowError):  # The annotation may be invalid, since users can write it.
             changed = parse_time(stamp).timestamp()
             if self._latest.get(key, self._started) < changed <= time.time():
                 self._latest[key] = changed

@@ -4,9 +4,9 @@
     2. a program of this host      5. a load balancer
     3. a pod's hostPort            6. an external IP
 
-Among equals, the oldest Service wins. Only a host knows its programs, so the addresses of other nodes are left to their
-own proxies. A load balancer takes precedence over an external IP even while this node does not serve the load balancer,
-as when its pod restarts.
+Among equals, the oldest Service wins. Only the host itself knows its programs, so each node's proxy decides about that
+node's addresses. A load balancer takes precedence over an external IP even while this node does not serve the load
+balancer, for example while the Service's pod restarts.
 
 A node port, a hostPort without an address and a listener on all addresses each count for both families.
 """
@@ -53,9 +53,9 @@ class PortOwners:
         self._claims: MergedMaps[Key] = MergedMaps()
         self._claims.take()
         self._created: dict[Key, str] = {}
-        self._kept: dict[Key, set[Socket]] = {}  # the ports that each load balancer keeps on the nodes
+        self._kept: dict[Key, set[Socket]] = {}  # the ports that each load balancer reserves on the nodes
         self._keepers: Counter[Socket] = Counter()
-        self.is_excluded = False  # whether this node balances no Services
+        self.is_excluded = False  # whether this node is excluded from load balancers
 
     def set_node(self, name: str, addresses: frozenset[str]) -> frozenset[str]:
         """Set a Node's addresses, or none if it was deleted. Returns the addresses that have changed."""
@@ -81,7 +81,7 @@ class PortOwners:
         return address in self._node_addresses and address not in self._own
 
     def claim(self, key: Key, service: Service | None) -> set[Key]:
-        """Replace the claims of a Service. Returns the other Services that gain or lose a port by that."""
+        """Replace the claims of a Service. Returns the other Services that gain or lose a port as a result."""
         requested = list(_requested_sockets(service)) if service else []
         if not (requested or key in self._created or key in self._kept or (service and service.kept)):
             return set()  # Most Services have only cluster IPs.
@@ -103,7 +103,7 @@ class PortOwners:
         return affected - {key}
 
     def _keep(self, key: Key, sockets: set[Socket]) -> set[Socket]:
-        """Replace the ports that a load balancer keeps. Returns the ports that have changed."""
+        """Replace the ports that a load balancer reserves. Returns the ports that have changed."""
         before = self._kept.pop(key, set())
         if sockets:
             self._kept[key] = sockets

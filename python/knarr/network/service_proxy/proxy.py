@@ -57,7 +57,7 @@ class Proxy:
         answered_here: frozenset[str] = frozenset(),  # cluster IPs that this node serves itself, without rules
         own_node: Callable[[], Mapping[str, Any]] = dict,  # returns this node's Node object
         scanner: HostScanner | None = None,
-        enabled: bool = True,  # False leaves rules and health ports to another proxy, and only feeds DNS
+        enabled: bool = True,  # if False, only update DNS; another proxy handles rules and health ports
         on_synced: Callable[[], None] = lambda: None,  # called after each round
     ) -> None:
         self._enabled = enabled
@@ -99,7 +99,7 @@ class Proxy:
         return self.services.informer
 
     def set_cluster_cidr(self, cluster_cidr: str) -> None:
-        """Set the ranges of all pods. The first IPv6 range loads the second table, and leaves the first as it is."""
+        """Set the ranges of all pods. Adding an IPv6 range loads the IPv6 table, and does not touch the IPv4 table."""
         self._cluster_cidr = cluster_cidr
         self.changed.set()
 

@@ -2,7 +2,7 @@
 
 Addresses, ports and endpoints multiply, so even small objects could use up the node's memory.
 
-The unit is an entry: about one element of nftables. A Service beyond its limit keeps the part that fits.
+Costs are measured in entries; an entry is about one nftables element. A Service over its limit is trimmed to fit.
 """
 
 from __future__ import annotations
@@ -60,13 +60,13 @@ class _EntryCosts:
         chains = len(self._keys) * (bool(service.affinity_seconds) + bool(service.guarded))
         self.fixed = 1 + CHAIN_ENTRIES * chains
         self.fixed += RANGE_ENTRIES * len(service.sources) if service.guarded else 0
-        # A port of an external address also has a claim, and perhaps a guard.
+        # Each port of an external address costs one more entry for its claim, and another if source ranges apply.
         further = len(service.external_addresses) + len(service.guarded)
         keys = sum(sum(each.values()) for each in self._keys.values())
         self.base = self.fixed + len(service.ports) + keys + further * len(ports)
 
     def of_endpoint(self, part: Slice) -> tuple[int, int]:
-        """The entries of a remote endpoint, and the entries of a local endpoint."""
+        """How many entries one endpoint of this slice costs: (if it is remote, if it is local)."""
         keys = self._keys.get(part.family, {})
         targets = self.copies * sum(keys.get(port, 0) for port in part.numbers)
         remote = 1 + len(part.ports) // DNS_PORTS_PER_ENTRY + targets
@@ -90,7 +90,7 @@ def trim_to_limit(service: Service, backends: Backends, entries_max: int) -> Lim
     inner_keys = len(service.families) * (1 + any(port.node_port for port in service.ports))
     copies = costs.copies * (2 if service.external_local or service.balanced else 1)
     key_entries = 3 + copies * min(count, ENDPOINTS_MIN)
-    # Each family's first external address stays as long as any port does: it may be all that the clients use.
+    # Keep at least one external address of each family, because clients may use no other address.
     addresses = max((room // (key_entries * max(len(service.ports), 1)) - inner_keys) // len(service.families), 1)
     preferred = sorted(service.external_addresses, key=lambda address: address not in service.balancers)
     trimmed = service.with_external(
@@ -118,8 +118,10 @@ def _endpoint_count(backends: Backends) -> int:
 
 
 def _fit_endpoints(service: Service, backends: Backends, costs: _EntryCosts, room: int) -> Backends:
-    """Keep the endpoints that fit into `room` entries, preferring ready ones, and among them local ones. The families
-    take turns, so that neither is left without endpoints."""
+    """Keep the endpoints that fit into `room` entries. Ready endpoints come first, and then local before remote.
+
+    IPv4 and IPv6 endpoints are picked alternately, so that neither family is left without endpoints.
+    """
     names = {port.name for port in service.ports}
     parts = [part for _, part in sorted(backends.slices.items())]
     parts = [replace(part, ports=tuple(port for port in part.ports if port[0] in names)) for part in parts]
@@ -138,7 +140,9 @@ def _fit_endpoints(service: Service, backends: Backends, costs: _EntryCosts, roo
 
 
 class ServiceQuotas:
-    """Divides each namespace's share among its Services. A Service keeps what it holds, and the others queue.
+    """Divides each namespace's quota among its Services.
+
+    A Service never loses its allocation to another Service. Services that need more wait in a queue.
 
     All namespaces together are limited to `total`. Even at that limit, each namespace can still grow to `minimum`.
     """

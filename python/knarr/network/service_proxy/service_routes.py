@@ -1,7 +1,8 @@
 """Adds routes to the Service ranges on a host without a default route. Many hosts lack one for IPv6.
 
-The kernel looks for a route before it applies the Services' rules to a connection of the host itself. Without a route,
-pods in the host's network reach no Service. No packet to a Service takes these routes, and they vanish with the link.
+When the host itself opens a connection, the kernel looks for a route before it applies the Services' rules. Without a
+route, pods in the host's network reach no Service. The routes only have to exist: no packet to a Service takes them.
+They point to the DNS link, and are deleted with that link.
 """
 
 from __future__ import annotations
@@ -68,7 +69,7 @@ class ServiceRoutes:
         own = IPV4.select(node_addresses(self._own_node()))
         if own and not own[0].startswith("127."):
             await self._add_missing(IPV4, "src", own[0])
-        if IPV6 in self._families():  # The kernel picks the source: the host may have only its bridge's address.
+        if IPV6 in self._families():  # Set no source, because the host's only IPv6 address may be on its bridge.
             await self._add_missing(IPV6)
 
     async def _add_missing(self, family: Family, *options: str) -> None:
@@ -84,7 +85,10 @@ def has_route(address: str) -> bool:
 
 
 def add_routes(ranges: list[Network], *options: str) -> None:
-    """Route the ranges to the DNS link, unless it is down or the host lacks the source in `options`. Raises OSError."""
+    """Route the ranges to the DNS link. Raises OSError.
+
+    Does nothing if the link is down, or if the host does not have the source address that `options` names.
+    """
     if any("UP" in link["flags"] for link in list_links("show", LINK)):
         for each in ranges:
             ip("route", "replace", str(each), "dev", LINK, *options, "metric", METRIC, tolerate="Invalid prefsrc")

@@ -1,4 +1,4 @@
-"""Every Service with its endpoints, and the elements, DNS records and health checks that follow from them."""
+"""Stores all Services and their endpoints, and computes the nftables elements, DNS records and health checks."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ class ServiceState:
         """The virtual addresses that this node may hold, each with all its candidates."""
         self.families: tuple[Family, ...] = (IPV4,)  # the families that have a table on this node
         self._pod_ranges: list[Network] = []
-        self.dns_address = ""  # Pods send their queries to this address, also while no Service has it.
+        self.dns_address = ""  # Pods send their queries to this address, even while no Service has it.
         self._pool: frozenset[str] = frozenset()
         self._api_address = ""
         self._lost_nodes: frozenset[str] = frozenset()
@@ -80,7 +80,10 @@ class ServiceState:
         self._owners = PortOwners(self.node, self.reserved)
 
     def reserve_virtual(self, api: Socket, pool: Iterable[str]) -> None:
-        """Keep the virtual addresses for their owners. The API's address may be "". Call this before any Service."""
+        """Reserve the virtual addresses of the API and of the pool. Call this before adding any Service.
+
+        The API's address may be "".
+        """
         self._api_address, self._pool = api.address, frozenset(pool)
         for family, desired in self.desired.items():
             elements = Elements({"virtual": dict.fromkeys(family.select(self._pool), "")})
@@ -90,7 +93,7 @@ class ServiceState:
             desired.put(("",), elements)
 
     def set_lost_nodes(self, names: frozenset[str]) -> None:
-        """Avoid the endpoints on these nodes. The cluster still considers them ready until its grace period ends."""
+        """Avoid the endpoints on these lost nodes, which the API shows as ready until the node grace period ends."""
         changed = names ^ self._lost_nodes
         self._lost_nodes = names
         if changed:
@@ -154,7 +157,8 @@ class ServiceState:
         self.unscanned.discard(key)
         self._mark_dirty([key])
         _update_index(self.external_users, key, old.external_addresses, new.external_addresses)
-        # A Service's cluster address also decides whether others may have it as an external one.
+        # Recompute the other Services that use a changed cluster IP, because no Service may use a cluster IP as its
+        # external address.
         self._mark_address_users_dirty(
             _update_index(self.cluster_users, key, old.cluster_addresses, new.cluster_addresses)
         )
@@ -201,7 +205,7 @@ class ServiceState:
         return self.desired[family]
 
     def sync_in_steps(self, names: DnsRecords | None) -> Iterator[None]:
-        """Process the changed Services, one in each step. The oldest are the first to get their namespace's share."""
+        """Process the changed Services, one per step. The oldest go first, so they get the namespace's quota first."""
         for _ in range(2):  # the second pass is for the Services that have lost a port in the first
             keys = [key for queue in self.dirty.values() for key in queue]
             for key in sorted(keys, key=lambda key: (self.services[key].created if key in self.services else "", key)):
@@ -211,7 +215,7 @@ class ServiceState:
         self.dirty = {namespace: queue for namespace, queue in self.dirty.items() if queue}
 
     def sync_round(self, names: DnsRecords | None, pacer: Pacer) -> Iterator[None]:
-        """Like `sync_in_steps`, for as many Services as each namespace has time for."""
+        """Like `sync_in_steps`, but stops for each namespace when its time budget is used up."""
         for namespace in list(self.dirty):
             queue = self.dirty[namespace]
             end = pacer.charged_seconds + ROUND_CPU_SECONDS

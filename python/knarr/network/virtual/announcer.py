@@ -41,7 +41,10 @@ def _random_text() -> str:
 
 
 class Announcer:
-    """Holds this host's share of some addresses from `start` until `stop`. The callbacks run in its thread."""
+    """Holds the virtual addresses that this host wins in the election, from `start` until `stop`.
+
+    The callbacks run in the announcer's thread.
+    """
 
     def __init__(
         self,
@@ -86,7 +89,10 @@ class Announcer:
         self._thread.start()
 
     def stop(self, is_exiting: bool = True) -> None:
-        """Hand the addresses over, in at most `LEAVE_SECONDS`. is_exiting: the others should count the host as lost."""
+        """Hand the addresses over to other hosts, in at most `LEAVE_SECONDS`.
+
+        is_exiting: the other candidates should count this host as lost.
+        """
         self._is_exiting = is_exiting
         self._loop.call_soon_threadsafe(self._stopping.set)
         self._thread.join()
@@ -117,7 +123,7 @@ class Announcer:
             await leases.close()
 
     def _bridge_restart(self) -> None:
-        """If no other node can take a Service's address, leave it on the link while this process restarts."""
+        """Leave a Service's address on the link while this process restarts, if no other node can take the address."""
         if self._candidates is None:
             return
         with suppress(OSError):  # The link is gone.
@@ -225,7 +231,7 @@ class Announcer:
         self._log(logging.WARNING, "virtual addresses have lapsed", lapsed, reason)
 
     def _log(self, level: int, message: str, changed: Iterable[str], reason: str = "") -> None:
-        """Log one line for each reason. By default, the election has the reasons."""
+        """Log the changed addresses, one line per reason. Without `reason`, the election supplies the reasons."""
         groups: dict[str, list[str]] = {}
         for address in sorted(changed):
             groups.setdefault(reason or self._election.reasons[address], []).append(address)

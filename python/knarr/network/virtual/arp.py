@@ -1,4 +1,4 @@
-"""Speaks ARP about virtual IPv4 addresses. Source: RFC 826, RFC 5227."""
+"""Sends and receives ARP packets for virtual IPv4 addresses. Source: RFC 826, RFC 5227."""
 
 from __future__ import annotations
 
@@ -15,7 +15,10 @@ NO_ADDRESS = "0.0.0.0"
 
 
 class ArpSocket(LinkSocket):
-    """The socket for ARP. It sends only requests, and marks a demand in the packet's padding."""
+    """The socket for ARP. It sends only ARP requests.
+
+    A demand is a probe that tells a former holder to release the address. It carries a marker in the packet's padding.
+    """
 
     ethertype = ETH_P_ARP
 

@@ -33,7 +33,7 @@ class BeatSocket:
             self._socket.sendto(PREFIX + beacon.encode(), (self.link.name, ETHERTYPE, 0, 0, bytes.fromhex(hardware)))
 
     def receive(self) -> set[str]:
-        """The beacons of the beats that have arrived since the last call."""
+        """The sender ids ("beacons") of the beats that have arrived since the last call."""
         beacons = set()
         with suppress(OSError):  # No frame is waiting, or the link went down.
             for _ in range(PACKETS_PER_READ):

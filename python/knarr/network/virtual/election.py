@@ -1,9 +1,9 @@
 """Decides which virtual addresses this host answers for. It is pure: the caller passes the time, Leases and packets.
 
-Each candidate has one Lease for all its addresses. In a renewal, it reads all candidates' Leases, and then sends the
-others a heartbeat ("beat") on the link. Before the read, it writes its own Lease, but only if the content has changed,
-or if another candidate misses its beats or runs a release without beats. So an idle cluster writes nothing, and the
-Leases still decide who holds what.
+Each candidate has one Lease for all its addresses. In a renewal, a candidate reads all candidates' Leases, and then
+sends the others a heartbeat ("beat") on the link. Before the read, the candidate writes its own Lease, but only if the
+content has changed, or if another candidate misses its beats or runs a release without beats. So an idle cluster writes
+nothing, and the Leases still decide who holds what.
 
             no live host claims it, and            the claim is stored, and a candidate
             this is the first live candidate       just held it, or nobody answers probes
@@ -16,11 +16,12 @@ A Lease has expired when this host has seen neither a change nor a beat for a wh
 first change or beat, a Lease does not prove who holds an address: it may be from before a restart or from a snapshot,
 and another machine may answer for the address by now.
 
-ARP here stands also for IPv6's neighbour discovery. Each address is elected by itself, whatever its family.
+"ARP" here also means IPv6's neighbour discovery. Each address has its own election, whatever its family.
 
-A slow or absent API must not take an address down. So a holder that cannot renew keeps its address while all standbys
-answer ARP, because it would hear any of them take over. But the rest of the cluster may have chosen other candidates
-meanwhile, and that news can arrive long after the next renewal. So just after an outage, ARP overrides the Leases.
+A slow or absent API must not take an address down. So a holder that cannot renew keeps its address as long as all
+standbys answer ARP: if one of them took over, the holder would see that on the link. But the rest of the cluster may
+have chosen other candidates meanwhile, and the holder may learn of them long after its next renewal. So just after an
+outage, ARP overrides the Leases.
 """
 
 from __future__ import annotations
@@ -67,7 +68,7 @@ class _Peer:
     observed_seconds: float = 0.0
     is_live: bool = True
     has_renewed: bool = False  # whether this host has seen a change or a beat
-    first_record: Record | None = None  # the record before the first change, until the next renewal of this host
+    first_record: Record | None = None  # the record before its first change; kept until this host's next renewal
 
     def has_just_held(self, address: str) -> bool:
         records = (self.record, self.first_record) if self.is_live and self.has_renewed else ()
@@ -95,13 +96,13 @@ class Actions:
 
     lifetimes: dict[str, int] = field(default_factory=dict)  # the addresses to keep on the link; values in seconds
     announce: list[str] = field(default_factory=list)
-    demand: list[str] = field(default_factory=list)  # probe these addresses, and tell a former holder to let go
+    demand: list[str] = field(default_factory=list)  # addresses to probe, telling a former holder to release them
     probe: list[str] = field(default_factory=list)
     ping: set[str] = field(default_factory=set)  # the standbys' own addresses
 
 
 class Election:
-    """One host's part in the election. beacon: a random text that identifies its beats."""
+    """One host's part in the election. beacon: a random id that this host sends in its beats."""
 
     def __init__(self, name: str, beacon: str) -> None:
         self._name = name
@@ -134,7 +135,7 @@ class Election:
                 self.reasons[address] = "this host stops, or is no longer a candidate"
 
     def adopt(self, addresses: Iterable[str], now: float) -> None:
-        """Keep the addresses of this host's previous process until they have a holder."""
+        """Keep answering for the addresses that this host's previous process left, until a holder is elected."""
         for address in addresses:
             self._leaving_until[address] = now + RESTART_SECONDS
             self.reasons[address] = f"the previous process's address is kept for at most {RESTART_SECONDS} s"
@@ -179,7 +180,8 @@ class Election:
     def on_renewed(self, stored: Record, peers: Mapping[str, Record], beats: Collection[str], now: float) -> None:
         """Process a renewal.
 
-        stored: this host's Lease. peers: the other Leases, which were read after it. beats: the beacons of new beats.
+        stored: the record in this host's Lease. peers: the records in the other Leases, which were read afterwards.
+        beats: the sender ids ("beacons") of the beats that have arrived since the last renewal.
         """
         self._stored = stored
         self._observe(peers, beats, now)
@@ -292,7 +294,7 @@ class Election:
         return [each.host for each in records if each.host and (address in each.standby or address in each.claims)]
 
     def step(self, now: float) -> Actions:
-        """Return what is due. Call it after each change, and at least every `RENEW_SECONDS`."""
+        """Return the actions that are due. Call this after each change, and at least every `RENEW_SECONDS`."""
         self._leaving_until = {address: end for address, end in self._leaving_until.items() if now < end}
         actions = Actions(dict.fromkeys(self._leaving_until, LIFETIME_SECONDS), probe=list(self._leaving_until))
         is_overdue = now - self._renewed_at > OVERDUE_SECONDS

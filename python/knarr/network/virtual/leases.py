@@ -1,4 +1,7 @@
-"""Stores this host's record and reads those of other candidates, always at the masters' own addresses."""
+"""Writes this host's record to its Lease, and reads the records of the other candidates.
+
+Requests always go to the masters' own addresses, not to the API's virtual address.
+"""
 
 from __future__ import annotations
 

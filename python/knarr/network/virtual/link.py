@@ -2,8 +2,8 @@
 
 Source: packet(7), netdevice(7).
 
-The holder has the address on its link, so its kernel answers the questions of clients. These sockets only announce a
-move, and find other hosts with the address.
+The holder adds the address to its link, so the holder's kernel answers the clients' ARP requests and solicitations.
+The sockets here only announce that an address has moved, and detect other hosts that use the address.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ DEMAND = b"knarr"
 PACKETS_PER_READ = 1024
 FRAME_BYTES_MAX = 256
 SO_SNDBUFFORCE = 32
-QUEUE_BYTES = 1 << 20  # for a burst about all addresses of the largest pool
+QUEUE_BYTES = 1 << 20  # enough for a burst of packets about all addresses of the largest pool
 DHCPV6_PREFIX = 64
 """DHCPv6 gives a host a single address, and does not tell the size of its subnet."""
 
@@ -61,8 +61,11 @@ def _subnet_of(own: LinkAddress) -> Network:
 
 
 def find_link(addresses: Sequence[str], present: Link | None = None) -> Link | None:
-    """The connected Ethernet link whose subnet has these ascending addresses of one family. The host address of the
-    `present` link is kept while it exists, because IPv6 addresses come and go. Raises OSError."""
+    """Find the connected Ethernet link whose subnet contains these addresses. Raises OSError.
+
+    addresses: all of one family, in ascending order.
+    present: the link in use. Its host address is preferred while that address exists, since IPv6 addresses come and go.
+    """
     first = int(ip_address(addresses[0]))
     last = int(ip_address(addresses[-1]))
     listed = list_addresses(family_of(addresses[0]))
@@ -85,7 +88,8 @@ class LinkSocket(ABC):
 
     def __init__(self, link: Link) -> None:
         self.link = link
-        # The hardware addresses of all of this host's links, because another link in the same network may answer too.
+        # Packets from these hardware addresses are ignored. They cover all of this host's links, because a second link
+        # in the same network may answer our probes.
         self._own: set[bytes] = set()
         for _, name in socket.if_nameindex():
             with suppress(OSError):  # A pod's link may be gone by now.
@@ -115,7 +119,7 @@ class LinkSocket(ABC):
 
     @abstractmethod
     def ping(self, address: str) -> None:
-        """Ask for a host's own address."""
+        """Check that another host is alive, by asking who has that host's own (not virtual) address."""
 
     @abstractmethod
     def _parse(self, data: bytes, source: bytes) -> Packet | None:

@@ -1,7 +1,7 @@
-"""Speaks neighbour discovery about virtual IPv6 addresses. Source: RFC 4861, RFC 2464 (7), RFC 3971 (5.3.2).
+"""Implements neighbour discovery for virtual IPv6 addresses. Source: RFC 4861, RFC 2464 (7), RFC 3971 (5.3.2).
 
 The holder's kernel joins the solicited-node group of each address, and also answers the unicast solicitations with
-which routers check a neighbour. The packets here are built whole, so they need no link-local address.
+which routers check a neighbour. This module builds the IPv6 header too, so it needs no link-local address.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ ALL_NODES = socket.inet_pton(socket.AF_INET6, "ff02::1")
 SOLICITED_NODES = socket.inet_pton(socket.AF_INET6, "ff02::1:ff00:0")[:13]
 MULTICAST_HARDWARE = b"\x33\x33"
 _LOAD_BYTE, _IF_EQUAL, _RETURN = 0x30, 0x15, 0x06
-_FILTER = (  # Classic BPF: the operation, how many to skip if true and if false, and the operand.
+_FILTER = (  # Classic BPF: (operation, instructions to skip if true, instructions to skip if false, operand)
     (_LOAD_BYTE, 0, 0, 6),
     (_IF_EQUAL, 0, 4, ICMPV6),
     (_LOAD_BYTE, 0, 0, HEADER.size),
@@ -53,7 +53,7 @@ def encode(kind: int, flags: int, source: bytes, destination: bytes, target: byt
 
 
 class NeighbourSocket(LinkSocket):
-    """The socket for neighbour discovery. A demand is sent as the nonce of a solicitation."""
+    """The socket for neighbour discovery. A demand to release an address is a solicitation with a special nonce."""
 
     ethertype = ETH_P_IPV6
 
@@ -79,8 +79,10 @@ class NeighbourSocket(LinkSocket):
         self._multicast(ADVERTISEMENT, ROUTER | OVERRIDE, target, ALL_NODES, target, option)
 
     def probe(self, address: str, is_demand: bool = False) -> None:
-        """Ask who has an address. The probe comes from the host's own address. The answer to a probe without a source
-        would go to all hosts, and redirect their traffic to the host that answers.
+        """Ask who has an address.
+
+        The probe's source is this host's own address. Without a source, the answer would go to all hosts, and would
+        redirect their traffic to the host that answers.
         """
         target = _packed(address)
         options = OPTION.pack(SOURCE_HARDWARE, 1, self.link.hardware) + (DEMAND_OPTION if is_demand else b"")

@@ -1,4 +1,7 @@
-"""A node's part in the pool: it reports that it is in the subnet, and runs an `Announcer` while it is a candidate."""
+"""A node's task for the pool of virtual addresses.
+
+The node reports whether it is in the pool's subnet, and runs an `Announcer` while it is a candidate for any address.
+"""
 
 from __future__ import annotations
 
@@ -39,7 +42,10 @@ class PoolMember:
                     await self._announce()
 
     async def _wait_for_candidacy(self) -> bool:
-        """Wait for the proxy's next round, so that an address is never held without its rules."""
+        """Wait for the proxy's next round, then return whether this node is a candidate for any address.
+
+        Waiting ensures that the node never holds an address before the proxy has loaded the rules for that address.
+        """
         await self._proxy.applied.wait()
         candidacies = self._proxy.state.candidacies
         families = (family for family in candidacies if family is IPV4 or self._proxy.has_rules(family))

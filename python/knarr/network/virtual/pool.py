@@ -1,4 +1,4 @@
-"""The pool of addresses for LoadBalancer Services, and how the controller and the nodes tell each other about it."""
+"""The pool of addresses for LoadBalancer Services, and the data about it that the controller and the nodes exchange."""
 
 from __future__ import annotations
 

@@ -25,14 +25,15 @@ class Record:
     standby: frozenset[str] = frozenset()  # the addresses that the host could take
     claims: Mapping[str, int] = field(default_factory=dict)  # the term of each claimed address
     pending: frozenset[str] = frozenset()  # the claimed addresses that the host does not answer for yet
-    conflicts: Mapping[str, str] = field(default_factory=dict)  # the hardware address of another user, by address
+    conflicts: Mapping[str, str] = field(default_factory=dict)  # by address: the MAC of another host that uses it
     stopped: bool = False
     beacon: str = ""  # identifies this process's beats
     hardware: str = ""  # the hardware address for beats to this host, in hex; "" if it has no link in the subnet
     missed: frozenset[str] = frozenset()  # the other candidates whose beats do not arrive
 
     def needs_writes_of(self, name: str) -> bool:
-        """Whether this record's host gets no beats from the named candidate, and so needs it to write its Lease."""
+        """Whether the candidate `name` must keep writing its Lease, because its beats do not reach this record's host.
+        """
         return not self.stopped and (not self.beacon or name in self.missed)
 
     def holds(self, address: str) -> bool:
