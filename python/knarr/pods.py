@@ -1,10 +1,10 @@
-"""The resources that a pod requests, and the nodes on which it may run. The scheduler and the API server use the
-same code.
+"""Computes the resources that a pod requests, and the nodes on which it may run. The scheduler and the API server use
+the same code.
 
 `Placement(spec)` says whether a pod's own spec allows a node. A DaemonSet's pod belongs on a node if the spec
 `selects` the node and `tolerates(taints, "NoSchedule", "NoExecute")`. A running pod may stay as long as it tolerates
-"NoExecute". `selects(selector, labels)` says whether a LabelSelector matches a pod. An argument of another shape, such
-as a whole Pod for its spec or plain labels for a selector, raises TypeError.
+"NoExecute". `selects(selector, labels)` says whether a LabelSelector matches a pod. An argument of the wrong shape
+raises TypeError, for example a whole Pod instead of its spec, or plain labels instead of a selector.
 """
 
 from __future__ import annotations

@@ -78,10 +78,10 @@ class Member:
     ) -> Self:
         """Open the member in directory `path`.
 
-        address: the IP:PORT at which it listens and the others reach it. invitation: the result of `invite`, or None
-        for the first member of a new group and for a member that already exists. Without tls, nothing is encrypted or
-        authenticated, so it warns unless the address is on loopback. Raises OSError with one line that says what is
-        wrong.
+        address: the IP:PORT at which the member listens, and at which the other members reach it.
+        invitation: the result of `invite`; None for the first member of a new group, and for an existing member.
+        Without `tls`, nothing is encrypted or authenticated, so this method warns unless the address is on loopback.
+        Raises OSError with one line that says what is wrong.
         """
         address = _numeric_address(address)
         if not tls and _is_open_to_other_hosts(address):
@@ -93,8 +93,9 @@ class Member:
     def propose(self, changes: Mapping[str, bytes | None], expect: Mapping[str, int] | None = None) -> int:
         """Make all changes atomically, and return their revision. None deletes a key.
 
-        expect: the revisions in which keys were last changed, 0 for a key that must not exist. Raises Conflict if one
-        differs, NoLeader, OutcomeUnknown, and ValueError if the change is too large.
+        expect: for each key, the expected revision of its last change; 0 for a key that must not exist.
+        Raises Conflict if a revision differs, and ValueError if the change is too large. Also raises NoLeader and
+        OutcomeUnknown.
         """
         check_mapping("changes", changes)
         if expect is not None:
@@ -163,7 +164,7 @@ class Member:
             raise NoLeader(str(cause)) from None
 
     def remove(self, name: str) -> None:
-        """Remove a member permanently. Raises ValueError if it does not exist or is the last voter, NoLeader."""
+        """Remove a member permanently. Raises NoLeader, or ValueError if it is unknown or the last voter."""
         found = [member["id"] for member in self.members() if member["name"] == name]
         if not found:
             raise ValueError(f"there is no member {name}")
@@ -201,7 +202,10 @@ def _encode_key(key: object) -> bytes:
 
 
 def _numeric_address(address: object) -> str:
-    """Replace `localhost` with 127.0.0.1. Members need IP addresses, and other names could change their meaning."""
+    """Replace `localhost` with 127.0.0.1, because members need IP addresses.
+
+    No other host name is resolved, because its address could change.
+    """
     if not isinstance(address, str):
         raise wrong_shape("address", "a string such as '10.0.0.1:7000'", address)
     host, _, port = address.rpartition(":")

@@ -131,7 +131,7 @@ class Comparison:
         elif source.kind != "Service":
             cause = "it no longer has this host and path"
         elif not (item["spec"].get("ports") or self._before.state.routing[source]["spec"].get("ports")):
-            return []  # For a Service without ports, these rows come and go with the pods. Its name has its own row.
+            return []  # A portless Service's port rows come and go with its pods. Its name has a separate row.
         else:
             cause = "it no longer has this port"
         return [Failure(CLOSED, source, cause, "Removed")]

@@ -1,4 +1,4 @@
-"""Asks the nodes of the real cluster on which ports pods listen."""
+"""Asks the real cluster's nodes which ports their pods listen on."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from knarr.diagnosis.pod_facts import Listener, fetch_facts
 
 
 def read_sockets(real: HttpClient, node: str, namespace: str) -> dict[str, list[Listener]]:
-    """The sockets of the pods of a namespace on a node, by uid. A pod is left out if they are not known."""
+    """The sockets of a namespace's pods on one node, by pod uid. A pod whose sockets are unknown is left out."""
     try:
         facts = finish(fetch_facts(real, node, namespace))
     except ApiError, ValueError, TypeError, KeyError, AttributeError:  # Only knarr's nodes answer.

@@ -1,5 +1,6 @@
-"""Substitutes for objects that were not read, so that the copy's controllers leave the objects that refer to them
-alone.
+"""Makes up substitutes for objects that could not be read, such as Nodes and PersistentVolumes.
+
+Without a substitute, the copy's controllers would treat the object as deleted, and act on the objects that refer to it.
 """
 
 from __future__ import annotations
@@ -18,7 +19,7 @@ _ANY_NODE: Final = "any-node"
 
 
 class Substitutes:
-    """Notes what the listed objects refer to."""
+    """Collects the references in the listed objects, and builds substitutes for the referenced objects."""
 
     def __init__(self, coverage: Coverage) -> None:
         self._coverage = coverage

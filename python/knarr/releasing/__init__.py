@@ -1,9 +1,9 @@
-"""A release as one transaction: prepare, switch, verify, or take it all back. docs/guides/releases.md is the manual.
+"""A release as one transaction: prepare, switch, verify, or roll it all back. docs/guides/releases.md is the manual.
 
-    prepare   claim the objects (records.py); side by side: the plan, images, ports, the entrances' answers
+    prepare   claim the objects (records.py); then in parallel: plan, pull images, check ports, try the entrances
     switch    the caller's steps (change.py): workloads behind their gates, then routes, then removals
     verify    try the entrances again, and watch for crashes
-    failure   undo the release's one entry of the history, unless data may have changed (going_back.py)
+    failure   undo the release's single history entry, unless data may have changed (going_back.py)
 
 Knows: objects, and the standard API. Does not know: Compose, flags, or how an object is written. Its client blocks.
 Start reading at transaction.py. manifests.py has the steps for plain manifests.

@@ -45,7 +45,7 @@ class Answer(NamedTuple):
 
 
 def try_address(address: str, check: Check) -> Answer:
-    """Connect from this machine. Without a path, nothing is sent."""
+    """Connect from this machine. If the check has no HTTP path, nothing is sent."""
     if _is_forbidden_address(address):
         return Answer("untried", detail=f"{address} is no address of a server")
     try:
@@ -138,9 +138,10 @@ def _discard_rest(connection: socket.socket) -> None:
 
 
 def _is_forbidden_address(address: str) -> bool:
-    """Whether an address is a special one that must not be tried.
+    """Whether an address is link-local, multicast or unspecified, and so must not be tried.
 
-    Anybody may write an address into a Service, and a cloud's metadata service has a link-local address.
+    Anybody may write an address into a Service, and could thus point this request at a cloud's metadata service, which
+    has a link-local address.
     """
     try:
         parsed = ip_address(address)

@@ -19,7 +19,7 @@ if TYPE_CHECKING:
 TIMEOUT_SECONDS: Final = 600.0
 WATCH_SECONDS: Final = 10.0
 
-#: When a failed release is taken back. `safe`: unless a new version has run on a volume, or a migration has run.
+#: When to roll back a failed release. `safe` rolls back unless a new version has used a volume, or a migration has run.
 Rollback = Literal["safe", "always", "never"]
 
 
@@ -54,13 +54,16 @@ class Switch(Protocol):
     def seconds_left(self) -> float: ...
 
     def gated(self, item: Object) -> Object:
-        """The object to write in place of `item`: a copy with the gate's annotation, if it needs one."""
+        """The object to write in place of `item`. If `item` needs a gate, this is a copy with the gate's annotation."""
 
     def note_written(self, item: Object) -> None:
-        """Note the server's response to a write. A Job may end and delete itself before it is read."""
+        """Record the server's response to a write, because a Job may end and be deleted before it is read back."""
 
     def check(self, workloads: Sequence[Object]) -> None:
-        """Fail if the new pods of these written workloads clearly cannot work. A caller's own wait calls it often."""
+        """Fail if the new pods of these written workloads clearly cannot work.
+
+        A caller that has its own wait loop should call this method often.
+        """
 
     def wait(self, workloads: Sequence[Object], meanwhile: Callable[[], object] = ...) -> None:
         """Wait until these workloads have rolled out, and these Jobs are complete."""
@@ -74,7 +77,8 @@ class Switch(Protocol):
 class Change(ABC):
     """One release. The transaction calls `scope`, `writes`, `rehearse` and `review`, and then the three steps.
 
-    A step may raise Fault, ApiError or any other Exception. The release then goes back.
+    The steps are `start`, `route` and `remove`. A step may raise Fault, ApiError or any other Exception. The release is
+    then rolled back.
     """
 
     #: The command, for the history.
@@ -98,7 +102,7 @@ class Change(ABC):
 
     @abstractmethod
     def writes(self) -> Sequence[Write]:
-        """The change's objects, also the unchanged ones, with `apiVersion`, `kind` and `metadata.namespace`.
+        """The change's objects, including unchanged ones, with `apiVersion`, `kind` and `metadata.namespace`.
 
         `before` is the live object, or None. `after` is the result of a dry run if that is possible, and otherwise the
         object as it will be sent; None for a removal. A Job that is replaced has no uid in `after`, or a new uid.
@@ -133,7 +137,7 @@ class Change(ABC):
         return ""
 
     def is_migration(self, job: Object) -> bool:
-        """Whether going back is unsafe after this Job has run."""
+        """Whether a rollback is unsafe after this Job has run."""
         return True
 
     def must_complete(self, job: Object) -> bool:
@@ -141,11 +145,11 @@ class Change(ABC):
         return True
 
     def clients(self) -> list[Object]:
-        """The running workloads that may be restarted if they keep the address of a replaced pod."""
+        """The running workloads that the release may restart if they have cached the address of a replaced pod."""
         return []
 
     def must_follow(self, client: Object, replaced: Sequence[Object]) -> bool:
-        """Whether a workload is known to keep the address of one of the `replaced` workloads."""
+        """Whether `client` is known to cache the address of a workload in `replaced`, and so needs a restart."""
         return False
 
     def restart_warning(self, client: Object) -> str:
@@ -157,5 +161,5 @@ class Change(ABC):
         return False
 
     def may_go_back(self, workload: Object) -> bool:
-        """Whether the user has asked to take this workload back even after it has written data."""
+        """Whether the user has asked to roll this workload back even after it has written data."""
         return False

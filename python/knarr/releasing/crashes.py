@@ -17,10 +17,11 @@ from knarr.releasing.symptoms import must_not_exit
 
 
 class CrashWatch:
-    """Watches workloads for crashes. A Job may complete, and a worker may exit with 0.
-    servers: the workloads that an entrance leads to, even if they declare no port.
+    """Watches workloads for crashes. It is no crash if a Job completes, or if a worker exits with 0.
 
-    The client must be a blocking one, and all methods raise ApiError."""
+    servers: the workloads that an entrance leads to. They count as servers, not workers, even if they declare no port.
+    The client must be a blocking one, and all methods raise ApiError.
+    """
 
     def __init__(self, http: HttpClient, workloads: Sequence[Object], servers: Collection[ObjectRef] = ()) -> None:
         self._servers = servers
@@ -32,8 +33,10 @@ class CrashWatch:
         self._ready: set[str] = set()
 
     def begin(self) -> None:
-        """Begin to count crashes, when the rollouts are done. Earlier restarts do not count: a program may wait for its
-        database by exiting."""
+        """Start counting crashes. Call this when the rollouts are done.
+
+        Earlier restarts do not count, because a program may keep exiting until its database is up.
+        """
         for _, pod in self._pods():
             self._earlier.add(uid_of(pod))
             if is_ready(pod):
@@ -49,8 +52,10 @@ class CrashWatch:
         return None
 
     def seconds_until_kill(self, refs: Collection[ObjectRef]) -> float:
-        """How long a liveness probe may take to end a container of these workloads; 0 unless such a probe has failed
-        since its pod became ready. With a probe's default settings, this time is longer than a release's final watch.
+        """How long a failing liveness probe may take to kill a container of these workloads.
+
+        Returns 0 unless a liveness probe has failed since its pod became ready. With a probe's default settings, the
+        kill would come only after the release's final watch has ended.
         """
         probed = [pod for workload, pod in self._pods() if ref_of(workload) in refs and _liveness_seconds(pod)]
         ready = {uid_of(each): each for each in probed if is_ready(each)}

@@ -1,4 +1,4 @@
-"""Whether a failed release may have changed data, which its predecessor might then misread. Pure."""
+"""Decides whether a failed release may have changed data that the previous version might then misread. Pure."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from knarr.planning.writes import Write
 from knarr.releasing.rollouts import container_statuses
 from knarr.releasing.writes import RESTARTED_AT, has_new_template, is_changed, pod_spec_of
 
-#: With other values in these fields, a container is still the same program with the same settings.
+#: Changing these fields of a container changes neither its program nor the program's settings.
 _OUTER_FIELDS: Final = ("resources", "livenessProbe", "readinessProbe", "startupProbe")
 _SPECIAL_FILES: Final = ("Socket", "CharDevice")
 

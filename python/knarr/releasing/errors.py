@@ -10,14 +10,14 @@ from knarr.kits.objects import Object
 if TYPE_CHECKING:
     from knarr.planning.report import Unknown
 
-#: As for `knarr plan`.
+#: The exit code for the verdict "cannot tell", the same as in `knarr plan`.
 CANNOT_TELL_CODE: Final = 3
 
 State = Literal["unchanged", "taken-back", "left"]
 
 
 class Fault(Exception):
-    """Something does not work after the first write. A step raises it, and the transaction goes back.
+    """Something does not work after the first write. A step raises this error, and the release is rolled back.
 
     message: a sentence that names the object.
     """
@@ -57,9 +57,9 @@ class ReleaseFailed(Exception):
 class ReleaseUnverified(Exception):
     """A release is in place and nothing has failed, but the outcome of a part could not be seen.
 
-    unknowns: each with a `type` that `accept` takes, and a `message`.
+    unknowns: the parts that could not be verified. Each has a `message`, and a `type` that `accept` takes.
     entry: the release's id in the history, for `undo`; empty if it has changed nothing.
-    objects: as they were written.
+    objects: the release's objects, as they were written.
     """
 
     def __init__(self, unknowns: Sequence[Unknown], entry: str = "", objects: Sequence[Any] = ()) -> None:

@@ -1,4 +1,4 @@
-"""What happens when a release has failed: whether it goes back, whether that has worked, and what its user is told."""
+"""Handles a failed release: decides whether to roll back, checks that the rollback worked, and writes the report."""
 
 from __future__ import annotations
 
@@ -70,7 +70,10 @@ class Failure:
         self._guard = guard
 
     def handle(self, error: Exception, entry: str, seen: Collection[ObjectRef]) -> ReleaseFailed:
-        """Roll back if that is wanted and safe. Returns the report. seen: the workloads that have existed."""
+        """Roll back if that is wanted and safe. Returns the report.
+
+        seen: the workloads that were seen during the release, even if they are gone by now.
+        """
         ref = ref_of(error.item) if isinstance(error, Fault) and error.item else None
         ref = next((each for each in map(ref_of_write, self._writes) if ref and _is_same(each, ref)), ref)
         message = located(self._change, ref, error.message if isinstance(error, ApiError) else str(error))
@@ -167,9 +170,9 @@ class Failure:
         return is_changed(write) and is_changed(write._replace(after=live))
 
     def _is_first_release(self, changes: Sequence[Edit] | None) -> bool:
-        """Whether the release has only created objects, also in its earlier runs.
+        """Whether this run of the release and all earlier runs have only created objects.
 
-        Deleting their stuck pods does not count as a change.
+        The deletion of a stuck pod is ignored.
         """
         if changes is None:
             return (
@@ -180,16 +183,19 @@ class Failure:
         return all(each == "create" for each in first.values()) and not self._turn.record.working
 
     def earlier_rollback_risk(self, entry: str) -> str:
-        """Why a rollback is unsafe after the earlier runs, whose pods this run may replace. Raises ApiError."""
+        """Why the release's earlier runs make a rollback unsafe, or "". Raises ApiError.
+
+        The evidence is in the pods of those runs, so call this before the current run replaces the pods.
+        """
         changes = going_back.entry_changes(self._http, entry)
         edited = {Key.of_change(each) for each in changes or ()}
         writes = [each for each in self._writes if changes is None or going_back.key_of(each) in edited]
         return next(self._rollback_risks(writes, None, set(map(ref_of_write, writes))), "")
 
     def _new_versions(self) -> Iterator[Write]:
-        """The writes of new versions.
+        """The writes that have put a new version in place.
 
-        Writes that were not reached, or that keep the same program, are left out.
+        Skips the writes that the release did not get to, and the writes that keep the same program.
         """
         for write in self._writes:
             if write.before and (is_new(write) or has_new_template(write)):
@@ -223,7 +229,7 @@ class Failure:
     def _restarted_readers(self) -> Iterator[Object]:
         """The workloads that were restarted for a changed configuration.
 
-        They are restarted once more when their configuration goes back.
+        They are restarted once more when their configuration is rolled back.
         """
         for write in readers(self._writes, are_restarted=True):
             rollout = read_rollout(self._http, ref_of_write(write))
@@ -231,7 +237,10 @@ class Failure:
                 yield rollout.workload
 
     def _switched_workloads(self) -> Iterator[Object]:
-        """The workloads whose addresses change if they are rolled back. Until a new pod is ready, the old ones stay."""
+        """The workloads whose pod addresses a rollback would change.
+
+        A workload is skipped if its old pods still serve and no new pod is ready, because a rollback keeps those pods.
+        """
         for write in self._writes:
             if write.before and runs_now(write.before) and str(ref_of_write(write)) in self._turn.record.started:
                 rollout = read_rollout(self._http, ref_of_write(write))
@@ -252,7 +261,7 @@ class Failure:
         return missing + going_back.undo_entry(self._http, entry, self._options.timeout_seconds, checks, restored)
 
     def _go_back_in_part(self, entry: str, changes: Sequence[Edit], workloads: Sequence[Object]) -> list[str]:
-        """Take back only these workloads, with the routes that lead to no other new version."""
+        """Roll back only these workloads. Routes are rolled back too, unless they lead to a new version that stays."""
         self._guard()
         refs = set(map(ref_of, workloads))
         started = (each for each in self._writes if str(ref_of_write(each)) in self._turn.record.started)
@@ -289,7 +298,8 @@ class Failure:
             with suppress(NotFound):
                 items.append(finish(self._http.get(write.resource, write.name, write.namespace)))
         switching = Switching(self._http, replace(self._options, say=lambda _: None), self._change.title, self._guard)
-        # Be patient: a pod that crashed in the release may still be backing off.
+        # Treat all workloads as new, which tolerates more restarts. A pod that crashed during the release may still be
+        # in its back-off.
         switching.newcomers = set(map(ref_of, items))
         lasting = (ref_of(each) for each in items if runs_now(each) and each["kind"] not in ("Job", "Pod"))
         awaited = set(only or (each for each in lasting if str(each) in self._turn.record.working))

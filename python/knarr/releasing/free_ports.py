@@ -86,7 +86,7 @@ class _Ports:
     def _will_use_node_addresses(self, service: Object) -> bool:
         """Whether a Service will use the nodes' ports.
 
-        With a pool or another load balancer, a Service has an address of its own.
+        It will not if the cluster has an address pool or another load balancer, because it then gets its own address.
         """
         if not _load_balancer_ports(service) or service["spec"].get("loadBalancerClass"):
             return False
@@ -105,7 +105,8 @@ def _node_uses_port(node: Object, port: Port) -> bool:
 def _is_bound(node: Object, address: str, port: Port) -> bool:
     """Whether a port is in use on a node.
 
-    A node does not report its loopback address, so this tries that address if the node is this machine.
+    A node does not report the ports on its loopback address. If the node is this machine, this function tries to bind
+    the loopback port instead.
     """
     if address not in ("127.0.0.1", "::1") or port[0] != "TCP":
         return not address and _node_uses_port(node, port)

@@ -1,4 +1,7 @@
-"""Derives the gate of a workload's new pods from what its entrances answered before. It sends no request."""
+"""Derives a workload's gate: the checks that its new pods must pass before they get requests.
+
+The checks follow from what the workload's entrances answered before the release. This module sends no request.
+"""
 
 from __future__ import annotations
 
@@ -18,7 +21,7 @@ from knarr.kits.objects import Object, at, labels_of, name_of, namespace_of
 from knarr.releasing.judging import highest_good_status
 from knarr.releasing.trials import Trial, published_port
 
-#: Higher ports are usually chosen by chance, anew at each start.
+#: Higher ports are usually ephemeral: the program gets a random one at each start.
 _FIXED_PORT_MAX: Final = 32767
 
 

@@ -1,4 +1,4 @@
-"""Takes back the writes of a release: by an undo of its entry, or from memory where the history cannot help."""
+"""Rolls back a release's writes, by undoing its history entry, or from memory where the history cannot help."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def entry_changes(http: HttpClient, entry: str) -> list[Change] | None:
 
 
 def is_last_edit(http: HttpClient, entry: str, changes: Sequence[Change], *, despite_undo: bool) -> bool:
-    """Whether nobody has edited the objects of an entry since. Raises ApiError."""
+    """Whether this history entry is still the last edit of each of its objects. Raises ApiError."""
     for key, revision in {Key.of_change(each): each.revision for each in reversed(changes)}.items():
         later = read_changes(
             http,

@@ -27,7 +27,7 @@ from knarr.values import selector_text
 
 AT_ONCE: Final = 4
 _POLL_SECONDS: Final = 0.1
-_TAGGING_SECONDS: Final = 20.0  # A node adds a loaded image's tag as soon as it sees the list.
+_TAGGING_SECONDS: Final = 20.0  # How long to wait for the nodes to tag a loaded image, which they do promptly.
 _PULL_SECRET_KEYS: Final = (".dockerconfigjson", ".dockercfg")
 PULL_HINT: Final = "correct the image's name, or the registry's login (docs/guides/images.md#registries)"
 
@@ -81,7 +81,7 @@ class NodeImage:
 
     @property
     def doubts(self) -> list[str]:
-        """What could not be checked, and the other nodes that lack the image."""
+        """Warnings about what could not be checked, and about nodes that lack the image but do not cause `failure`."""
         if self.obstacle:
             return [f"the image {self.name} was not checked: {self.obstacle}"]
         silent = (each for each in self.reports if each.state == "unknown")
@@ -134,7 +134,7 @@ class PreparedImages:
 def prepare_images(
     http: HttpClient, workloads: Sequence[Object], others: Sequence[Object] = (), waiting: Waiting | None = None
 ) -> PreparedImages:
-    """Pull as the pods of these workloads would. All objects have a kind and a namespace.
+    """Pull these workloads' images, as their pods would. All objects have a kind and a namespace.
 
     others: the release's objects, which may include pull secrets and ServiceAccounts that are not written yet.
     """
@@ -145,7 +145,7 @@ def prepare_images(
 
 
 class ImageFinder:
-    """Asks for the images of one workload. pods: its present pods, if the caller knows them."""
+    """Asks the nodes for the images of one workload. pods: the workload's current pods, if the caller knows them."""
 
     def __init__(
         self,
@@ -221,7 +221,7 @@ def _has_state(image: NodeImage, state: str) -> bool:
 
 
 def _pod_of(workload: Object, others: Sequence[Object]) -> Object:
-    """A pod like those of the workload, as far as admission and placement go."""
+    """Build a sample pod that admission and placement treat like the workload's real pods."""
     template = at(workload, *POD_SPEC_PATHS[workload["kind"]][:-1])
     spec = dict(template["spec"])
     for each in at(workload, "spec", "volumeClaimTemplates") or ():

@@ -10,7 +10,7 @@ from knarr.diagnosis.entrances.rows import Key, Obstacle
 from knarr.releasing.attempts import Answer
 from knarr.releasing.trials import Trial
 
-#: How long each kind of fault may last. Without a health check, a program may still be starting.
+#: How long each kind of fault is tolerated. A program without a health check may be ready while it is still starting.
 STATUS_SECONDS: Final = 5.0  # Traefik takes up to two seconds to load a route.
 GATEWAY_SECONDS: Final = 7.0
 OTHER_PORT_SECONDS: Final = 60.0
@@ -19,7 +19,8 @@ UNUSED_PORT_SECONDS: Final = 10.0
 #: The minimum number of failed tries before a failure counts, because one try may outlast all the times above.
 TRIES_MIN: Final = 3
 _GATEWAY_STATUSES: Final = (502, 503, 504)
-#: The codes for missing pods. The wait for the rollouts has already judged these pods, and their node may just be down.
+#: The codes for missing pods. They do not fail an entrance that was already closed before the release, because the wait
+#: for the rollouts has already judged the pods, and their node may just be down.
 _WITHOUT_PODS: Final = ("NoReadyPod", "NoEndpoints")
 _ENDS: Final = {
     "UnknownClass": "no ingress controller has the class {class}",
@@ -39,7 +40,7 @@ _ENDS: Final = {
 class Complaint(NamedTuple):
     """A complaint about an entrance.
 
-    seconds: how long to try again before it counts. is_failure: otherwise it is a warning.
+    seconds: how long to retry before the complaint counts. is_failure: True for a failure, False for a warning.
     """
 
     trial: Trial
@@ -125,7 +126,10 @@ def is_unintended_error(trial: Trial) -> bool:
 
 
 def why_untried(trial: Trial) -> str:
-    """What was not tried of an open entrance; "" if it was tried as well as its protocol allows."""
+    """In which way an open entrance was not tried, such as `over HTTP (...)`.
+
+    Returns "" if the entrance was tried as thoroughly as its protocol allows.
+    """
     inside, outside = trial.inside, trial.outside
     if outside.status:
         return ""
@@ -141,7 +145,10 @@ def why_untried(trial: Trial) -> str:
 
 
 def _seconds_to_wait(trial: Trial, if_listening: float, if_silent: float = START_SECONDS) -> float:
-    """How long to wait for a closed port. A program that has opened another port has probably finished its start."""
+    """How long to wait for a closed port to open.
+
+    `if_listening` applies if the program has opened another port, because it has then probably finished starting.
+    """
     code = trial.end.code if trial.end else ""
     if code in ("NotListening", "LoopbackOnly"):
         return if_listening if trial.listeners else if_silent

@@ -1,9 +1,9 @@
 """The steps of a release of plain manifests. The caller says only how one object is written.
 
 1. Everything except workloads and routes; new workloads; Services and policies that only widen access.
-2. Workloads that stop first, such as databases, because the others may need their new version.
+2. Workloads that stop their old pod first, such as databases, because other workloads may need the new version.
 3. Jobs, such as migrations.
-4. The other workloads. A Service that would miss the new pods follows as soon as one of them is ready.
+4. The other workloads. If a Service must change to reach the new pods, it is written as soon as one new pod is ready.
 5. The other Services, routes and policies.
 6. Removals.
 """
@@ -39,7 +39,7 @@ from knarr.releasing.writes import (
 if TYPE_CHECKING:
     from knarr.planning.rehearsal import Rehearsal
 
-#: The server may refuse an object only because one of these has not been written yet.
+#: Other objects depend on these kinds. The server may refuse an object just because its prerequisite is still missing.
 _PREREQUISITES: Final = (
     "Namespace",
     "CustomResourceDefinition",

@@ -26,7 +26,7 @@ class MissingData(NamedTuple):
 
     @property
     def last_copy(self) -> str:
-        """Why the workload's pods must not stop; "" if no pod runs with the directory that is gone."""
+        """Why the workload's pods must not stop; "" if no running pod still has the lost directory mounted."""
         pod = self.finding.fields.get("pod")
         return f"{self.finding.message}, and pod {pod} may hold the only copy of it" if pod else ""
 
@@ -38,7 +38,7 @@ class MissingData(NamedTuple):
 def find_missing_data(http: HttpClient, workloads: Iterable[Object]) -> list[MissingData]:
     """The missing directories of those workloads that run pods. The client must be a blocking one. Raises ApiError.
 
-    A user who may not read volumes and nodes gets none.
+    The result is empty if the user may not read volumes and nodes.
     """
     rows = data_table(workloads).items()
     uses = {(path.workload, claim_ref(f"{path.workload.namespace}/{row.claim}")) for path, row in rows if row.claim}

@@ -74,7 +74,7 @@ def hidden_paths(before: Object, after: Object, earlier: Declared, later: Declar
 
 
 def _lasting_paths(workload: Object) -> dict[tuple[str, str], DataRow]:
-    """The lasting volumes that a workload's containers write to, by container and path."""
+    """The persistent volumes that a workload's containers write to, by container and path."""
     rows = data_table([workload]).items()
     return {(key.container, key.path): row for key, row in rows if row.is_lasting and not row.is_read_only}
 

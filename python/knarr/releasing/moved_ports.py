@@ -1,8 +1,8 @@
-"""Finds a changed port that the program will probably not open, because nothing tells it to. Pure.
+"""Finds a changed port that the program will probably not open, because none of its settings names that port. Pure.
 
 A plan judges ports only if the program's settings stay the same, because any variable may move a port. In other cases,
-the gate usually detects a wrong port. But that is too late for a workload that stops first and has data: its old pod is
-gone by then, and it is not rolled back.
+the gate usually detects a wrong port. But that is too late for a workload that has data and stops its old pod first.
+The old pod is gone by then, and a workload that has run on its data is not rolled back.
 """
 
 from __future__ import annotations

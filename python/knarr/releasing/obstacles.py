@@ -24,7 +24,7 @@ _UNFINISHED: Final = (
     "stuck",
 )
 _DEAD_ENTRANCES: Final = ("address-lost", "entrance-closed", "no-endpoints")
-#: The user has asked for these harms explicitly.
+#: These harms get no warning, because the user has asked for them explicitly.
 _INTENDED: Final = ("pod-lost", "stopped", *_DEAD_ENTRANCES)
 #: The types of unknown that get a warning. The release's own checks settle the other types.
 _LASTING_DOUBTS: Final = ("data-at-risk", "finalizer", "not-read", "operator")
@@ -33,7 +33,7 @@ _LASTING_DOUBTS: Final = ("data-at-risk", "finalizer", "not-read", "operator")
 def obstacles(report: PlanReport, writes: Sequence[Write]) -> list[Harm]:
     """The harms that stop a release.
 
-    An address may stop answering only if the release removes that very route or port.
+    An address that stops answering is such a harm, unless the release itself removes that very route or port.
     """
     mistyped = _routes_with_replaced_address(writes) | {each[1:] for each in unpublished_services(writes)}
 
@@ -48,14 +48,14 @@ def obstacles(report: PlanReport, writes: Sequence[Write]) -> list[Harm]:
 
 
 def cautions(report: PlanReport) -> list[Harm | Unknown]:
-    """What the user should know of a release that goes ahead."""
+    """The harms and unknowns to warn about when a release goes ahead."""
     harms = [each for each in report.harms if each.impact != "brief" and each.type not in _INTENDED]
     doubts = [each for each in report.unknowns if each.type in _LASTING_DOUBTS and not report.accepts(each)]
     return [*harms, *doubts]
 
 
 def unpublished_services(writes: Sequence[Write]) -> set[ObjectRef]:
-    """The Services that keep a port, but no longer offer it as they did: outside the cluster, or with its protocol."""
+    """The Services that keep a port number, but stop exposing it outside the cluster, or change its protocol."""
     services = (each for each in writes if each.resource.kind == "Service" and each.before and each.after)
     return {ref_of_write(each) for each in services if _narrows_a_port(each)}
 

@@ -1,4 +1,4 @@
-"""What a release finds out before its first write. The checks run side by side, and change none of its objects."""
+"""The checks before a release's first write. They run in parallel, and change none of the release's objects."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ from knarr.releasing.trial_pods import try_commands
 from knarr.releasing.writes import has_new_template, is_new, pod_spec_of, ref_of_write, stops_first, stops_pods
 
 _POLL_SECONDS: Final = 0.1
-_HOPELESS_BYTES: Final = 1 << 20  # A smaller limit is a typo, such as 512m, which is half a byte.
+_HOPELESS_BYTES: Final = 1 << 20  # A smaller memory limit is a typo, such as 512m, which is half a byte.
 
 
 class _Result(NamedTuple):
@@ -97,7 +97,10 @@ class Preparation:
         return unchecked
 
     def check_moved_ports(self, probes: Probes) -> None:
-        """Refuse a doubtful port of a workload that would not go back. Call this after `run`. Raises ReleaseFailed."""
+        """Refuse the release if a workload will probably not open its new port, and would not be rolled back.
+
+        Call this after `run`. Raises ReleaseFailed.
+        """
         if self._options.accepts_other_answers or self._options.rollback == "always":
             return
         hint = "correct the port, or if the program will listen there, say so with --accept entrance"
@@ -133,7 +136,7 @@ class Preparation:
             )
         except ConnectionFailed:
             raise
-        except (PlanError, ApiError) as error:  # The writes themselves have passed their dry runs.
+        except (PlanError, ApiError) as error:  # Go on without a plan, because the writes have passed their dry runs.
             return _Result(unchecked=[f"no plan could be made: {getattr(error, 'message', error)}"])
         report = change.review(report).accepting(*self._options.accept)
         found = obstacles(report, self._writes)

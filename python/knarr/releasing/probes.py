@@ -6,7 +6,8 @@
     probes.try_ahead(routes)     whether the pods behind these routes answer
     probes.verify(clock)         when the routes have changed
 
-trials.py tries, and judging.py compares. The client must be a blocking one, and the methods raise ApiError.
+trials.py sends the requests, and judging.py compares the results.
+The client must be a blocking one, and the methods raise ApiError.
 """
 
 from __future__ import annotations
@@ -64,10 +65,10 @@ class Verification:
 class Probes:
     """Tries the entrances of a release.
 
-    items: the objects of the release, each with its namespace. leaving: the objects that it removes.
-
-    unpublished: the Services that keep their ports, but no longer publish them. Any other entrance that no longer
-    exists was removed on purpose, and is only named."""
+    items: the objects of the release, each with its namespace. leaving: the objects that the release removes.
+    unpublished: the Services that keep their ports, but no longer publish them. Losing their public entrances is a
+    fault. Any other entrance that no longer exists was removed on purpose, so the result only lists it.
+    """
 
     def __init__(
         self,
@@ -106,7 +107,7 @@ class Probes:
         self._gates = Gates(trials, [each for ref, each in after.items() if ref.kind in _SOURCES])
 
     def gate_for(self, workload: Object) -> list[Check]:
-        """For each entrance that answered before and will lead to this workload, the check at its new pods."""
+        """The checks for the workload's new pods: one per entrance that answered before and will lead to these pods."""
         return self._gates.checks_for(workload)
 
     def reaches(self, trial: Trial, workload: Object) -> bool:
@@ -130,8 +131,10 @@ class Probes:
         return [each for each in lasting if not each.is_failure or self._bad_tries[each.trial.key] >= judging.TRIES_MIN]
 
     def try_ahead(self, routes: Sequence[Object], clock: Clock) -> list[Problem]:
-        """The entrances that would answer worse, because these routes lead to other pods or ports than the present
-        routes. Only the pods are judged: no controller has seen the routes yet.
+        """Try the pods behind these routes before the routes are written. Returns the entrances that would get worse.
+
+        Only the entrances that move to other pods or ports are tried. The requests go directly to the pods, because no
+        controller has seen the routes yet.
         """
         routes = [each for each in routes if each["kind"] in _SOURCES]
         while routes and any(map(_was_served, self._before.values())):
@@ -159,7 +162,7 @@ class Probes:
         """Try all entrances, and repeat the faulty ones until the fault has gone or has lasted too long.
 
         is_strict: whether an entrance that did not answer before can fail the release.
-        seconds_max: how long a new program may take to open its first port. say: is told of a long wait.
+        seconds_max: how long a new program may take to open its first port. say: gets a message if the wait is long.
         """
         settled: dict[Key, Trial] = {}
         is_announced = False
@@ -203,7 +206,7 @@ class Probes:
         return [*complaints, *self._closed_ports(survey, after), *self._unpublished_ports(after)]
 
     def _was_served_until_scaled_down(self, trial: Trial) -> bool:
-        """Whether an entrance's address stays and answered before, while its workloads are scaled to zero."""
+        """Whether an entrance answered before, and keeps its address although its workloads are now scaled to zero."""
         earlier = self._before.get(trial.key)
         is_scaled = all(map(_is_scaled_to_zero, self._workloads_behind(trial)))
         return is_scaled and earlier is not None and _was_served(earlier) and not earlier.is_by_name
@@ -217,8 +220,8 @@ class Probes:
     def _removed_entrances(self, survey: Survey, after: dict[Key, Trial], faulty: Collection[Key]) -> list[Key]:
         """The entrances that the release has removed.
 
-        A Service's internal entrance is left out if it had a public one. So are the ports of a Service without declared
-        ports, which come and go with its pods.
+        A Service's internal entrance is left out if the Service also had a public entrance. If a Service declares no
+        ports, its entrances are left out too, because they come and go with its pods.
         """
         lost = [each for key, each in self._before.items() if each.is_open and key not in after and key not in faulty]
         stopped = {each.source for each in lost if any(map(_is_scaled_to_zero, self._workloads_behind(each)))}
@@ -231,9 +234,9 @@ class Probes:
         ]
 
     def _closed_ports(self, survey: Survey, after: dict[Key, Trial]) -> Iterator[Complaint]:
-        """The complaints about ports that have closed.
+        """The complaints about closed ports behind Services that declare no ports.
 
-        A Service without ports has a row only while a pod listens, so a closed port leaves no row.
+        Such a Service has a row for a port only while a pod listens there, so a closed port shows as a missing row.
         """
         for key, trial in self._before.items():
             if key in after or not (trial.check and trial.is_by_name) or trial.source not in survey.items:
@@ -274,9 +277,10 @@ class Probes:
         return result
 
     def _unserved_routes(self, after: dict[Key, Trial]) -> list[Trial]:
-        """The silent routes whose controller is down.
+        """The routes that do not answer because their ingress controller is down.
 
-        Only this check surveys the controller's namespace, because a rollback would not repair the controller.
+        No other check reads the controller's namespace. A controller that is down must not fail the release, because a
+        rollback would not repair it.
         """
         silent = [each for each in after.values() if each.key.kind == "route" and not each.outside.status]
         if not silent:

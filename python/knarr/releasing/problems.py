@@ -13,7 +13,7 @@ from knarr.planning.report import Unknown
 
 
 class Problem(NamedTuple):
-    """A problem. item: the object that has it. text: a clause that names what does not work."""
+    """A problem that a check has found. item: the affected object. text: a clause that says what does not work."""
 
     item: Object
     text: str
@@ -21,9 +21,9 @@ class Problem(NamedTuple):
 
 
 def unknown(kind: str, ref: ObjectRef, question: str) -> Unknown:
-    """An unknown about an object.
+    """Build an `Unknown` finding about an object.
 
-    kind: one of the plan's types of unknown. question: a clause that names the object.
+    kind: one of the plan's types of `Unknown`. question: a clause that says what is not known, and names the object.
     """
     return Unknown(type=kind, kind=ref.kind, namespace=ref.namespace, name=ref.name, message=question)
 

@@ -1,7 +1,8 @@
 """Decides whether a port may get an HTTP request.
 
-Other servers mistake a request for an attack or for data: Redis warns, PostgreSQL logs an error, a log collector stores
-it and a printer prints it. So a port gets a request only if something says that it speaks HTTP.
+A server of another protocol mistakes an HTTP request for an attack or for data: Redis warns, PostgreSQL logs an error,
+a log collector stores the request, and a printer prints it. So a port gets a request only if there is evidence that
+the port speaks HTTP.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""The workloads that read a ConfigMap or Secret which a release changes. They need not be among its objects."""
+"""Finds the "readers": the workloads that use a ConfigMap or Secret that a release changes.
+
+A reader need not be one of the release's own objects.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ from knarr.releasing.writes import has_new_template, has_rollouts, is_new, pod_s
 
 
 def with_other_readers(http: HttpClient, writes: Sequence[Write]) -> list[Write]:
-    """These writes, plus a no-op write for each other reader, so that the release watches that reader too.
+    """These writes, plus a no-op write for each reader outside the release, so that the release watches it too.
 
     Raises ApiError.
     """
@@ -32,7 +35,7 @@ def with_other_readers(http: HttpClient, writes: Sequence[Write]) -> list[Write]
 
 
 def readers(writes: Sequence[Write], *, are_restarted: bool) -> list[Write]:
-    """The readers of changed configuration to which the release itself gives no new pods.
+    """The workloads that read a changed ConfigMap or Secret, but get no new pods from the release itself.
 
     are_restarted: True selects the readers that a controller restarts, and False the others.
     """

@@ -1,7 +1,8 @@
 """The record of a release that has not succeeded yet: a Lease in each of its namespaces.
 
-The running command renews the Lease, so releases that share an object run one at a time. If the command is killed or
-leaves a failed release in place, the Lease stays, and tells the next release of those objects what worked before.
+The running command renews the Lease, so releases that share an object run one at a time. The Lease stays if the
+command is killed or leaves a failed release in place. It then tells the next release of those objects what
+worked before.
 Leases are used because the history does not record them, and a namespace's `admin` may write them.
 """
 
@@ -37,11 +38,14 @@ Stage = Literal["preparing", "switching", "watching", "failed", "going-back"]
 
 @dataclass(slots=True, kw_only=True)
 class Record:
-    """The record of a release. session: together with the user, it gives the id of the entry in the history.
-    answers: how the entrances answered before the release; only probes.py reads it.
-    working, started: the workloads that worked before it, and the workloads to which it has given new pods.
-    claims: the claims that existed before it, as NAMESPACE/NAME; None if they could not be listed.
-    hold: why going back is not safe; "" if it is.
+    """The record of a release.
+
+    session: together with `user`, determines the id of the release's entry in the history.
+    answers: how the entrances answered before the release; only probes.py reads this field.
+    working: the workloads that worked before the release.
+    started: the workloads to which the release has given new pods.
+    claims: the claims that existed before the release, as NAMESPACE/NAME; None if they could not be listed.
+    hold: why a rollback is not safe; "" if it is safe.
     """
 
     user: str
@@ -155,8 +159,8 @@ class Turn:
     def _is_held(self, lease: Object) -> bool:
         """Whether the Lease is still held.
 
-        Only a holder on this host has the same clock. Any other holder's Lease expires only after this command has
-        seen that it is not renewed.
+        The Lease's `renewTime` is trusted only if the holder is on this host, and so has the same clock. Otherwise the
+        Lease expires only after this command has seen it unchanged for LEASE_SECONDS.
         """
         holder = at(lease, "spec", "holderIdentity")
         age = time.time() - seconds_or_zero(at(lease, "spec", "renewTime"))
@@ -192,7 +196,8 @@ def _objects_in(lease: Object) -> set[str]:
 def _record_in(lease: Object) -> Record:
     """Parse the record in a Lease.
 
-    Others may write Leases too, so the record may be malformed. It then counts as having nothing to continue.
+    Others may write Leases too, so the record may be malformed. A malformed record means that there is no release to
+    continue.
     """
     match _json_in(lease, RELEASE):
         case {

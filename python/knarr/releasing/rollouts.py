@@ -80,7 +80,7 @@ class Rollout:
 
     @property
     def is_steady(self) -> bool:
-        """Whether the workload works, and has not crashed lately. Otherwise its next crash would prove nothing."""
+        """Whether the workload works, and has not crashed lately. Only then can a crash be blamed on the release."""
         ends = (at(each, "lastState", "terminated") for pod in self.new_pods for each in container_statuses(pod))
         latest = max((seconds_or_zero(each.get("finishedAt")) for each in ends if each), default=0.0)
         return self.is_done and time.time() - latest > _STEADY_SECONDS

@@ -1,6 +1,6 @@
 """Restarts the programs that still use a pod's old address after a release or a rollback has replaced the pod.
 
-The name of a Compose service leads to its pods' own addresses, and a proxy such as nginx resolves it only at its start.
+A Compose service's name resolves to its pods' own addresses. A proxy such as nginx looks the name up only at startup.
 The stale address shows only when the old pod has stopped, which may be half a minute after the switch.
 """
 
@@ -32,9 +32,9 @@ def _status(trial: Trial) -> int:
 
 
 def without_paths(checks: Iterable[Check]) -> list[Check]:
-    """The checks with their ports only, for the gate of a mere restart.
+    """Reduce the checks to plain port checks, for the gate of a client that is only restarted.
 
-    Holding the new pod for a bad HTTP status would only keep the old pod, which has a dead address.
+    If the gate held the new pod back for a bad HTTP status, the old pod would stay, and keep using the stale address.
     """
     return list(dict.fromkeys(Check(each.port) for each in checks))
 
@@ -56,9 +56,11 @@ class StaleAddresses:
         self._since = 0.0
 
     def begin(self, replaced: Sequence[Object], fresh: Iterable[ObjectRef] = ()) -> None:
-        """Restart the clients that are known to need it. Call this when the `replaced` workloads have their new pods.
+        """Restart the clients that are known to cache the addresses of the `replaced` workloads.
 
-        fresh: the workloads that have been started in the right order."""
+        Call this once those workloads have their new pods.
+        fresh: the workloads that need no restart, because they were started after their servers.
+        """
         self._clients = self._change.clients() if replaced else []
         left_out = set(fresh)
         stale = [each for each in self._clients if ref_of(each) not in left_out]
@@ -100,7 +102,9 @@ class StaleAddresses:
         return False
 
     def repair(self, trials: Sequence[Trial], *, only_gateways: bool) -> bool:
-        """Restart the suspects behind these bad entrances. Returns whether there was any.
+        """Restart each client behind these failing entrances if it may have a stale address.
+
+        Returns whether any client was restarted.
 
         only_gateways: skip the entrances that answer with an error of their own, which a new version may have caused.
         """

@@ -1,4 +1,4 @@
-"""`Switching`: what the steps of a change use to write behind gates, and to wait for their workloads."""
+"""`Switching` lets the steps of a change add gates to the workloads that they write, and wait for those workloads."""
 
 from __future__ import annotations
 
@@ -29,8 +29,8 @@ POLL_SECONDS: Final = 0.2
 OTHER_ANSWER: Final = "if it is meant to answer differently now, use --accept entrance"
 #: If no container of a new pod has started for this long, `why` decides whether the start has failed or is only slow.
 _STALL_SECONDS: Final = 15.0
-#: How long to wait for the restart of a workload whose configuration has changed. On knarr, it begins after about seven
-#: seconds. On Kubernetes, it never comes.
+#: How long to wait for the restart of a workload whose configuration has changed. On knarr, the restart begins after
+#: about seven seconds. Kubernetes has no such restart.
 _RESTART_SECONDS: Final = 20.0
 
 
@@ -47,7 +47,7 @@ class Switching:
         self.gates: dict[ObjectRef, tuple[Object, list[Check]]] = {}
         self.earlier_pods: set[str] = set()  # the uids of the pods that stay when a workload is only scaled
         self.rollouts: dict[ObjectRef, Rollout] = {}  # as last seen
-        self.is_patient = True  # Whether a new pod may exit a few times, because it may wait for another one.
+        self.is_patient = True  # Whether a new pod may exit a few times while it waits for another workload.
         self._http = http
         self._options = options
         self._title = title
@@ -55,7 +55,8 @@ class Switching:
         self.deadline = time.monotonic() + options.timeout_seconds
         self._done: set[ObjectRef] = set()
         self._since: dict[tuple[ObjectRef, str], float] = {}  # when each present symptom was first seen
-        self._asked_at: dict[str, float] = {}  # by the uid of a pod that has not started
+        # For each pod that has not started, by uid: when it was first seen or last diagnosed.
+        self._asked_at: dict[str, float] = {}
         self._old_ports: dict[ObjectRef, set[int]] = {}
         self._outage_since: float | None = None
 
@@ -121,7 +122,7 @@ class Switching:
         self.wait(workloads)
 
     def follow(self, ref: ObjectRef) -> None:
-        """Follow a workload that has got another template."""
+        """Start following a workload whose pod template has changed."""
         self._done.discard(ref)
         self.followed.add(ref)
 
@@ -200,7 +201,8 @@ class Switching:
             if now - self._since.setdefault((ref, each.key), now) >= each.seconds:
                 raise Fault(f"{self._title(ref)} {each.text}", rollout.workload, OTHER_ANSWER if each.is_answer else "")
         self._ask_about_stalled_pod(ref, rollout)
-        # Delete stuck pods only while all new pods are ready. A broken template must not reach the data of more pods.
+        # Delete stuck old pods only while all new pods are ready. Otherwise the new template may be broken, and each
+        # replacement pod would expose more data to it.
         is_stuck = all(map(is_ready, rollout.new_pods)) and not all(map(is_ready, rollout.old_pods))
         if ref.kind == "StatefulSet" and is_stuck:
             with suppress(Forbidden):
@@ -214,7 +216,10 @@ class Switching:
         return last if last and (last.is_done or condition(last.workload, "Failed", "True")) else None
 
     def _ask_about_stalled_pod(self, ref: ObjectRef, rollout: Rollout) -> None:
-        """Ask `why` about a pod that does not start. A volume that cannot be mounted shows only in Events."""
+        """Diagnose a pod that does not start, as `knarr why` does.
+
+        The pod's status is not enough, because a volume that cannot be mounted shows only in Events.
+        """
         pod = next((each for each in rollout.new_pods if _is_being_created(each)), None)
         if pod is None or rollout.stopping_pods:
             return

@@ -11,7 +11,7 @@ from knarr.conventions.release_gate import Hold, HoldReason, hold_of
 from knarr.kits.objects import Object, at, condition, is_outdated, is_terminating, reason_and_message, uid_of
 from knarr.releasing.rollouts import Rollout, container_statuses
 
-#: An application may end a few times while its database starts. With the back-off, this allows it about 30 seconds.
+#: An application may exit a few times while its database starts. With the back-off, this limit allows about 30 seconds.
 RESTARTS_MAX: Final = 3
 _NO_IMAGE: Final = ("ImagePullBackOff", "ErrImageNeverPull", "InvalidImageName")
 _NO_START: Final = ("CreateContainerConfigError", "CreateContainerError", "RunContainerError")
@@ -117,8 +117,8 @@ def _must_keep_running(pod: Object, name: str) -> bool:
 def _is_wrong_answer(hold: Hold, old_ports: Collection[int]) -> bool:
     """Whether a held pod gives a wrong answer, and is not merely slow.
 
-    A slow starter may open another port first, such as a metrics port. So an open port other than the expected one
-    counts as wrong only if the old pod did not listen on both.
+    A pod that listens on a port other than the expected one usually counts as wrong. The exception is if the old pod
+    listened on both ports, because a slow program may open one port first, such as its metrics port.
     """
     if hold.reason is HoldReason.NOT_LISTENING:
         open_ports = {int(port) for each in hold.detail.split(", ") if (port := each.rpartition(":")[2]).isdecimal()}

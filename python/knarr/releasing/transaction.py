@@ -60,7 +60,7 @@ class Outcome:
     """The result of a release.
 
     entry: its id in the history.
-    unchecked: sentences about what was not checked. `Options.warn` has got them too.
+    unchecked: sentences about what was not checked. They have also been passed to `Options.warn`.
     unknowns: the changes whose outcome was not seen, unless they are accepted. The caller must tell its user.
     """
 
@@ -218,7 +218,7 @@ class _Transaction:
     def _starting_workloads(self, present: dict[ObjectRef, Rollout]) -> list[Write]:
         """The workloads whose new pods must work.
 
-        Another command's rollout counts only if this release changes nothing.
+        If this release changes nothing, these are the workloads whose rollout another command has left unfinished.
         """
         workloads = [each for each in self._writes if each.after and runs_now(each.after)]
         started = self._turn.record.started
@@ -252,7 +252,8 @@ class _Transaction:
             record.claims = self._list_claims()
         refs = list(map(ref_of_write, starting))
         record.started = sorted({*record.started, *map(str, refs)})
-        # Any other workload counts only if it worked, so that an earlier fault does not stop the release.
+        # Follow a changed workload without new pods only if it worked before, so that an old fault does not stop the
+        # release.
         others = (
             ref_of_write(each) for each in self._writes if each.after and runs_now(each.after) and is_changed(each)
         )
@@ -309,9 +310,10 @@ class _Transaction:
         return str(ref_of_write(write)) in self._turn.record.working
 
     def _workloads_to_watch(self, present: dict[ObjectRef, Rollout]) -> list[Object]:
-        """The workloads to watch.
+        """The workloads to watch for crashes.
 
-        Another workload's change or a new ConfigMap can also break a workload that keeps its pods.
+        They include steady workloads that keep their pods, because another workload's change or a new ConfigMap can
+        break those too.
         """
         steady = {ref for ref, rollout in present.items() if rollout.is_steady}
         watched = self._switching.followed | steady

@@ -77,7 +77,7 @@ def _containers(workload: Object) -> list[Object]:
 
 
 def _new_programs(http: HttpClient, before: Object, after: Object) -> dict[str, str]:
-    """The command of each container, unless the same image runs that command already."""
+    """The command of each container, by name. Skips a container if the old version ran the same image and command."""
 
     def image_and_program(container: Object) -> tuple[str, list[str]]:
         return container.get("image", ""), (container.get("command") or container.get("args") or [])[:1]
@@ -127,7 +127,7 @@ def _trial_pod(workload: Object, programs: dict[str, str], node: str) -> Object:
 
 
 def _run(http: HttpClient, wanted: Object, stop: Event) -> dict[str, Object]:
-    """Run the trial pod. Returns how each container has ended, for those that have."""
+    """Run the trial pod. Returns the `terminated` state of each container that has ended."""
     namespace = namespace_of(wanted)
     name = name_of(finish(http.create(PODS, wanted, namespace)))
     end = time.monotonic() + _TRIAL_SECONDS
@@ -146,7 +146,10 @@ def _run(http: HttpClient, wanted: Object, stop: Event) -> dict[str, Object]:
 
 
 def _may_be_mounted(container: Object, program: str, report: str) -> bool:
-    """Whether a volume or a variable that the trial lacked may supply the program. report: `PWD:PATH`."""
+    """Whether the real pod might find the program through a volume or a variable that the trial pod lacked.
+
+    report: the trial container's `PWD:PATH`.
+    """
     directory, *search_path = report.strip().split(":")
     if "/" not in program and (container.get("envFrom") or not search_path):
         return True

@@ -4,7 +4,7 @@
 | --- | --- | --- |
 | the table, with the sockets that nodes report | whether it leads to a port that listens | nothing is sent |
 | a request inside one pod | the application's status | HTTP, and the right to use `portforward` |
-| a connection to the public address | all of it, as a user sees it | a way from this machine |
+| a connection to the public address | the whole path, as a user sees it | a network route from this machine |
 """
 
 from __future__ import annotations
@@ -42,10 +42,10 @@ _CLIENT_CODES: Final = ("ClientNotAllowed", "EgressNotAllowed", "DnsNotAllowed")
 
 
 class Trial(NamedTuple):
-    """What an entrance did. The first three fields come from its row.
+    """The result of trying one entrance. The first three fields come from its row in the table of entrances.
 
-    end: where the table says that its way ends.
-    target: identifies the pods and the port that it leads to; "" if no real container is behind it.
+    end: the obstacle that stops requests, according to the table; None if there is no obstacle.
+    target: identifies the pods and the port behind the entrance; "" if no real container is behind it.
     check: the request inside the pod; None without a TCP port.
     is_seen: whether the sockets of that pod are known.
     listeners: where that pod listens, such as `127.0.0.1:8000`.
@@ -67,7 +67,8 @@ class Trial(NamedTuple):
     def is_open(self) -> bool:
         """Whether the entrance answers.
 
-        A real HTTP status overrides the table. If only some pods have the port, it is not open.
+        A successful HTTP response overrides an obstacle in the table, unless the obstacle is at the pods. So the
+        entrance is not open if only some of its pods have the port.
         """
         return self.end is None or (self.end.link != "pod" and 0 < self.outside.status < 400)
 
@@ -198,7 +199,8 @@ class Trials:
 
     def _check_for(self, survey: Survey, row: Entrance, target: Target, pod: Pod, public_host: str) -> Check:
         protocol = protocol_of(survey.pod_object(pod), target.port, _service_port(survey, row))
-        # If the entrance spoke HTTP before the release, its clients still do, even if the container's port has changed.
+        # Keep using HTTP if the entrance spoke HTTP before the release. Its clients still send HTTP, even if the
+        # container's port has changed.
         if protocol == "tcp":
             protocol = self._protocols.get(row.key, protocol)
         if row.key.kind == "route":
@@ -244,9 +246,9 @@ def _is_other_protocol(trial: Trial) -> bool:
 
 
 def _final_obstacle(row: Entrance) -> Obstacle | None:
-    """The obstacle at which an entrance's way ends.
+    """The obstacle that stops requests to an entrance, or None.
 
-    Nothing could reach the pods of hollow nodes, so they need no load balancer.
+    A missing load balancer is ignored for pods on hollow nodes, because nothing could reach those pods anyway.
     """
     end = row.way.end
     is_hollow = bool(row.way.targets) and all(each.replicas.sample.is_hollow for each in row.way.targets)
@@ -274,9 +276,9 @@ def _service_port(survey: Survey, row: Entrance) -> Object | None:
 
 
 def _public_address(survey: Survey, row: Entrance, pod: Object) -> tuple[str, int]:
-    """Where a user connects; "" for an entrance inside the cluster.
+    """The address and port to which a user connects. The address is "" for an entrance inside the cluster.
 
-    The pod's own node is used, because it is known to work.
+    The address of the pod's own node is preferred, because that node is known to work.
     """
     node = at(pod, "status", "hostIP") or ""
     if row.key.kind == "route":

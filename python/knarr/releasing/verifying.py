@@ -45,7 +45,10 @@ class Verifier:
         self.stale_addresses = StaleAddresses(http, change, options, switching, probes)
 
     def try_ahead(self, writes: Sequence[Write]) -> None:
-        """Try the new entrances before the routes change. No gate has tried a pod that was running already."""
+        """Try the pods behind the new routes before the routes change.
+
+        The gates are not enough: they check only new pods, and a route may move to a pod that was already running.
+        """
         if self._options.accepts_other_answers:
             return
         changed = [each.after for each in writes if each.after and is_changed(each)]
@@ -130,9 +133,9 @@ class Verifier:
         return crashes
 
     def check_still_in_place(self, writes: Sequence[Write]) -> None:
-        """Check that the new templates are still in place.
+        """Fail if something else has reverted a new pod template.
 
-        Otherwise the checks may have tested the earlier version.
+        In that case, the release's checks may have tested the earlier version.
         """
         for write in filter(has_new_template, writes):
             assert write.before is not None
@@ -158,7 +161,8 @@ class Verifier:
     def unknowns(self) -> list[Unknown]:
         """The unknowns for entrances that answer with an error, or whose controller is down.
 
-        An error fails the release only if the entrance answered better before, because other paths may work.
+        Such an error fails the release only if the entrance answered better before. Otherwise it is only an unknown,
+        because other URL paths may work.
         """
         erring = [*self._last.erring, *(self._last.still_erring if self._change.is_strict else ())]
         found = [unknown("entrance", ref_of(each.item), f"whether any path works: {each.text}") for each in erring]

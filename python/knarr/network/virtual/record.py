@@ -32,8 +32,7 @@ class Record:
     missed: frozenset[str] = frozenset()  # the other candidates whose beats do not arrive
 
     def needs_writes_of(self, name: str) -> bool:
-        """Whether the candidate `name` must keep writing its Lease, because its beats do not reach this record's host.
-        """
+        """Whether the candidate `name` must keep writing its Lease, because this record's host misses its beats."""
         return not self.stopped and (not self.beacon or name in self.missed)
 
     def holds(self, address: str) -> bool:

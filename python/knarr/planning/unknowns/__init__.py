@@ -1,11 +1,11 @@
 """Finds the consequences of a change that its copy cannot show. Each one makes the verdict "cannot tell".
 
-operators.py   a program that does not run in the copy decides
+operators.py   the outcome depends on a program that does not run in the copy
 unjudged.py    the copy ignores what is written; for RBAC, see permissions.py
 releases.py    the copy's pods always work, and nothing would stop real pods that fail; see unprobed.py
 unread.py      the copy lacks something that matters to this change
 
-These modules ask change.py, which reads the real cluster only for what the change touches.
+These modules get their data from change.py, which reads from the real cluster only what the change touches.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from knarr.planning.unknowns.change import Change
 
 
 def find_unknowns(change: Change) -> list[Unknown]:
-    """The unknowns of a change, at most one for each object: the first, which is the most specific."""
+    """The unknowns of a change. For each object only the first is kept, because the first is the most specific."""
     found: dict[str, Unknown] = {}
     for module in (operators, releases, unjudged, unread):
         for each in module.find(change):

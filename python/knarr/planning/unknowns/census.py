@@ -16,7 +16,7 @@ from knarr.kits.text.wording import format_count
 from knarr.planning.cleaning import UNKNOWN_OWNER
 from knarr.planning.unknowns.pod_specs import Use, configuration_uses, has_data, path_uses
 
-#: The noun for each kind of dependent that is at stake when its owner changes.
+#: The kinds of dependents that a message mentions when their owner changes, each with the noun to use.
 _NOUNS: Final = {
     "Pod": "pod",
     **{kind: "workload" for kind in WORKLOAD_KINDS if kind != "ReplicaSet"},
@@ -114,7 +114,7 @@ class Census:
         return self._controllers.get(pods.owner_uid, pods.owner)
 
     def owned_by(self, uid: str) -> str:
-        """What an object owns, also indirectly, such as `2 pods and 2 claims`. "" if it has no pods or data."""
+        """What an object owns, directly or not, such as `2 pods and 2 claims`. "" if it owns no pods or data."""
         total: Counter[str] = Counter()
         seen = {uid}
         pending = [uid]

@@ -25,7 +25,7 @@ _NOT_CONTENT: Final = ("apiVersion", "kind", "metadata", "status")
 
 @dataclass
 class Change:
-    """A change and its surroundings. `real` must be read-only.
+    """A rehearsed change, with access to the real objects that it may affect. `real` must be read-only.
 
     `finalizers` has the finalizers that the copy dropped from its objects.
     """
@@ -37,7 +37,7 @@ class Change:
     finalizers: Mapping[tuple[str, str, str], Sequence[str]]
     writes: Sequence[Write]
     workloads: Sequence[WorkloadChange]
-    #: The lists that failed, as a resource and a namespace, each with the question that stays open.
+    #: For each failed list request, by resource and namespace: the question that the plan therefore cannot answer.
     failed_reads: dict[tuple[Resource, str], str] = field(default_factory=dict)
     _lists: dict[tuple[Resource, str], list[Object]] = field(default_factory=dict)
     _keys: dict[Ref, frozenset[str]] = field(default_factory=dict)
@@ -47,7 +47,7 @@ class Change:
         return {ref_of(each): each for each in self.writes}
 
     def before(self, resource: Resource, namespace: str, question: str) -> list[Object]:
-        """The real objects of a kind. If they cannot be read, there are none, and `question` is reported as open."""
+        """List the real objects of a kind. If that fails, return none, and report `question` as unanswered."""
         key = resource, namespace
         if key not in self._lists:
             self._lists[key] = []
@@ -63,7 +63,7 @@ class Change:
         return self._lists[key]
 
     def after(self, resource: Resource, namespace: str, question: str) -> list[Object]:
-        """Like `before`, with the writes of the change. Only for the built-in kinds."""
+        """Like `before`, but with the change's writes applied. Only for the built-in kinds."""
         real = self.before(resource, namespace, question)
         found: dict[tuple[str, str], Object | None] = {(namespace_of(each), name_of(each)): each for each in real}
         for write in self._writes_by_resource.get(resource, ()):
@@ -84,7 +84,7 @@ class Change:
                 raise
             except NotFound:
                 item = None
-            except ApiError:  # Assume one file with a unique name, so that losing it shows.
+            except ApiError:  # Unreadable: assume one key with a unique name, so that a removed mount is still noticed.
                 item = {"data": {f"of the {kind} {name}": ""}}
             self._keys[ref] = frozenset(entries_of(item))
         return self._keys[ref]

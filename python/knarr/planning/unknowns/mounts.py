@@ -1,4 +1,4 @@
-"""What a container no longer finds at its paths. diagnosis/data_losses.py judges the paths with lasting data."""
+"""Finds the files and mounts that a container loses. diagnosis/data_losses.py checks the paths with persistent data."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ def _files_of_volume(volume: Object, keys_of: KeysOf) -> Iterator[tuple[str, int
 def changed_mounts(old: Object, former: Object, new: Object, container: Object) -> Iterator[str]:
     """The paths whose mount is gone or has changed.
 
-    For lasting volumes and projected files, only the mount options are compared here.
+    For persistent volumes and projected files, only the mount options are compared here.
     """
     earlier, volumes, mounts = _volumes(old), _volumes(new), mounts_of(container)
     for path, mount in mounts_of(former).items():
@@ -91,7 +91,7 @@ def changed_mounts(old: Object, former: Object, new: Object, container: Object) 
 
 
 def _is_lasting(volume: Object | None) -> bool:
-    """Whether a volume outlasts its pod. A mount without a volume has a StatefulSet's own claim."""
+    """Whether a volume outlasts its pod. None stands for a claim from a StatefulSet's volumeClaimTemplates."""
     if volume is None or "persistentVolumeClaim" in volume:
         return True
     directory = at(volume, "hostPath", "path")

@@ -1,4 +1,7 @@
-"""Where an operator or a foreign finalizer decides about pods or data. Neither runs in the copy."""
+"""Finds changes whose effect on pods or data depends on an operator or a third-party finalizer.
+
+Neither runs in the copy, so the plan cannot know the effect.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +20,7 @@ from knarr.planning.unknowns.census import Census, Ref, custom_owner
 from knarr.planning.unknowns.change import Change, changed_annotations, changes_content, ref_of, unknown
 from knarr.planning.writes import Write
 
-#: The finalizers of Kubernetes and knarr affect only their own object.
+#: The finalizers of Kubernetes and knarr. They are not reported, because they affect only their own object.
 _KNOWN_FINALIZER: Final = re.compile(
     r"foregroundDeletion|orphan|(external-attacher|([^/]+\.)?(kubernetes\.io|k8s\.io|knarr\.dev))/.*"
 )
@@ -43,9 +46,9 @@ def find(change: Change) -> Iterator[Unknown]:
 
 
 def split_budgets(census: Census, harms: Iterable[Harm]) -> tuple[list[Harm], list[Unknown]]:
-    """Take out the blocking budgets that an operator owns.
+    """Turn the harm of each blocking disruption budget into an `Unknown` if an operator owns the budget.
 
-    The operator may relax them, as after a database's switchover.
+    The operator may relax the budget, for example after a database's switchover. Returns the other harms too.
     """
     certain, uncertain = [], []
     for harm in harms:
@@ -93,7 +96,10 @@ def _unknown_finalizers(finalizers: Iterable[str] | None) -> list[str]:
 
 
 def _taken_along(change: Change, write: Write) -> Iterator[Unknown]:
-    """The finalizers of a deleted built-in object, and the objects that go with a namespace or a definition."""
+    """Yield the unknowns for the deletion of a built-in object.
+
+    They concern the object's finalizers, and the objects that are deleted together with a namespace or a CRD.
+    """
     ref = ref_of(write)
     if finalizers := _finalizers(change, ref, write.before):
         yield _finalizer_unknown(ref, "it is deleted", finalizers)

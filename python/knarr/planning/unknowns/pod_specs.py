@@ -91,7 +91,7 @@ def configuration_uses(spec: Object) -> Iterator[Use]:
 
 
 def path_uses(spec: Object) -> Iterator[Use]:
-    """The uses that decide which directory a subPathExpr leads to."""
+    """The ConfigMap and Secret keys that supply the variables in a subPathExpr, and so select its directory."""
     for container in all_containers(spec):
         mounts = (each for each in container.get("volumeMounts") or () if each.get("subPathExpr"))
         for name in {name for each in mounts for name in open_variables(sub_path(container, each))}:
@@ -191,7 +191,7 @@ def probes_any(container: Object, ports: Collection[int]) -> bool:
 
 
 def ports_by_container(spec: Object, targets: Iterable[int | str]) -> dict[str, set[int]]:
-    """The TCP ports that get requests: these targets of Services, and the hostPorts."""
+    """The TCP ports on which each container gets requests: its hostPorts, and the Service target ports in `targets`."""
     containers = running_containers(spec)
     found: dict[str, set[int]] = {each["name"]: set() for each in containers}
     declared = [(each["name"], port) for each in containers for port in each.get("ports") or ()]

@@ -1,4 +1,4 @@
-"""Finds releases that replace a working program or configuration, where nothing would stop a broken version.
+"""Finds releases that replace a working program or configuration without a check that would stop a broken version.
 
 For a workload with an address or data, every field that can keep a program from serving counts. For other workloads,
 only a new image or command counts.
@@ -106,7 +106,8 @@ def _differences(
         write = change.written.get(Ref(use.kind, workload.namespace, use.name))
         if write and write.before and _uses_any(use, changed_keys(write)):
             found.setdefault(use.container, []).append(f"{use.kind} {use.name}")
-    for container in new["containers"][:1]:  # Doubting each sidecar too would make most releases unknown.
+    # Check only the first container. If sidecars were checked too, most releases would be reported as unknown.
+    for container in new["containers"][:1]:
         fields = found.get(container["name"], [])
         if container.get("imagePullPolicy") == "Always" and "@" not in container["image"] and "image" not in fields:
             found[container["name"]] = [*fields, "image (its tag is pulled again)"]
@@ -148,7 +149,8 @@ def _describe_new_workload(change: Change, workload: WorkloadChange) -> str:
 def _versions(change: Change, ref: Ref) -> tuple[Object | None, Object | None]:
     """A workload before and after the change.
 
-    An unwritten workload may still restart, because its configuration changes.
+    If the change does not write the workload, both versions are the live object. Such a workload may still restart,
+    because its configuration changes.
     """
     if write := change.written.get(ref):
         return write.before, write.after
@@ -212,9 +214,10 @@ def _probe_doubt(old: Object, new: Object, changed: Iterable[str], services: lis
 
 
 def _unready_pods_doubt(change: Change, namespace: str, services: list[Object]) -> str:
-    """The doubt about a Service that sends requests to unready pods.
+    """A warning if one of the Services sends clients' requests to unready pods; otherwise "".
 
-    A headless Service beside a regular one is assumed to be for peers, unless something is seen to call it.
+    If there is also a regular Service, a headless Service is assumed to serve only the pods' peers, unless an Ingress
+    or another workload names it as a host.
     """
     has_regular = any(each["spec"].get("clusterIP") != "None" for each in services)
     for each in services:
@@ -266,7 +269,7 @@ def _sub_path_unknowns(change: Change) -> Iterator[Unknown]:
 
 
 def _mounted_file_unknowns(change: Change, replaced: set[Ref]) -> Iterator[Unknown]:
-    """The unknowns for changed files, which reach all running pods at once.
+    """The unknowns for changed files in mounted ConfigMaps and Secrets. Such a change reaches all running pods at once.
 
     A program that is restarted for the change is assumed not to reload the file.
     """
@@ -277,7 +280,7 @@ def _mounted_file_unknowns(change: Change, replaced: set[Ref]) -> Iterator[Unkno
         reached: dict[Ref, int] = {}
         for pods in change.census.pods(write.namespace) if keys else ():
             uses = (each for each in pods.live_uses if (each.kind, each.name) == (write.resource.kind, write.name))
-            # A node keeps the files of a deleted object, unless the volume is optional.
+            # A deletion affects only optional volumes. For other volumes, the node keeps the deleted object's files.
             is_reached = any(_uses_any(each, keys) and (write.after or each.is_optional) for each in uses)
             workload = change.census.workload_of(pods)
             if not is_reached or not pods.ready or workload in replaced or _is_deleted(change, workload):

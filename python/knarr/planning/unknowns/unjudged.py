@@ -1,4 +1,4 @@
-"""Writes whose effect a plan does not work out. That is the case for every kind outside `JUDGED`."""
+"""Reports the writes whose effect a plan cannot compute: the writes to every kind outside `JUDGED`."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ _GATEWAY_KINDS: Final = ("GatewayClass", "Gateway", "ListenerSet", "ReferenceGra
 #: No request and no data depends on these kinds.
 _INERT: Final = (resources.EVENTS, resources.POD_TEMPLATES, resources.CERTIFICATE_SIGNING_REQUESTS)
 _MONITORING_KINDS: Final = ("PodMonitor", "Probe", "PrometheusRule", "ServiceMonitor")
-#: The group and name of each kind whose effect on pods, entrances and data a plan knows.
+#: The group and name of each kind for which a plan can compute the effect on pods, entrances and data.
 JUDGED: Final = frozenset(
     {
         *((each.group, each.kind) for each in (*COPIED, *_INERT)),

@@ -16,7 +16,8 @@ from knarr.kits.objects import annotations_of, at, labels_of
 from knarr.kits.text.quantity import quantity
 from knarr.planning.unknowns import mounts, pod_specs
 
-#: The ordinary fields among those that can keep a program from serving. Mounts and resources are compared in detail.
+#: The risky fields that an ordinary release changes, so a passing probe covers them. Mounts and resources are still
+#: compared in detail.
 _ORDINARY_FIELDS: Final = frozenset(
     {"args", "command", "env", "envFrom", "image", "resources", "stdin", "stdinOnce", "tty", "volumeMounts"}
 )
@@ -26,8 +27,9 @@ _ORDINARY_RESOURCES: Final = ("cpu", "memory", "ephemeral-storage")
 def unprobed_changes(
     old_pod: Object, new_pod: Object, keys: tuple[mounts.KeysOf, mounts.KeysOf] | None
 ) -> Iterator[tuple[str, str]]:
-    """The changes that probes do not cover, each as the field and a clause about the doubt. The pods may be templates.
+    """Yield the changes that probes do not cover, each as (the field, a clause that says what may go wrong).
 
+    The pods may be pod templates.
     keys: the keys of ConfigMaps and Secrets before and after, or None if the change cannot touch any file.
     """
     old, new = old_pod["spec"], new_pod["spec"]
