@@ -1,4 +1,4 @@
-"""What the writes of a release mean. Pure."""
+"""Classifies the writes of a release by their effect on pods and traffic. Pure."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def stops_pods(write: Write) -> bool:
 
 
 def is_mere_restart(write: Write) -> bool:
-    """Whether a write's new template differs only in the time of its restart."""
+    """Whether a write changes a pod template only in the `restartedAt` annotation."""
     if not (write.before and write.after and has_new_template(write)):
         return False
     old, new = (each["spec"]["template"] for each in (write.before, write.after))
@@ -88,7 +88,7 @@ def is_mere_restart(write: Write) -> bool:
 
 
 def stops_first(workload: Object) -> bool:
-    """Whether a workload has a moment without any pod in a rollout, or keeps data in each pod."""
+    """Whether a rollout of a workload stops an old pod before it starts the replacement."""
     spec = workload["spec"]
     if workload["kind"] == "Deployment":
         return at(spec, "strategy", "type") == "Recreate" or at(spec, "strategy", "rollingUpdate", "maxSurge") in (

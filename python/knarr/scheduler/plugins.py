@@ -1,8 +1,8 @@
 """User-defined filter and score plugins.
 
-A plugin is called in a thread, with a batch of pods. If it raises, it is retried for each pod alone, so that only the
-offending pods fail. If it times out, its pods stay unscheduled, and it is not called again until it has returned. Other
-pods are not affected.
+A plugin is called in a thread, with a batch of pods. If a call raises, it is retried for each pod alone, so that only
+the offending pods fail. If a call times out, its pods stay unscheduled, and the plugin is not called again until that
+call has returned. Pods that do not concern the plugin are not affected.
 """
 
 from __future__ import annotations

@@ -101,10 +101,11 @@ class Snapshot:
     def decide(self, pods: Any = None, *, cpu: Any = None, memory: Any = None) -> Plan:
         """Schedule pods and record their placement. Pods that fit nowhere stay pending for the next call.
 
-        pods: Pods, and workloads that stand for their pods; None: those that wait. With cpu (millicores) and memory
-        (bytes), `pods` is one Pod, and a copy of it is placed for each pair of numbers: numpy arrays of integers, or
-        lists. Copies and a workload's pods are named NAME-0, NAME-1 and so on. Raises ValueError if a name is taken;
-        then nothing was decided.
+        pods: Pods, and workloads, which are expanded into their pods. None schedules the pending pods.
+        cpu (millicores), memory (bytes): numpy arrays of integers, or lists. If they are given, `pods` is one Pod, and
+        a copy of it is placed for each pair of numbers.
+        Copies and a workload's pods are named NAME-0, NAME-1 and so on. Raises ValueError if a name is taken; then
+        nothing was decided.
         """
         if cpu is not None or memory is not None:
             return self._decide_replicas(pods, cpu, memory)

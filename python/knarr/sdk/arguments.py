@@ -1,4 +1,4 @@
-"""Checks the arguments of the client's methods at the call, so that a wrong shape is never taken for another.
+"""Checks the arguments of each call to the client, so that a value of the wrong type is never misinterpreted.
 
 An argument's name selects its check. `checked` fails at import if a method has an argument without a check.
 """
@@ -71,7 +71,7 @@ def _is_whole_seconds(value: Any) -> bool:
 
 
 def _is_seconds_ago(value: Any) -> bool:
-    """Whether a value is a number of seconds ago. A Unix time would be taken for decades ago."""
+    """Whether a value is a number of seconds ago. A Unix time is rejected, because it would mean decades ago."""
     return _is_number(value) and 0 <= value < math.inf and abs(value - time.time()) > _DECADE_SECONDS
 
 

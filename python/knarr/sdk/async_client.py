@@ -99,7 +99,7 @@ class AsyncClient(Planning, Containers, HistoryReading, Undoing, LogSearch):
 
     @property
     def namespace(self) -> str:
-        """The namespace of calls that name none. You can assign another."""
+        """The default namespace, for calls that do not name a namespace. You can set this property."""
         return self._kinds.default_namespace
 
     @namespace.setter
@@ -161,7 +161,7 @@ class AsyncClient(Planning, Containers, HistoryReading, Undoing, LogSearch):
         *,
         patient: bool = False,
     ) -> AsyncGenerator[tuple[Iterable[Any], str]]:
-        """Yield each page's objects, with the resourceVersion of the list. patient: outlast an outage."""
+        """Yield each page's objects, with the resourceVersion of the list. patient: retry during an outage."""
         resource = (await self._kinds.find(kind)).resource
         scope = self._kinds.search_namespace(resource, namespace)
         first = {
@@ -248,8 +248,9 @@ class AsyncClient(Planning, Containers, HistoryReading, Undoing, LogSearch):
         or DaemonSet, `condition=Complete` for a Job, `condition=Established` for a CRD, and otherwise
         `condition=Ready`.
         timeout: in seconds; None for no limit.
-        Raises WaitTimeout, also at once for a Job or Pod that has ended otherwise; JobFailed; RolloutFailed; NotFound
-        if the object does not exist, unless the condition is `create` or `delete`.
+        Raises WaitTimeout after the timeout, or at once if a Job or Pod has ended and can never meet the condition.
+        Raises JobFailed and RolloutFailed. Raises NotFound if the object does not exist, unless the condition is
+        `create` or `delete`.
         """
         timeout = math.inf if timeout is None else timeout
         if isinstance(target, type) and not name:
@@ -307,8 +308,8 @@ class AsyncClient(Planning, Containers, HistoryReading, Undoing, LogSearch):
     async def why(
         self, target: Any = None, name: str = "", namespace: str | None = None, *, connect: bool = False
     ) -> Diagnosis:
-        """What is wrong with an object, down to the cause; without one, with anything in the namespace. `print` the
-        result for the text of `knarr why`. `connect` also tries the ports of Services. Raises NotFound."""
+        """Diagnose an object, down to the root cause. Without a target, diagnose everything in the namespace. `print`
+        the result for the text of `knarr why`. `connect` also tries the ports of Services. Raises NotFound."""
         from knarr.diagnosis import diagnose, diagnose_all
 
         if target is None:

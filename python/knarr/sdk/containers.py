@@ -235,7 +235,7 @@ class Containers:
 async def _read_pod(http: HttpClient, pod: Target) -> Any:
     """Read a pod, or return None if that is forbidden.
 
-    A role can allow a pod's logs or commands without the pod itself.
+    A role can allow reading a pod's logs or running commands in it, and still forbid reading the Pod object.
     """
     try:
         return await http.get(PODS, pod.name, pod.namespace)

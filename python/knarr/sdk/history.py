@@ -24,11 +24,11 @@ from knarr.sdk.selectors import Selector, label_selector
 if TYPE_CHECKING:
     from knarr.client.history import Filters, History
 
-_SEARCHED_CHANGES_MAX: Final = 500  # for a kind that is no longer served
+_SEARCHED_CHANGES_MAX: Final = 500  # the limit when searching the history for a kind that is no longer served
 
 
 def one_entry[Method: Callable[..., Awaitable[Any]]](method: Method) -> Method:
-    """Make the writes of each call of a method of `Client` one entry of the history."""
+    """Decorate a method of `Client`, so that all writes of one call form one entry of the history."""
 
     @wraps(method)
     async def call(self: Any, /, *arguments: Any, **options: Any) -> Any:
@@ -81,7 +81,10 @@ class HistoryReading:
 
     @asynccontextmanager
     async def _reading(self, at: Moment | None, namespace: str) -> AsyncIterator[HttpClient]:
-        """A client of the present or, with `at`, of the past. It warns if the server says that the past is inexact."""
+        """Yield a client that reads the current state, or the state at the time `at`.
+
+        Warns if the server says that the past state is inexact.
+        """
         if at is None:
             yield self._http
             return
@@ -109,7 +112,10 @@ def period(since: Moment | None, until: Moment | None, prefix: str = "") -> Filt
 async def select_changes(
     http: HttpClient, kinds: Kinds, target: Any, name: str, namespace: str | None, *, entry: str, all: bool
 ) -> Filters:
-    """The filters for an object, a kind, or with no target a namespace. Raises InputError and ApiError."""
+    """The filters that select an object or a kind. Without a target, they select a namespace.
+
+    Raises InputError and ApiError.
+    """
     if isinstance(target, Target):
         target, namespace, name = target.resource, namespace or target.namespace, target.name
     elif isinstance(target, Mapping):

@@ -32,8 +32,11 @@ class _Client(Protocol):
 
 
 class Informer[Item = Any]:
-    """Starts with `async with`, which waits for the first list. on_change(type, new, old) is called for each change.
-    An exception in it or in an index function stops the informer, and is raised by each read and at the block's end."""
+    """A local cache of all objects of a kind. Start it with `async with`, which waits for the first list.
+
+    on_change(type, new, old) is called for each change. An exception in on_change or in an index function stops the
+    informer. That exception is then raised by each read, and at the end of the block.
+    """
 
     def __init__(
         self,
@@ -153,7 +156,7 @@ class Informer[Item = Any]:
 
 
 def _check_path(resource: Resource, path: str) -> None:
-    """Raise InputError if no object of a built-in kind can have a value there."""
+    """Raise InputError if the kind is built in, and its objects can never have a value at `path`."""
     sample: Any = None
     for name in reversed(path.split(".")):
         sample = {name: sample}

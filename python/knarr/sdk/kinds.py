@@ -146,7 +146,7 @@ class Kinds:
 def _check_name(resource: Resource, name: object) -> None:
     """Reject an invalid name.
 
-    Otherwise its NotFound would count as a success with `missing_ok`, or in a wait for deletion.
+    Otherwise the server would return NotFound, which counts as a success with `missing_ok` or in a wait for deletion.
     """
     if not isinstance(name, str) or name in (".", "..") or "/" in name:
         raise InputError(f"{name!r} is not a valid name for a {resource.kind}")

@@ -21,7 +21,7 @@ from knarr.sdk.selectors import label_selector
 
 
 class LogSearch:
-    """The part of `Client` that only a knarr cluster serves."""
+    """The part of `Client` that searches stored logs. It works only with a knarr cluster."""
 
     _http: HttpClient
     _kinds: Kinds

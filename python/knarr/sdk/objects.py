@@ -55,7 +55,8 @@ def _fields_by_type() -> set[frozenset[str]]:
 def _absence_hint(name: str, item: Object) -> str:
     """The hint for a missing attribute.
 
-    The API omits empty fields. So a known field name is never treated as a typo, even if the object has a similar one.
+    A known field name is never reported as a typo, even if the object has a field with a similar name. The field may
+    simply be empty, and the API omits empty fields.
     """
     hint = f"if a field may be absent, read it with .get({name!r})"
     if not did_you_mean(name, item) or any(name in fields for fields in _fields_by_type()):

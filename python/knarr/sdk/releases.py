@@ -81,7 +81,7 @@ async def apply_atomically(
     writer: Callable[[HttpClient], Write],
     atomic_arguments: AtomicArguments,
 ) -> list[Any]:
-    """Returns the objects as they were written. If it is cancelled, the release stops as at Ctrl-C."""
+    """Apply the objects in a release, and return them as written. Cancelling the call stops the release like Ctrl-C."""
     from knarr.releasing.transaction import Outcome, release
 
     options = atomic_arguments.options()

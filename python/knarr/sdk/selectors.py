@@ -1,4 +1,4 @@
-"""The arguments `labels` and `fields`, as the server reads them. No mistake may select more than was meant."""
+"""Converts the arguments `labels` and `fields` to selector strings. A mistake must never select more than was meant."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def _pairs(argument: str, given: object) -> Iterator[tuple[str, str]]:
     for key, value in given.items():
         if key in ("matchLabels", "matchExpressions") and not isinstance(value, str):
             raise InputError(f"{argument} is a LabelSelector: pass its matchLabels, or a string such as 'a in (b,c)'")
-        if isinstance(value, bool) and argument == "labels":  # A label can be "True", but no field is.
+        if isinstance(value, bool) and argument == "labels":  # A label can have the value "True", but a field cannot.
             warn_caller(f"labels: {key!r} selects '{value}', not '{str(value).lower()}': pass a string")
         elif not isinstance(key, str) or isinstance(value, bool) or not is_text(value):
             raise InputError(f"{argument} must map strings to strings, not {key!r} to {value!r:.60}")

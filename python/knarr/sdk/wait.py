@@ -64,7 +64,7 @@ def check_reachable(resource: Resource, item: Mapping[str, Any], condition: Cond
 
 
 def error_for_ended_job(resource: Resource, item: Mapping[str, Any], title: str) -> WaitTimeout | None:
-    """What to raise if a Job that has ended has no pod. None for any other object, which may still get one."""
+    """The error to raise if a finished Job has no pod. None for any other object, which may still get a pod."""
     reached = _true_conditions(item) if resource.group_resource == "jobs.batch" else {}
     if "Failed" in reached:
         return JobFailed(f"{title} has no pod, and {_describe_failure(reached['Failed'])}", item)

@@ -94,12 +94,12 @@ class Writing:
         rollback: Literal["safe", "always", "never"] | None = None,
     ) -> Any:
         """Create or update objects with server-side apply; returns one object, or a list for several. Fields that only
-        others set are not changed. By default it takes over the fields that others set too, and warns if that is an
-        autoscaler's `replicas`; force=False raises Conflict instead.
+        other managers set are not changed. If another manager also sets one of your fields, apply takes that field
+        over, and warns if the field is an autoscaler's `replicas`. With force=False, it raises Conflict instead.
 
-        atomic: check first, wait until it works, and take it all back if it does not, as `knarr apply --atomic` does.
-        It raises knarr.releasing.ReleaseFailed, or ReleaseUnverified if it cannot tell whether the release works.
-        The other arguments are those of that command, with times in seconds.
+        atomic: like `knarr apply --atomic`. Check the change, apply it, wait until it works, and otherwise roll back.
+        Raises knarr.releasing.ReleaseFailed, or ReleaseUnverified if it is unknown whether the release works.
+        The other arguments match the flags of that command, with times in seconds.
         """
         atomic_arguments = releases.AtomicArguments(timeout, watch, accept, rollback)
         atomic_arguments.check(is_atomic=atomic, is_dry_run=bool(dry_run))
@@ -215,9 +215,9 @@ class Writing:
         propagation: Propagation = "Background",
         missing_ok: bool = False,
     ) -> None:
-        """Delete one object, a list of them, or those of a YAML text or a Path. `wait(target, "delete")` waits until
-        one is gone. What it owns, such as a Job's pods, is deleted too, unless propagation is "Orphan". Raises
-        NotFound, unless missing_ok."""
+        """Delete one object, a list of objects, or the objects in a YAML text or a Path. `wait(target, "delete")` waits
+        until an object is gone. Dependents, such as a Job's pods, are deleted too, unless propagation is "Orphan".
+        Raises NotFound, unless missing_ok."""
         items = _references(target, name, namespace)
         self._warn_of_lost_data()
         for found in [await self._kinds.target(item, name, namespace) for item in items]:
@@ -322,7 +322,7 @@ class Writing:
     async def _replace_taints(self, node: object, pattern: dict[str, Any], new: Items) -> None:
         """Replace the taints that match a pattern.
 
-        Taints are written as a whole list, so the write has a resourceVersion to protect concurrently added taints.
+        The write replaces the whole list of taints. It has a resourceVersion, so that no concurrent change is lost.
         """
         name = (await self._kinds.target_of_kind(NODES, node)).name
         for attempts_left in reversed(range(_TAINT_ATTEMPTS)):
@@ -460,6 +460,6 @@ def _without_quoted_object(error: Invalid, target: Target, patch: PatchBody, sub
     cause = error.message[quoted.end() :]
     if isinstance(patch, dict) and subresource != "scale":
         problem = check(patch | {"apiVersion": target.resource.api_version, "kind": target.resource.kind})
-        if problem and "$" not in problem:  # `$patch` and other directives are no mistakes.
+        if problem and "$" not in problem:  # `$patch` and other directives are valid in a patch.
             cause = problem.partition(": ")[2]
     return Invalid(error.code, error.reason, f"{target}: {cause}", error.details)

@@ -6,8 +6,8 @@
 
 The server runs in the core's threads. Controllers and hollow nodes share one event loop in another thread.
 Everything ends with the process. Its files (the store, certificates, a kubeconfig for other programs) are in memory
-(/dev/shm) unless a folder is given, and are removed when the cluster ends. If the process is killed, a shell that
-waits for its end removes them.
+(/dev/shm) unless a folder is given, and are removed when the cluster ends. A watchdog shell removes the files if the
+process is killed.
 """
 
 from __future__ import annotations
@@ -52,7 +52,8 @@ _POLL_SECONDS: Final = 0.002
 _EXIT_POLL_SECONDS: Final = 0.25
 _QUIET_POLLS: Final = 3  # the cluster is idle after this many checks in a row without a write
 _IDLE_WAIT_SECONDS_MAX: Final = 1.0
-_PENDING_TIMER_SECONDS: Final = 0.2  # Controllers delay a status write by half of this.
+# A timer that is due this soon counts as a pending write. Controllers delay a status write by half of this time.
+_PENDING_TIMER_SECONDS: Final = 0.2
 _cluster_pids: list[int] = []  # the process of each running Cluster
 _running_clusters: list[Cluster] = []
 _NODE_MEMORY_MIN: Final = 2**20
@@ -156,7 +157,10 @@ class Cluster:
         return self
 
     def _stop_at_exit(self, stopped: threading.Event) -> None:
-        """Stop once the program's own threads have ended. Python waits for the server's threads before `atexit`."""
+        """Stop the cluster once the program's own threads have ended.
+
+        An `atexit` handler would never run, because Python first waits for the server's threads.
+        """
         while not stopped.wait(_EXIT_POLL_SECONDS):
             if all(
                 each.daemon or each.name.startswith("knarr-") or not each.is_alive() for each in threading.enumerate()
@@ -164,7 +168,7 @@ class Cluster:
                 self.stop()
 
     def stop(self) -> None:
-        """Stop the cluster. Data in memory is lost. Raises OperatorError for a mistake that was not reported yet."""
+        """Stop the cluster. Data in memory is lost. Raises OperatorError if an operator's mistake is unreported."""
         for client in self._clients:
             client.close()
         self._clients.clear()
@@ -212,10 +216,13 @@ class Cluster:
         return names
 
     def add_operator(self, *controllers: Controller, watch_namespace: str = "") -> RunningOperator:
-        """Run your own controllers with exactly their generated roles, until the result or the cluster is stopped.
+        """Run your own controllers as an operator that has exactly their generated roles.
 
-        They replace a running operator that has a controller of the same name, unless the two watch different
-        namespaces. Raises OperatorError for a mistake that shows at once; the cluster's clients raise later ones.
+        The operator runs until you stop it or the cluster. It replaces a running operator that has a controller of the
+        same name, unless the two operators watch different namespaces.
+
+        Raises OperatorError if the operator makes a mistake while it starts. After that, the cluster's clients raise
+        the error.
         """
         from knarr.operators.declarations import check_operator
         from knarr.testing.operator import RunningOperator, StrictOperator
@@ -245,7 +252,7 @@ class Cluster:
                 stops.callback(self._operators.pop().stop)
 
     def advance(self, *, days: float = 0, hours: float = 0, minutes: float = 0, seconds: float = 0) -> None:
-        """Skip a period of time within a moment: Events expire, back-offs and deadlines end, pods reach their
+        """Fast-forward the clock by this period: Events expire, back-offs and deadlines end, pods reach their
         `exit-after`, nodes stay Ready.
 
         The clock jumps from one timer to the next, but at most some fifty times. Over a day, a timer may therefore be

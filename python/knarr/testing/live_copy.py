@@ -1,4 +1,7 @@
-"""The parts of `Cluster.copy_of`. Unlike a plan's copy, it runs all the time, and has the kinds that tests may read."""
+"""Implements `Cluster.copy_of`.
+
+Unlike the copy that `knarr plan` makes, this copy runs continuously. It also has the kinds that tests may read.
+"""
 
 from __future__ import annotations
 
@@ -74,7 +77,7 @@ class LiveCopy:
             while not stop.wait(_POLL_SECONDS):
                 if (revision := server.store.revision()) != handled:
                     inventory.refresh()
-                    with suppress(AlreadyExists, Conflict, NotFound):  # A newer change calls for another round.
+                    with suppress(AlreadyExists, Conflict, NotFound):  # A newer change exists, and triggers a retry.
                         self._run_stand_ins(inventory, kubelets)
                     handled = revision
 

@@ -27,11 +27,12 @@ from knarr.sdk.sync import SyncClient
 __all__ = ["OperatorError", "RunningOperator"]
 
 _POLL_SECONDS: Final = 0.005
-_SETTLE_SECONDS_MAX: Final = 5.0  # An operator may never be idle.
-_FINISH_SECONDS_MAX: Final = 120.0  # Endless writes of a status take 10 s to show, on an idle machine.
+_SETTLE_SECONDS_MAX: Final = 5.0  # The wait is limited, because some operators never become idle.
+# Detecting an endless loop of status writes takes 10 s, even on an idle machine.
+_FINISH_SECONDS_MAX: Final = 120.0
 _BUGS: Final = (TypeError, AttributeError, NameError, SystemExit)
-# These errors are recognized by their messages. A Status has no reason for them, and quotas and webhooks respond with
-# the same codes.
+# These errors are recognized by their messages. They have no distinct `reason` in the Status, and quotas and webhooks
+# respond with the same codes.
 _DENIED: Final = re.compile(r'User "[^"]*" cannot |attempting to grant RBAC permissions')
 _MALFORMED: Final = re.compile(
     r"strict decoding.*|failed to create typed patch.*|cannot unmarshal.*|field not declared in schema", re.DOTALL
@@ -46,7 +47,7 @@ class OperatorError(Exception):
 
 
 class StrictOperator(Operator):
-    """An operator that stops at its first mistake, and keeps it for the test's thread."""
+    """An operator that stops at its first mistake, and saves the error to be raised in the test's thread."""
 
     is_strict = True
 
@@ -173,7 +174,7 @@ def _describe(error: BaseException) -> str:
 
 
 def _describe_mistake(error: BaseException) -> str:
-    """The cause, or "" for a failure that a correct operator can have too."""
+    """Describe the operator's mistake. Returns "" if a correct operator can get this error too."""
     if not isinstance(error, ApiError):
         return _describe(error) if isinstance(error, _BUGS) else ""
     if error.code == 403 and _DENIED.search(error.message):

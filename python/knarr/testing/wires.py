@@ -1,4 +1,4 @@
-"""Wires for the clients of a `Cluster`, which stop waiting when an operator has made a mistake."""
+"""The wires (I/O backends) for a `Cluster`'s clients. They interrupt a waiting call if an operator makes a mistake."""
 
 from __future__ import annotations
 

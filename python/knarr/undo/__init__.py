@@ -2,7 +2,7 @@
 
     reading.py, surroundings.py: the entry, later changes, live objects, claims, limits
     --> planner.py (pure): steps, warnings, refusals --> executor.py: checks every step with the server
-    --> holds.py (pure): takes out what would start pods without their data, or leave rights without their limits
+    --> holds.py (pure): removes steps that would start pods whose data is missing, or leave permissions unrestricted
     --> executor.py: writes with preconditions --> outcome.py: reads the result, and lists what differs
 
 An undo keeps no state. The next run finds out from the live objects and the history what is left to do. Knows nothing

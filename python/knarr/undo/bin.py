@@ -29,7 +29,7 @@ _RESTORABLE_REASONS: Final = (
 
 
 def choose_entry(entries: Iterable[Object], claim: Key, volume: str, deleted: float) -> str:
-    """The id of the entry with a volume's data, or "". deleted: when its claim was deleted."""
+    """The id of the bin entry that holds a volume's data, or "". deleted: when the volume's claim was deleted."""
     own = [each for each in entries if each["claim"] == claim.full_name and each["reason"] == "deleted"]
     own = [each for each in own if each["time"] > deleted - _CLOCK_SKEW_SECONDS]
     own.sort(key=lambda each: each["time"])
@@ -54,9 +54,9 @@ def requested_source(task: Object) -> str:
 
 
 def restored_source(task: Object, volume: str, since: float) -> Object:
-    """The data that a task has put into this volume after a time, with the time at which the task `ended`.
+    """The source from which a task restored this volume. The added key `ended` says when the task ended.
 
-    Empty if there is none.
+    Empty unless the task is a restore into this volume that completed at or after `since`.
     """
     if labels_of(task).get(volume_tasks.LABEL) != "restore" or namespace_of(task) != volume_tasks.NAMESPACE:
         return {}
@@ -109,7 +109,7 @@ class Bins:
         return BinSearch(problem=problem, newer=max(newer)[1] if newer else "")
 
     async def deleted_claims(self, seconds: float) -> DeletedClaims:
-        """Ask the nodes for at most this long. Raises ApiError."""
+        """Ask the nodes which claims have data in their bins, for at most `seconds` in total. Raises ApiError."""
         nodes = (await self._client.list(NODES))["items"]
         deadline = time.monotonic() + seconds
         found = DeletedClaims({}, set(), [])
@@ -148,7 +148,7 @@ def _may_hold_data(node: Object, volume: Object | None) -> bool:
 
 
 async def restore(client: HttpClient, claim: Key, entry: str, seconds: float, say: Callable[[str], object]) -> None:
-    """Give a claim that names a missing volume the data of an entry, or follow the restore that is under way.
+    """Restore a bin entry into a claim whose volume is missing. If a restore is already running, wait for it instead.
     Raises UndoFailed, ApiError."""
     task = (await running_restores(client)).get(claim.full_name)
     if task is None:

@@ -18,10 +18,10 @@ from knarr.undo.objects import Key
 from knarr.undo.plan import Note, UndoPlan
 from knarr.undo.releases import guard_releases
 
-#: A program may wait this long in the middle of a command, as for a rollout.
+#: A program may pause this long in the middle of a command, for example to wait for a rollout.
 _PAUSE_MAX: Final = timedelta(minutes=10)
 _PERIOD_MIN: Final = timedelta(seconds=5)
-_SEARCHED_ENTRIES: Final = 50  # the entries that are searched before and after the chosen one
+_SEARCHED_ENTRIES: Final = 50  # how many entries are searched on each side of the chosen entry
 
 
 async def check_entry(client: HttpClient, plan: UndoPlan) -> None:
@@ -33,7 +33,8 @@ async def check_entry(client: HttpClient, plan: UndoPlan) -> None:
     neighbors = await _neighbors(client, entry)
     if isinstance(entry, HelmEntry):
         plan.warnings += _helm_warnings(entry)
-        if is_helm_itself(entry.program):  # Helm's other commands are known, so only stray writes can be missing.
+        # A neighbor that is recognized as another Helm command cannot be a missing part of this entry.
+        if is_helm_itself(entry.program):
             neighbors = [each for each in neighbors if not isinstance(each, HelmEntry)]
     plan.warnings += _guess_warnings(entry, neighbors)
 

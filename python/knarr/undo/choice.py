@@ -30,7 +30,7 @@ _EARLIER_UNDO: Final = re.compile(rf"{UNDO_COMMAND} ([0-9a-f]{{10}})(?: ([^./ ]+
 #: count as a user's last command.
 _MANIFESTS_PROGRAM: Final = "knarr-manifests"
 _RECENT_ENTRIES: Final = (3, 200)  # how many entries are searched for the user's last command, at first and at most
-#: If the user's last two entries are this close together, two people may have been at work.
+#: If the user's last two entries are this close together, they may come from two people who share a kubeconfig.
 _SAME_TIME: Final = timedelta(minutes=30)
 
 
@@ -54,7 +54,7 @@ async def choose_undo_target(
 
     Returns the entry, its user if known, the object, and the id of an undo that has already begun.
 
-    If the user's last command was an undo, it is continued. So repeating an interrupted command does not reverse it.
+    If the user's last command was an undo, that undo is continued. So rerunning an interrupted undo never reverses it.
     say: gets a note if the last entry may be from another person with the same kubeconfig.
     """
     if entry_id:
@@ -93,7 +93,7 @@ async def _last_entries(client: HttpClient, only: Key | None, namespace: str) ->
 async def _later_volume_tasks(client: HttpClient, user: str, namespace: str, last: Entry) -> list[Entry]:
     """The commands that have changed the data of a namespace's claims, newest first.
 
-    Their tasks are in another namespace.
+    They need a separate query, because their volume tasks are stored in another namespace.
     """
     filters: Filters = {"user": user, "namespace": volume_tasks.NAMESPACE, "label_selector": volume_tasks.LABEL}
     try:
@@ -144,7 +144,10 @@ def _login_of(entry: Entry) -> str:
 
 
 def _only_reads_volumes(entry: Entry) -> bool:
-    """Whether an entry only asked a master to list or make backups, as a user may between a mistake and its undo."""
+    """Whether an entry only asked a master to list or make backups.
+
+    Such an entry is skipped, because a user may run these commands between a mistake and its undo.
+    """
     return all(
         (each.resource, each.namespace) == (CONFIG_MAPS.plural, volume_tasks.NAMESPACE)
         and labels_of(each.after or each.before or {}).get(volume_tasks.LABEL) in volume_tasks.READING_OPERATIONS
@@ -166,7 +169,8 @@ def _refuse_later_gap(history: History, entry: Entry) -> None:
 async def read_entry(client: HttpClient, entry_id: str) -> History:
     history = await _read_current(client, entry=entry_id, include="lasting", secrets=True)
     if history.entries:
-        # A stored entry keeps this id for the changes that are not Helm's. Helm's commands have ids of their own.
+        # Reading splits Helm's commands off a stored entry, and gives them their own ids. The remaining changes keep
+        # the stored id, so prefer them.
         entries = [each for each in history.entries if each.id == entry_id] or history.entries
         return replace(history, entries=tuple(map(without_former_hooks, entries)))
     if history.hidden:
@@ -178,8 +182,8 @@ async def read_entry(client: HttpClient, entry_id: str) -> History:
 def single_entry(entries: Sequence[Entry], author: str, only: Key | None) -> Entry:
     """The entry that is meant, among the entries with one id.
 
-    Ids are short, so one user can produce the id of another user's entry. And a stored entry may have parts of several
-    commands of Helm.
+    An id can be ambiguous for two reasons. Ids are short, so one user can produce the id of another user's entry. And
+    a stored entry may contain parts of several Helm commands.
 
     Raises UndoFailed.
     """

@@ -16,7 +16,7 @@ from knarr.undo.facts import Facts
 from knarr.undo.objects import Key, author_of
 from knarr.undo.plan import Note, UndoPlan
 
-_ROUNDING_SECONDS: Final = 1.0  # An object's own times are whole seconds.
+_ROUNDING_SECONDS: Final = 1.0  # The timestamps in an object's metadata are whole seconds.
 
 
 def check_history(facts: Facts, plan: UndoPlan, deleted: Sequence[Effect]) -> None:

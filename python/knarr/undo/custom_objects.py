@@ -39,7 +39,8 @@ def plan_custom_objects(facts: Facts, plan: UndoPlan, effects: Sequence[Effect])
         else:
             left_deleted.add(uid_of(step.before))
             plan.missing.append(_stays_deleted_note(facts, step, obstacle))
-    # An operator that lacks the status may still adopt claims without an owner, as after the restore of a backup.
+    # Restore the claims of these objects without the owner reference. Even if the object's status is lost, its operator
+    # may adopt ownerless claims, as it does after a backup is restored.
     owners = left_deleted | without_status
     steps = [_without_owners(step, owners) for step in steps if not _is_left_to_operator(step, owners)]
     plan.steps = [
@@ -54,8 +55,8 @@ def _is_custom_creation(step: Step) -> bool:
 def _sort_custom_creations(plan: UndoPlan, effects: Sequence[Effect]) -> None:
     """Order the steps.
 
-    Among custom objects, dependents come before their owners. Objects that a deletion took along come before the object
-    that caused it.
+    Among custom objects, dependents come before their owners. The objects of a cascading deletion come before the
+    object that caused the cascade.
     """
     deleted = {uid_of(each.deleted): each for each in effects if each.deleted and each.key.is_custom}
 
@@ -101,14 +102,14 @@ def _ownership_depth(effect: Effect, deleted: dict[str, Effect]) -> int:
 def _with_status_guard(step: Step) -> Step:
     """Add a resourceVersion to a creation. A master that would drop the status then refuses the creation instead.
 
-    The masters may run different releases.
+    The guard is needed because the masters may run different releases, and release 0.5 drops the status.
     """
     version = str(resource_version_of(step.before))
     return replace(step, body=step.body | {"metadata": step.body["metadata"] | {"resourceVersion": version}})
 
 
 def _is_left_to_operator(step: Step, owners: set[str]) -> bool:
-    """Whether the operator is to create this object instead of the undo.
+    """Whether the undo skips this creation, and leaves it to the operator.
 
     A workload must not start while its operator lacks the status that records the earlier work.
     """

@@ -1,7 +1,8 @@
-"""Compares the data that a plan leaves in each needed claim with the claim's data before the entry. Pure.
+"""Predicts whether each needed claim will hold the same data after the undo as before the entry. Pure.
 
 The planner brings a needed claim back if its name is free. This module judges the other cases: a claim that stays
-deleted, is being deleted, or has another volume. Its pods are not started while the former data can still be recovered.
+deleted, is being deleted, or has another volume. The undo does not start the pods of such a claim while the former data
+can still be recovered.
 """
 
 from __future__ import annotations
@@ -51,8 +52,8 @@ def data_differences(facts: Facts, plan: UndoPlan, needs: Iterable[Need]) -> tup
 def suspect_deletions(facts: Facts, plan: UndoPlan) -> Iterator[Note]:
     """Notes about claims that an operator may have deleted.
 
-    An operator may delete claims that have no visible link to its object. The link is only a guess, so they stay
-    deleted.
+    An operator may delete claims that have no visible link to its custom object. The undo can only guess that they
+    belong to the object, so it warns about these claims and does not restore them.
     """
     planned = {step.key for step in plan.steps}
     custom = [step.key for step in plan.steps if step.key.is_custom and step.action in ("create", "update")]
@@ -71,7 +72,10 @@ def _is_by_operator(change: Change) -> bool:
 
 
 def _was_deleted_soon_after(facts: Facts, deletion: Change, custom: Key) -> bool:
-    """Whether a claim beside a custom object was deleted soon after the entry, and before that object's next edit."""
+    """Whether a claim in a custom object's namespace was deleted soon after the entry, before that object's next edit.
+
+    For a cluster-scoped object, the claim may be in any namespace.
+    """
     earlier = [each for each in facts.others_changes(custom) if each.revision < deletion.revision]
     if any(each.after and at(each.before, "spec") != at(each.after, "spec") for each in earlier):
         return False
@@ -126,7 +130,7 @@ def _replaced_volume_difference(facts: Facts, need: Need, former: DataRow, prese
     hint = volumes.former_data_hint(facts, need.claim, need.former)
     if sources := {
         each["id"] for each in restored_sources(facts, present.volume)
-    }:  # The user has chosen the volume's data since.
+    }:  # The user has restored data into this volume since the entry.
         is_back = not former.bin_entry or former.bin_entry.partition("@")[0] in sources
         return None if is_back else _Difference(text, hint, is_recoverable=False)
     search = facts.bins.get(need.claim)

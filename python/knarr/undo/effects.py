@@ -1,4 +1,4 @@
-"""What an entry did to each object in the end, and what its deletions took along. Pure."""
+"""Computes an entry's net effect on each object, including cascading deletions. Pure."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from knarr.undo.finalizers import finalizer_deletions, find_finalizations
 from knarr.undo.objects import Key
 from knarr.undo.reversal import editable, reverse
 
-#: The garbage collector may go on for this long after an owner is gone.
+#: The garbage collector may keep deleting dependents for this long after their owner is gone.
 AFTERMATH: Final = timedelta(minutes=1)
 
 
@@ -48,7 +48,7 @@ class Effect:
 
 
 def own_effects(changes: Iterable[Change]) -> list[Effect]:
-    """Compose an entry's changes, which are given oldest first."""
+    """Combine an entry's changes into one effect for each object. The changes are given oldest first."""
     by_key: dict[Key, list[Change]] = {}
     for change in changes:
         if change.operation != "erase":
@@ -59,8 +59,11 @@ def own_effects(changes: Iterable[Change]) -> list[Effect]:
 
 
 def with_taken_along(own: Sequence[Effect], later: Sequence[Change]) -> list[Effect]:
-    """Add the contents of deleted namespaces, the objects of deleted definitions, what finalizers have deleted, and the
-    dependents of all these."""
+    """Add the cascading deletions to an entry's own effects.
+
+    These cover the contents of deleted namespaces, the objects of deleted CRDs, the objects that finalizers have
+    deleted, and the dependents of every deleted object.
+    """
     effects = {each.key: each for each in own}
     gone = {uid_of(each.deleted) for each in own} - {""}
     deletions = [change for change in later if change.operation == "delete"]
@@ -111,8 +114,8 @@ def is_orphaned(item: Object | None, gone: set[str]) -> bool:
 def _was_owned(deletion: Change, birth: int, ends: Mapping[str, Change]) -> bool:
     """Whether an object ever had one of the owners that it names.
 
-    Anybody can name an owner that is gone or in another namespace. birth: the revision of its creation, if that is
-    known. ends: the deletions, by uid.
+    An owner reference alone is no proof, because anybody can name an owner that is gone or in another namespace.
+    birth: the revision at which the object was created, or 0 if that is unknown. ends: the deletions, by uid.
     """
     created = seconds_or_zero(at(deletion.before, "metadata", "creationTimestamp"))
     for owner in owners_of(deletion.before):
@@ -139,7 +142,7 @@ def _is_deletion(change: Change) -> bool:
 
 
 def _lifetimes(effects: Iterable[Effect], resource: Resource, later: Sequence[Change]) -> dict[str, range]:
-    """For each deleted namespace or definition, the revisions in which its deletion has removed its contents."""
+    """For each deleted namespace or CRD, the range of revisions in which its contents were deleted with it."""
     deleted = (each for each in effects if each.key.is_a(resource) and each.deleted)
     return {
         each.key.name: range(each.revision if each.is_taken_along else 0, _next_creation(each, later))
@@ -177,7 +180,7 @@ def _net_effect(changes: Sequence[Change]) -> Effect:
 
 
 def _without_edits(changes: Sequence[Change]) -> Object:
-    """The last state without these edits. It keeps what others have changed between them."""
+    """The object's last state with these edits reversed. Changes that others made between the edits are kept."""
     state = changes[-1].after or {}
     for change in reversed(changes):
         state = reverse(change.before or {}, change.after or {}, state).result

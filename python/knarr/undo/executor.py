@@ -25,11 +25,12 @@ from knarr.undo.webhooks import is_webhook_starting, with_webhook_first
 
 POLL_SECONDS: Final = 0.2
 _WEBHOOK_POLL_SECONDS: Final = 0.5
-_ATTEMPTS_MAX: Final = 20  # for an object whose status keeps changing
-_SERVED_SECONDS_MAX: Final = 30.0  # how long an object waits for the kind of its new definition
+_ATTEMPTS_MAX: Final = 20  # limits the retries after conflicts, as when an object's status keeps changing
+_SERVED_SECONDS_MAX: Final = 30.0  # how long to wait until the server serves the kind of a restored CRD
 _VERBS: Final = {"create": "create", "update": "patch", "finish": "patch", "delete": "delete"}
 _AGAIN: Final = "what was done so far stays; run the same undo again to continue"
-_GUARD_FAILURE: Final = "resourceVersion should not be set"  # A master of 0.5 gives no reason.
+# A master of release 0.5 refuses a guarded creation with this message. Its Status has no `reason` to match instead.
+_GUARD_FAILURE: Final = "resourceVersion should not be set"
 
 
 class _Replaced(UndoFailed):
@@ -128,8 +129,8 @@ class Executor:
                     continue
                 current = plan.steps[position]
                 dependents.append((current, written))
-                # An operator looks for the dependents as soon as it sees their owner, so they get their owner reference
-                # at once.
+                # Set the dependents' owner references at once, because an operator looks for the dependents as soon as
+                # it sees their owner.
                 for step, written in self._take_adoptable(dependents, current):
                     await self._with_webhooks(current, partial(self._adopt, step, written))
             for step, written in dependents:
@@ -155,8 +156,8 @@ class Executor:
     async def _refresh_claims(self, dependents: list[tuple[Step, Object]], owner: Step) -> None:
         """Read the dependent claims again, because the binder has changed them since their creation.
 
-        The claims are read before their owner is back. Afterwards, conflicts would lengthen the time in which the
-        owner's operator sees only some of its claims.
+        Do this before their owner is recreated. Otherwise, setting the owner references would run into conflicts, and
+        the operator would see only some of its claims for longer.
         """
         if (uid := uid_of(owner.before)) not in self._owner_uids:
             return
@@ -166,8 +167,10 @@ class Executor:
                 dependents[index] = step, await self._read_again(step, written)
 
     def _take_adoptable(self, dependents: list[tuple[Step, Object]], current: Step) -> list[tuple[Step, Object]]:
-        """Remove and return the dependents whose owners all exist now. Claims come first: CloudNativePG does nothing
-        until it owns its Services, and could promote a stale replica if it then saw only that replica's claim.
+        """Remove and return the dependents whose owners all exist now.
+
+        Claims come first, because CloudNativePG starts to act as soon as it owns its Services. If it saw only the
+        claim of a stale replica at that point, it could promote that replica.
         """
 
         def is_adoptable(step: Step) -> bool:
@@ -283,9 +286,9 @@ class Executor:
         return [each | {"uid": uids[each["uid"]]} for each in step.owners if each["uid"] in uids]
 
     def _with_owners_and_managers(self, step: Step) -> Object:
-        """A step's body with its owners and field managers, for one write.
+        """A step's body with its owners and field managers added, so that one write is enough.
 
-        A second write could make a write of the object's controller fail.
+        A second write could cause a conflict for the object's controller.
         """
         uids = self._plan.new_uids
         owner_uids = {each["uid"]: uids[each["uid"]] for each in step.owners if each["uid"] in uids}
@@ -310,7 +313,7 @@ class Executor:
             former = [each for each in self._existing_owners(step) if each["uid"] not in present]
             if not former and MANAGER not in manager_names(written):
                 return
-            # An empty list would be taken for no change, and one empty entry clears the list.
+            # To clear the list, send one empty entry. The server treats an empty list as no change.
             metadata = {"managedFields": former_managers(step.before, step.after, written) or [{}]}
             if former:
                 metadata["ownerReferences"] = _with_owners(owners_of(written), former)
@@ -362,9 +365,10 @@ def _replanned(step: Step, live: Object) -> Step:
 
 
 def _with_owners(present: list[Object], former: list[Object]) -> list[Object]:
-    """The present owners and the former ones.
+    """Add the former owners to the present owners.
 
-    A controller may have adopted the object meanwhile, and an object has only one controller.
+    The former controller is left out if the object has a controller now, because an object can have only one. That
+    happens if another controller has adopted the object meanwhile.
     """
     uids = {each["uid"] for each in present}
     has_controller = find_controller(present) is not None

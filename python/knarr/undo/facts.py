@@ -28,19 +28,20 @@ class BinSearch(NamedTuple):
 
     entry: str = ""  # ID@NODE
     problem: str = ""  # why the volume's node could not be asked
-    # ID@NODE of a later bin entry of the claim. It may hold the former data, which gets a new id if it is restored and
-    # then replaced.
+    # ID@NODE of a later bin entry of the claim. That entry may hold the former data: if data is restored and then
+    # replaced, it returns to the bin with a new id.
     newer: str = ""
 
 
 @dataclass(slots=True)
 class Facts:
     entry: Entry
-    only: Key | None = None  # the one object to undo, with what it took along
+    only: Key | None = None  # the one object to undo, together with its cascading deletions
     is_partial: bool = False
-    later: dict[Key, list[Change]] = field(default_factory=dict)  # from the entry's first change on, oldest first
+    # Each object's changes from the entry's first change on, oldest first.
+    later: dict[Key, list[Change]] = field(default_factory=dict)
     gaps: set[Gap] = field(default_factory=set)
-    is_hidden: bool = False  # whether the user may not read all of the entry
+    is_hidden: bool = False  # whether some of the entry's changes are hidden from the user
     live: dict[Key, Object | None] = field(default_factory=dict)  # without the objects that the user may not read
     outdated: set[Key] = field(default_factory=set)  # objects whose kind is served only in other versions now
     owner_keys: dict[str, Key] = field(default_factory=dict)  # the keys of the deleted objects' owners, by uid
@@ -65,7 +66,10 @@ class Facts:
             self.later[key] = [known[revision] for revision in sorted(known)]
 
     def own_effects(self) -> list[Effect]:
-        """The entry's own effects. If the chosen object is not among them, a deletion may have taken it along."""
+        """The entry's direct effects, narrowed to the chosen object if the entry changed it directly.
+
+        Otherwise all direct effects are returned, because one of them may have deleted the chosen object in a cascade.
+        """
         own = own_effects(self.entry.changes)
         return [each for each in own if each.key == self.only] or own
 
@@ -77,7 +81,7 @@ class Facts:
         return [each for each in effects if each.key == self.only]
 
     def all_effects(self) -> list[Effect]:
-        """The entry's effects, and the effects of the deletion that took the chosen object along."""
+        """The effects of `own_effects`, and all cascading deletions that they caused."""
         return list(map(self._as_before_deletion, with_taken_along(self.own_effects(), self._all_changes())))
 
     def finalizations(self) -> list[Finalization]:
@@ -98,7 +102,7 @@ class Facts:
         return replace(effect, before=effect.deleted | {"status": early.get("status")})
 
     def was_made_anew(self, effect: Effect) -> bool:
-        """Whether an operator has already replaced a deleted object that it owned."""
+        """Whether the deleted object belonged to an operator, and that operator has already recreated it."""
         live = self.live.get(effect.key)
         if effect.deleted is None or live is None or is_terminating(live) or uid_of(live) == uid_of(effect.deleted):
             return False

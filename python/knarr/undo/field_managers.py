@@ -1,9 +1,9 @@
 """Gives fields back to the managers that owned them before an entry. Pure.
 
 The server makes the writer the owner of each field that it changes, so the next server-side apply would conflict with
-the undo. Therefore a second write, which changes no field, replaces `managedFields`. While an object still has the
-undo's manager, that write is still due. A creation needs no such write, except on a master of 0.5: the server keeps its
-managers.
+the undo. Therefore a second write, which changes no field, replaces `managedFields`. If an object still lists the
+undo's manager, the second write is still due. A creation needs no second write, because the server keeps the managers
+in the request. A master of release 0.5 does not keep them, so it needs the second write for creations too.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ def manager_names(item: Object | None) -> set[str]:
 def managers_at_creation(before: Object, body: Object, new_uids: Mapping[str, str]) -> list[Object]:
     """The managedFields with which a deleted object comes back.
 
-    new_uids: the new uids of the owners that it has from the start.
+    new_uids: maps old uids to new uids, for the owners that the object is created with.
     """
     subresources = ("", "scale", "status") if "status" in body else ("", "scale")
     entries = []
@@ -44,9 +44,9 @@ def managers_at_creation(before: Object, body: Object, new_uids: Mapping[str, st
 
 
 def _with_new_owner(field: _Field, new_uids: Mapping[str, str]) -> _Field | None:
-    """A managed field with its owner's new uid.
+    """Update the uid in the path of a managed field, if the field is part of an owner reference.
 
-    An owner reference is known by its uid. Returns None for a reference that the object does not have.
+    managedFields identifies an owner reference by its uid. Returns None for a reference that the object does not have.
     """
     if field[:2] != _OWNERS:
         return field

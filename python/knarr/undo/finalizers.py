@@ -15,8 +15,8 @@ from knarr.kits.objects import annotations_of, at, controller_uid, is_terminatin
 from knarr.kits.text.timestamps import seconds_or_zero
 
 _ACCOUNT_PREFIX: Final = "system:serviceaccount:"
-#: The cluster's own controllers remove these finalizers, and delete only dependents, or the contents of a namespace or
-#: CRD.
+#: These finalizers are ignored, because the cluster's own controllers handle them. Those controllers delete only
+#: dependents, or the contents of a namespace or CRD.
 _OWN_FINALIZERS: Final = ("foregroundDeletion", "orphan", "kubernetes", "customresourcecleanup.apiextensions.k8s.io")
 _OWN_DOMAINS: Final = (".kubernetes.io", ".knarr.dev")
 
@@ -45,8 +45,8 @@ class Finalization(NamedTuple):
         is_same_program = deletion.program == removal.program
         if deletion.user == removal.user:
             return is_account or is_same_program
-        # Flux deletes as a tenant's ServiceAccount. Many operators share one program name, so also require the object's
-        # name.
+        # Accept another user with the same program, because Flux deletes as a tenant's ServiceAccount. Many operators
+        # share one program name, so the deleted object must also mention the finalized object.
         return is_account and is_same_program and self.is_mentioned_in(deletion)
 
     def is_mentioned_in(self, deletion: Change) -> bool:
@@ -78,7 +78,7 @@ def finalizer_deletions(
         if not is_possible or uid_of(deletion.before) in gone:
             continue
         covering = [each for each in finalizations if each.covers(deletion)]
-        # The operator may finalize several objects at once, so prefer those that the deleted object mentions.
+        # The operator may finalize several objects at once, so prefer the objects named in the deleted one.
         named = [each for each in covering if each.is_mentioned_in(deletion)]
         owner = controller_uid(deletion.before or {})
         if any(each.uid in gone for each in named or covering) and (not owner or owner in gone):

@@ -17,7 +17,11 @@ from knarr.undo.recreation import is_derived
 
 
 def without_unsafe(facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> UndoPlan:
-    """The plan without the steps that would start pods without their data, or leave rights without their limits."""
+    """Remove the unsafe steps from a plan.
+
+    A step is unsafe if it starts pods whose data is missing. It is also unsafe if it leaves somebody with permissions
+    while a quota or policy that restricted them is missing.
+    """
     if plan.refusals or plan.waits:
         return plan
     again = undo_command(facts.entry.id, facts.only, facts.is_partial)
@@ -30,8 +34,8 @@ def without_unsafe(facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> UndoP
 def _hold_back(plan: UndoPlan, holds: Sequence[Note], again: str) -> UndoPlan:
     """Remove the held steps from a plan.
 
-    A held object may still use the objects that the entry has created, so those stay too, except for roles and
-    bindings.
+    A held object may still use the objects that the entry has created, so the undo does not delete them yet. Roles and
+    bindings are still deleted.
     """
     notes = [replace(each, hint=f"{each.hint}. Then run `{again}`") for each in holds]
     held = {each.key for each in notes}

@@ -1,4 +1,4 @@
-"""After an undo has restarted pods, checks that each is on the node with its host directories."""
+"""After an undo has restarted pods, checks that each pod runs on the node that holds its host directories."""
 
 from __future__ import annotations
 
@@ -25,8 +25,8 @@ from knarr.undo.plan import Note, UndoPlan
 from knarr.undo.surroundings import list_by_key
 
 _SCHEDULING_SECONDS_MAX: Final = 10.0
-#: The kinds to check, because the scheduler chooses their pods' nodes. DaemonSets are left out because they run on all
-#: nodes, and Jobs because a Job's next pod may run anywhere.
+#: The kinds to check: the scheduler may move their pods to other nodes. DaemonSets are left out because they run on all
+#: nodes. Jobs are left out because a Job's next pod may run anywhere.
 _KINDS: Final = (kinds.DEPLOYMENTS, kinds.STATEFUL_SETS, kinds.REPLICA_SETS, kinds.REPLICATION_CONTROLLERS, kinds.PODS)
 
 

@@ -1,10 +1,11 @@
-"""Keeps an undo from leaving somebody with rights but without the limits that came with them. Pure.
+"""Ensures that an undo does not leave permissions in place without their limits, such as quotas and policies. Pure.
 
 The rules apply only to the remaining steps, so they also cover a partial undo and the undo of one object:
 
 - a step that grants rights waits for each limit that its namespace had before the entry;
 - a step that starts pods waits for the entry's NetworkPolicies, and for the labels of the Namespace;
-- a step that removes a limit waits until the bindings that the entry gave with it, and later ones, are gone;
+- a step that removes a limit waits until the bindings under that limit are gone, if they were added by the entry or
+  later;
 - a step that brings back a binding waits while its role allows more than it did before the entry.
 """
 
@@ -47,7 +48,8 @@ LIMITS: Final = (
     kinds.VALIDATING_WEBHOOK_CONFIGURATIONS,
     kinds.MUTATING_WEBHOOK_CONFIGURATIONS,
 )
-#: The server enforces a Namespace's annotations and labels with these prefixes. A policy may select by any other label.
+#: The server enforces a Namespace's annotations and labels with these prefixes. Other labels can act as limits too,
+#: because a policy may select namespaces by any label.
 _ENFORCED: Final = ("knarr.dev/", "pod-security.kubernetes.io/", "scheduler.alpha.kubernetes.io/")
 _NAME_LABEL: Final = "kubernetes.io/metadata.name"
 
@@ -171,7 +173,7 @@ class _LimitCheck:
 
     def _missing_namespace_labels(self, key: Key, former: Object) -> _MissingLimit | None:
         effect, live = self._effects.get(key), present_object(self._facts, key)
-        if live is None:  # Nothing can be created in a missing namespace.
+        if live is None:  # A missing namespace needs no limits, because nothing can be created in it.
             return None
         is_replaced = not self._facts.is_successor(key, former)
         after = effect.after if effect and effect.is_edit else former
@@ -235,14 +237,14 @@ class _LimitCheck:
         of_binding = at(limit, "spec", "matchResources", "namespaceSelector")
         yield from filter(selector_text, (of_binding, at(policy, "spec", "matchConstraints", "namespaceSelector")))
 
-    # Bindings that the undo leaves
+    # Bindings that remain after the undo
 
     def _is_staying_binding(self, effect: Effect) -> bool:
-        """Whether the entry has given somebody a binding that the steps leave."""
+        """Whether the entry has given somebody a binding that the steps do not remove."""
         key = effect.key
         if not key.is_a(*BINDINGS) or not _widens(key, effect.before, effect.after):
             return False
-        if key not in self._facts.live:  # The user may not read the binding.
+        if key not in self._facts.live:  # The user may not read the binding, so assume that it remains.
             return True
         return self._keeps_added_subject(key, effect.before, effect.after)
 
@@ -278,7 +280,7 @@ class _LimitCheck:
             return None
         role, _ = role_of(step.key, step.body)
         former, result = former_object(self._facts, role), self._after_steps(role)
-        if at(result, "aggregationRule"):  # A controller fills in an aggregated role's rules.
+        if at(result, "aggregationRule"):  # Compare the aggregationRule, because a controller fills in the rules.
             return None if at(former, "aggregationRule") == at(result, "aggregationRule") else role
         return role if uncovered_rules(at(former, "rules") or (), at(result, "rules") or ()) else None
 

@@ -1,6 +1,6 @@
 """Finds what the steps of an undo delete besides their own objects, and which data goes with it. Pure.
 
-A deletion takes contents and dependents along. An edit can delete too: it may give an object an owner that is gone,
+A deletion cascades to contents and dependents. An edit can delete too: it may give an object an owner that is gone,
 scale down a StatefulSet that deletes its claims, or give a released volume the policy `Delete`.
 """
 
@@ -87,7 +87,10 @@ def _gets_lost_owners(facts: Facts, step: Step, steps: list[Step]) -> bool:
 
 
 def _claims_deleted_by_scaling(facts: Facts, step: Step, operated: dict[Key, Object]) -> Iterator[Key]:
-    """The claims that StatefulSets delete after an edit. operated: what the step's object owned before the entry."""
+    """The claims that are deleted because a step scales StatefulSets down.
+
+    operated: the workloads that the step's object owned before the entry.
+    """
     if step.action != "update":
         return
     claims = [*(each.key for each in facts.listed), *facts.live]
@@ -101,7 +104,8 @@ def _claims_deleted_by_scaling(facts: Facts, step: Step, operated: dict[Key, Obj
 def unattended_refusals(plan: UndoPlan) -> list[Note]:
     """The refusals of an undo that runs without a confirmation prompt.
 
-    A script relies on the bin, so only a person may give up data that a full disk would push out of the bin.
+    A script assumes that deleted data can be restored from the bin. If the bin cannot keep the data because its disk is
+    full, a person must confirm the deletion.
     """
     hint = (
         "if the data is not needed, run the undo in a terminal without --yes, which asks; or make that change yourself"

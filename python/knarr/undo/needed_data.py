@@ -1,7 +1,8 @@
 """Finds the claims whose data must be back before an undo may start pods. Pure.
 
 This module compares the data tables before and after the entry. A claim is needed if the entry removed its mount from
-a workload, whatever has happened to the claim since. An operator's workloads and claims count for its custom object.
+a workload, whatever has happened to the claim since. The workloads and claims that an operator manages are attributed
+to its custom object.
 """
 
 from __future__ import annotations
@@ -63,7 +64,7 @@ def may_need_data(effect: Effect) -> bool:
 
 
 def takes_claims(effect: Effect) -> bool:
-    """Whether an entry has taken a claim from a built-in workload."""
+    """Whether an entry has removed a claim's mount from a built-in workload."""
     if effect.before is None or not effect.key.is_a(*WORKLOADS):
         return False
     return bool(_claims_removed(effect.before, effect.after if effect.is_edit else None))
@@ -133,7 +134,7 @@ def _was_terminating(facts: Facts, claim: Key) -> bool:
 
 
 def _all_claims(workload: Object) -> list[Key]:
-    """A workload's claims, even if it has no rows of its own because another workload owns it."""
+    """All claims of a workload. Its owners are ignored, because the data table omits a workload that another owns."""
     return _claims_removed(workload | {"metadata": workload["metadata"] | {"ownerReferences": []}}, None)
 
 
@@ -158,7 +159,8 @@ def _claims_of_custom_objects(facts: Facts, effects: Sequence[Effect]) -> Iterat
 def _scaled_claims(facts: Facts, key: Key, stateful_set: Object, end: float) -> Iterator[Key]:
     """The claims that a scale-down has deleted before the revision `end`, or may still delete.
 
-    The deletions are the evidence, because the operator's own write may be yet to come, or may have left the history.
+    This looks at the deletions of the claims, and not at the operator's write that scales the StatefulSet. That write
+    may not have happened yet, or may have expired from the history.
     """
     in_use = _all_claims(stateful_set)
     for claim in volumes.claims_of(key, stateful_set, known_keys(facts, kinds.PERSISTENT_VOLUME_CLAIMS)):
@@ -192,7 +194,7 @@ def _claims_deleted_by_finalizers(
 ) -> Iterator[tuple[Key, Key]]:
     """The claims that were deleted for an operator's finalizer.
 
-    The operator would create them again, empty, even though its object did not own them.
+    The custom object did not own these claims, but it needs them: otherwise its operator would recreate them empty.
     """
     taken_along = {each.key for each in effects if each.is_taken_along}
     claims = [each.key for each in effects if each.is_taken_along and each.key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS)]

@@ -1,4 +1,4 @@
-"""Finds what keeps the pods of an undo's workloads from starting, although the workloads are as they were."""
+"""Finds the obstacles that keep pods from starting, even though an undo has restored their workloads."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ from knarr.undo.objects import Key, author_of
 from knarr.undo.plan import Note, UndoPlan, undo_command
 from knarr.undo.surroundings import list_by_key
 
-#: Claims are left out, because the plan brings them back.
+#: The kinds of objects that a pod may need to start. Claims are left out, because the plan brings them back.
 _NEEDED: Final = {
     each.kind: each
     for each in (
@@ -87,7 +87,8 @@ async def _removed_needs(
 
     An object that was already missing before the entry gets no note.
     """
-    users: dict[Key, dict[str, Key]] = {}  # the users of each needed object, by the key of its data, or ""
+    # For each needed object: maps a key in its data to a workload that needs the key. "" stands for the whole object.
+    users: dict[Key, dict[str, Key]] = {}
     for workload, item in workloads.items():
         for need in pod_needs(at(item, *POD_SPEC_PATHS[_with_kind(workload, item)["kind"]])):
             if (resource := _NEEDED.get(need.kind)) and not need.is_for_pulls:

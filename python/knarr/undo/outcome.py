@@ -29,13 +29,14 @@ from knarr.undo.surroundings import list_by_key
 
 _SINGLE_READS_MAX: Final = 5  # With more objects of one kind and namespace, a list is read instead.
 _RECENT_CHANGES: Final = 100  # how many changes are searched for the undo's own write to an object
-_RELEASE_SECONDS_MAX: Final = 30.0  # how long a StatefulSet that grows again may take to get a claim back from its pod
+#: After a scale-down is undone, a StatefulSet may take this long to remove a pod from the owners of its claim.
+_RELEASE_SECONDS_MAX: Final = 30.0
 _OPERATOR_SECONDS: Final = 5.0  # time for a late write by an operator that has seen the entry, but not the undo
 _CLAIMS: Final = kinds.PERSISTENT_VOLUME_CLAIMS
 
 
 async def check_outcome(client: HttpClient, facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> list[Note]:
-    """The differences that the plan has not named."""
+    """Compare the result of an undo with its plan. Returns a note for each difference that the plan did not predict."""
     again = f"run `{undo_command(plan.entry.id, facts.only, facts.is_partial)}`"
     try:
         differences = await _data_differences(client, facts, plan, needs) if plan.steps else {}
@@ -78,7 +79,7 @@ async def _object_differences(client: HttpClient, plan: UndoPlan) -> dict[Key, s
             if live is not None and not is_terminating(live) and not recreation.is_default_account(key):
                 differences[key] = "was deleted, but exists again"
         elif step.action == "create" and recreation.is_replaceable(key, step.before):
-            continue  # The object belongs to its operator again.
+            continue  # The operator manages this object again, and may change or replace it.
         elif live is None or is_terminating(live):
             differences[key] = "has been deleted meanwhile"
         elif uid_of(live) != (uid_of(step.live) or plan.new_uids.get(uid_of(step.before))):
@@ -89,7 +90,7 @@ async def _object_differences(client: HttpClient, plan: UndoPlan) -> dict[Key, s
 
 
 async def _wrong_fields(client: HttpClient, step: Step, live: Object) -> list[str]:
-    """The fields that the server has not accepted, or that something has set to the entry's value again.
+    """The fields in which the undo failed: the server ignored them, or something set them back to the entry's value.
 
     Any other later change is a deliberate edit, and is ignored.
     """
@@ -184,9 +185,10 @@ async def _data_differences(client: HttpClient, facts: Facts, plan: UndoPlan, ne
 
 
 async def _settled_claims(client: HttpClient, keys: Sequence[Key]) -> dict[Key, Object]:
-    """Read claims once their owners have settled.
+    """Read claims once their owner references have settled.
 
-    After a scale-down is taken back, it is undecided for a moment whether the claims go with their pods.
+    After a scale-down is undone, a pod may still own its claim for a moment. Until that changes, it is unknown whether
+    the claim will be deleted with the pod.
     """
     end = time.monotonic() + _RELEASE_SECONDS_MAX
     while True:

@@ -31,8 +31,8 @@ def overwriter_warnings(steps: Sequence[Step]) -> list[Note]:
 def _managing_tool_warning(item: Object, action: str, recorded: set[Release]) -> Note | None:
     """A warning about the tool that manages an object, if there is one.
 
-    Flux and Argo CD come first, because they may install a Helm chart. recorded: the releases whose records change back
-    too, so that Helm agrees with the result.
+    Flux and Argo CD are checked before Helm, because they may install a Helm chart themselves.
+    recorded: the Helm releases that need no warning, because the undo also reverts their records.
     """
     labels, annotations, managers = labels_of(item), annotations_of(item), manager_names(item)
     is_ignored = (labels | annotations).get("kustomize.toolkit.fluxcd.io/reconcile") == "disabled"

@@ -32,7 +32,7 @@ class Note:
     hint: str = ""
     key: Key | None = None  # the object that the note is about
     is_firm: bool = False  # A partial undo cannot go past this refusal.
-    is_for_good: bool = False  # This danger deletes data that a bin would keep if its disk were not full.
+    is_for_good: bool = False  # The note warns of data that is lost for good because the bin's disk is full.
 
     def lines(self, label: str) -> list[str]:
         return [f"{label}: {printable(self.text)}", *([f"  hint: {printable(self.hint)}"] if self.hint else [])]
@@ -54,7 +54,8 @@ class Step:
     live: Object = field(default_factory=dict, repr=False)  # the object when the plan was made
     body: Object = field(default_factory=dict, repr=False)  # what the object is to become
     owners: tuple[Object, ...] = ()  # references with the former uids, which are set once all owners exist
-    is_rescue: bool = False  # The step removes a dependent's owners before the garbage collector deletes it, if it can.
+    # The step tries to save a dependent from the garbage collector, by removing its owner references in time.
+    is_rescue: bool = False
     subresource: str = ""
     bin_entry: str = ""  # ID@NODE
 
@@ -131,7 +132,7 @@ class UndoPlan:
 
 
 def undo_command(entry: str, only: Key | None = None, is_partial: bool = False) -> str:
-    """A command for a hint. It has the id, because the user's last entry may have changed by then."""
+    """An undo command for a hint. It names the entry, because the user may make newer entries before running it."""
     words = [command("knarr undo {}", entry), only.arguments if only else "", "--partial" if is_partial else ""]
     return " ".join(filter(None, words))
 

@@ -291,7 +291,7 @@ class _Planner:
     # All objects together
 
     def _plan_needed_claims(self) -> None:
-        """Bring back the claims that the entry's workloads had, although something else has deleted them."""
+        """Bring back the claims that the entry's workloads used, even if the entry did not delete these claims."""
         facts, plan = self._facts, self._plan
         returning = {each.key for each in self._effects if each.deleted}
         needs = [each for each in find_needs(facts, self._effects) if each.claim not in returning]
@@ -314,9 +314,9 @@ class _Planner:
     def _wait_for_doomed_claims(self, claims: list[Key]) -> None:
         """Wait for the deletion of claims that are owned by their pods.
 
-        An operator may be too slow to take claims back from stopping pods, and new pods would then start empty. So the
-        undo lets these claims be deleted first, and then restores them with their data. The wait must not end a pod
-        that still runs.
+        Such a claim is deleted when its pod has stopped. An operator may be too slow to prevent that, and new pods
+        would then start with empty volumes. So the undo lets these claims be deleted first, and then restores them with
+        their data. It waits only if the owning pods are already stopping or gone, so that no running pod has to end.
         """
         facts = self._facts
         present = {key: claim for key in claims if (claim := present_object(facts, key))}
@@ -329,16 +329,16 @@ class _Planner:
             self._plan.waits += [Wait(key, kinds.PERSISTENT_VOLUME_CLAIMS, uid_of(unused[key])) for key in unused]
 
     def _wait_for_dependents(self) -> None:
-        """Wait for the dependents of deleted owners.
+        """Wait until the dependents of deleted owners are gone.
 
-        The garbage collector would delete them after the undo, because their owners come back with new uids.
+        Otherwise the garbage collector would delete them after the undo, because their owners come back with new uids.
         """
         deleted = [each for each in self._effects if each.deleted]
         gone = {uid_of(each.deleted) for each in deleted}
         created = (step.key for step in self._plan.steps if step.action == "create")
         definitions = {key.name for key in created if key.is_a(kinds.CUSTOM_RESOURCE_DEFINITIONS)}
         # The garbage collector cannot look up an owner whose kind is gone, so it may leave that owner's dependents
-        # until the kind is back.
+        # until the kind is back. So rescue those dependents instead of waiting for them.
         unserved = {uid_of(each.deleted) for each in deleted if each.key.group_resource in definitions}
         for each in self._facts.listed:
             is_pending = uid_of(each.item) not in gone and is_orphaned(each.item, gone)
@@ -352,7 +352,7 @@ class _Planner:
     def _map_owners(self) -> None:
         """Keep the references to owners that exist or come back.
 
-        With any other reference, the object would be deleted again.
+        Drop all other references, because they would make the garbage collector delete the object again.
         """
         facts, plan = self._facts, self._plan
         coming = {uid_of(step.before) for step in plan.steps if step.action == "create"}
@@ -372,8 +372,9 @@ class _Planner:
     def _order_steps(self) -> None:
         """Sort the steps.
 
-        Deletions come last, when nothing needs their objects any more, unless another step needs the name. An undo
-        that only revokes rights revokes them before it changes the limits that came with them.
+        Deletions come last, when nothing needs their objects any more. A deletion comes earlier only if another step
+        needs the object's name. If the undo revokes rights and grants none, it changes limits only after it has
+        revoked the rights.
         """
         created = {step.key for step in self._plan.steps if step.action == "create"}
         bindings = [step for step in self._plan.steps if step.key.is_a(*limits.BINDINGS)]
@@ -412,7 +413,8 @@ def _rescue(dependent: Listed) -> Step:
 def _without_pod_owners(claim: Object) -> Object:
     """The claim without pods as owners.
 
-    A StatefulSet that shrinks makes a pod own its claim only so that both go together.
+    In a scale-down, a StatefulSet makes a pod the owner of its claim. The only purpose of that reference is to delete
+    the claim with the pod, so it must not be restored.
     """
     owners = [each for each in owners_of(claim) if each.get("kind") != "Pod"]
     return claim | {"metadata": claim["metadata"] | {"ownerReferences": owners}}

@@ -1,7 +1,7 @@
 """Reads what the planner needs.
 
-The order matters while a deletion is under way: live objects are read before the history that must have their
-deletions. So an object that is deleted meanwhile shows up in at least one of the two.
+The order matters while a deletion is under way: live objects are read first, and then the history. So an object that is
+deleted meanwhile shows up in at least one of the two.
 """
 
 from __future__ import annotations
@@ -103,7 +103,7 @@ class Reader:
         return [each.resource for each in await self._discover() if each.preferred and "delete" in each.verbs]
 
     async def _list_dependents(self, effect: Effect) -> None:
-        """List what the entry's deletion may still take along, or what the undo's deletion would."""
+        """List the objects that a cascading deletion may remove, whether the entry or the undo causes the cascade."""
         key = effect.key
         is_deleted = effect.deleted and not _is_made_anew(effect)
         is_to_be_deleted = effect.created and self.facts.live.get(key)
@@ -144,7 +144,7 @@ class Reader:
                 self.facts.listed.append(Listed(key, resource, item))
 
     async def _read_surroundings(self, effect: Effect) -> None:
-        """The namespace and the owners that an object may get back."""
+        """Read the namespace of a deleted object, and the former owners that the undo may give back to an object."""
         key = effect.key
         if effect.deleted and key.namespace:
             await self._get(Key.of(kinds.NAMESPACES, "", key.namespace), kinds.NAMESPACES)
@@ -188,7 +188,7 @@ class Reader:
             await self._read_changes(until=max(ends) + _DEPENDENTS_PERIOD)
 
     async def _follow_finalizers(self) -> None:
-        """Read what operators deleted for their finalizers, in any namespace, and what that took along in turn."""
+        """Read the deletions that operators made for their finalizers, in any namespace, and the resulting cascades."""
         facts = self.facts
         covered = range(0)  # the revisions that were read last
         seen: set[int] = set()
@@ -202,7 +202,8 @@ class Reader:
             if after not in covered or before not in covered:
                 covered = range(after, before + 1)
                 await self._read_changes(after=after, before=before)
-            # Also read the rest of other objects' deletions, to tell which dependents belong to them.
+            # Other objects may still be terminating in the last change that was read. Read their remaining changes too,
+            # to tell which dependents belong to those objects.
             for key in [key for key, changes in facts.later.items() if is_terminating(changes[-1].after)]:
                 await self._read_object_changes(key)
             deleted = [each for each in facts.all_effects() if each.deleted and not _is_made_anew(each)]
@@ -246,11 +247,11 @@ class Reader:
                 if (state := firsts[uid].before if uid in firsts else None) is None:
                     continue  # The object was created during the deletion.
                 self.facts.early_states[uid] = state
-                if resource_version_of(state) > filters["after"]:  # The details of that time have expired.
+                if resource_version_of(state) > filters["after"]:  # The earlier changes have expired from the history.
                     self.facts.late_statuses.add(uid)
 
     async def _read_state_before_deletion(self, effect: Effect) -> None:
-        """Read the beginning of a deletion that an earlier entry has begun."""
+        """Find an object's last state before it became terminating, if an earlier entry began its deletion."""
         uid = uid_of(effect.deleted)
         self.facts.late_statuses.add(uid)
         with suppress(Forbidden):

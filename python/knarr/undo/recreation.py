@@ -17,10 +17,11 @@ from knarr.undo.reversal import COUNTERS
 
 ACCOUNT_TOKEN: Final = "kubernetes.io/service-account-token"
 _BOOTSTRAP_TOKEN: Final = "bootstrap.kubernetes.io/token"
-#: The order of creation. The objects that others need come first. Workloads follow, so that no pod starts without its
-#: policies. Then come custom objects, so that their webhooks can start first, and no operator recreates an object that
-#: the undo is about to restore. Quotas come late, because they could refuse older objects. A tenant gets its rights
-#: only after its limits.
+#: The order of creation. The kinds in this list come first, because other objects need them. Workloads follow, so that
+#: no pod starts without its policies. Custom objects come after workloads, so that their webhooks can start first. This
+#: also keeps an operator from recreating an object that the undo is about to restore.
+#: Within the list, quotas come late, because they could refuse objects that existed before them. Bindings come last, so
+#: that a tenant gets its rights only after its limits.
 _FIRST: Final = (
     (kinds.CUSTOM_RESOURCE_DEFINITIONS, kinds.NAMESPACES),
     (kinds.STORAGE_CLASSES, kinds.PRIORITY_CLASSES, kinds.RUNTIME_CLASSES, kinds.INGRESS_CLASSES, kinds.DEVICE_CLASSES),
@@ -34,7 +35,7 @@ _FIRST: Final = (
     (kinds.CLUSTER_ROLE_BINDINGS, kinds.ROLE_BINDINGS),
 )
 _RANKS: Final = {(each.group, each.plural): index for index, group in enumerate(_FIRST) for each in group}
-#: These kinds could refuse the other objects while their own server is missing.
+#: These kinds are created last. While their backing server is missing, they could make other creations fail.
 _LAST: Final = (kinds.MUTATING_WEBHOOK_CONFIGURATIONS, kinds.VALIDATING_WEBHOOK_CONFIGURATIONS, kinds.API_SERVICES)
 _MADE_BY_THE_CLUSTER: Final = (
     kinds.CSI_NODES,
@@ -82,7 +83,8 @@ def is_automatic(key: Key, item: Object) -> bool:
 def is_made_anew(key: Key, item: Object) -> bool:
     """Whether a controller is sure to recreate an object.
 
-    Operators do not count: an operator may have recorded that its work is done, and cannot recreate a past record.
+    Operators do not count. An operator may have recorded that its work is done, and then it does not repeat the work.
+    It also cannot recreate an object that is a record of a past event.
     """
     owner = find_controller(owners_of(item)) or {}
     is_built_in = owner.get("apiVersion", "").rpartition("/")[0] in BUILT_IN_GROUPS
@@ -185,9 +187,9 @@ def without_taken_ports(key: Key, body: Object, causes: Iterable[Object]) -> tup
 
 
 def _drop_addresses(spec: Object, message: str) -> list[str]:
-    """Drop the second address if the server has refused it.
+    """Drop the cluster IPs that the server has refused, and return them.
 
-    The second address cannot be requested without the first.
+    If the first address is refused, drop both, because the second address cannot be requested without the first.
     """
     first, *others = spec.get("clusterIPs") or [spec["clusterIP"]]
     if others and f"allocate IP {others[0]}:" in message:
@@ -199,7 +201,7 @@ def _drop_addresses(spec: Object, message: str) -> list[str]:
 
 def _prepare_job(key: Key, item: Object, body: Object) -> Note | None:
     spec = body["spec"]
-    if not spec.get("manualSelector"):  # The server has made the Job's selector from its uid.
+    if not spec.get("manualSelector"):  # The generated selector and labels hold the old Job's uid, so drop them.
         _drop(spec, ("selector",))
         _drop(body["metadata"]["labels"], _JOB_UID_LABELS)
         _drop(at(spec, "template", "metadata", "labels"), _JOB_UID_LABELS)

@@ -1,4 +1,4 @@
-"""Recognizes a deleted claim's data in the claim that has its name now. Pure."""
+"""Finds out whether a new claim holds the data of a deleted claim of the same name. Pure."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def restored_sources(facts: Facts, volume: str) -> list[Object]:
 def data_in_successor(facts: Facts, key: Key, former: Object) -> str:
     """Describe which of the former claim's data the live claim has.
 
-    "" for other data, or if better data can be restored.
+    Returns "" if the live claim has unrelated data, or if the former data may still be in the bin.
     """
     live = facts.live.get(key) or {}
     name, former_name = volumes.volume_key(live).name, volumes.volume_key(former).name
@@ -53,8 +53,8 @@ def data_in_successor(facts: Facts, key: Key, former: Object) -> str:
 def _is_from_deletion(facts: Facts, key: Key, former: Object, source: Object) -> bool:
     """Whether a restore's source is the former claim's data.
 
-    A task does not record which volume a bin entry came from. So assume that the entry came from the claim's last
-    deletion before that time.
+    A task does not record which volume a bin entry came from. So assume that the bin entry came from the claim's last
+    deletion before the bin entry was made.
     """
     if (source.get("kind"), source.get("note"), source.get("claim")) != ("bin", "deleted", key.full_name):
         return False

@@ -118,9 +118,10 @@ def path_text(path: Path) -> str:
 
 
 def _gate_for(template: Object | None, before: Object, live: Object) -> str | None:
-    """The gate that belongs to a template, if any.
+    """The release gate annotation that belongs to a pod template, if any.
 
-    A gate belongs to one template, and its controller removes it. So a gate is not an edit, and never conflicts.
+    A gate is valid for only one template, and a controller removes the gate after the rollout. So the annotation is not
+    merged like an edit, and never conflicts.
     """
     if template == at(live, "spec", "template"):
         return annotations_of(live).get(GATE)
@@ -165,9 +166,9 @@ def _merge(path: Path, before: Any, after: Any, live: Any, conflicts: list[Path]
 
 
 def _has_separate_fields(path: Path, before: Object | None, after: Object | None, live: Object | None) -> bool:
-    """Whether an object that is absent on one side may count as empty there, and be merged field by field.
+    """Whether an object may be merged field by field. A side on which it is absent then counts as an empty object.
 
-    That is fine for labels. But a partly merged probe or container is worse than a conflict.
+    That is fine for labels. It is not fine for a probe or a container, where a partial merge is worse than a conflict.
     """
     if None not in (before, after, live):
         return True

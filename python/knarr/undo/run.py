@@ -30,21 +30,22 @@ from knarr.undo.stuck_pods import free_stateful_sets
 from knarr.undo.surroundings import read_surroundings
 from knarr.undo.volumes import volumes_at_stake
 
-_REPLAN_SECONDS: Final = 10.0  # An awaited object may stay, for example because it was given another owner.
+#: While waiting for a deletion, plan again this often. The object may never be deleted, as when it gets another owner.
+_REPLAN_SECONDS: Final = 10.0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Request:
     entry: str = ""  # by default, the user's own last entry
     only: Key | None = None  # the one object to undo
-    namespace: str = ""  # the namespace in which the user's last entry has changed something
+    namespace: str = ""  # limits the search for the user's last entry to this namespace
     is_dry_run: bool = False
     is_partial: bool = False
     seconds: float  # the limit of each wait
     confirm: Callable[[UndoPlan], object] | None = None  # called before writes; raises to prevent them
     is_confirmed: bool = False  # `confirm` asks nobody, so the plan is still fresh afterwards.
     say: Callable[[str], object] = lambda text: None  # gets a progress message for each wait
-    amend: Callable[[Entry], Entry] = lambda entry: entry  # may leave out changes, or alter what they go back to
+    amend: Callable[[Entry], Entry] = lambda entry: entry  # may drop changes, or alter the states to restore
 
 
 class _Checked(NamedTuple):
@@ -183,6 +184,6 @@ async def _entry_made_by(client: HttpClient, plan: UndoPlan) -> str:
     history = await read_latest(
         client, limit=10, group=key.group, resource=key.plural, namespace=key.namespace, name=key.name
     )
-    # A stale history might have only an earlier undo of the same entry.
+    # Ignore a stale history. It might lack this undo, and give the id of an earlier undo of the same entry instead.
     entries = () if history.stale else history.entries
     return next((each.id for each in entries if each.command.startswith(command_of(plan.entry.id, None))), "")

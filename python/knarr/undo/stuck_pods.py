@@ -1,7 +1,7 @@
-"""Deletes the pods that keep a StatefulSet from taking another template.
+"""Deletes the pods that keep a StatefulSet from rolling out a new template.
 
-The StatefulSet controller replaces no pod while one is unready, even if the new template would repair it. Source:
-Kubernetes' documentation of StatefulSets, "Forced rollback".
+While any pod is unready, the StatefulSet controller replaces no pods, even if the new template would repair that pod.
+Source: Kubernetes' documentation of StatefulSets, "Forced rollback".
 """
 
 from __future__ import annotations
@@ -41,7 +41,10 @@ async def free_stateful_sets(client: HttpClient, plan: UndoPlan) -> list[Note]:
 
 
 async def _await_observed(client: HttpClient, name: str, namespace: str) -> Object:
-    """Wait until a StatefulSet's spec is observed. Until then, its controller could create the same pod again."""
+    """Wait until the controller has observed a StatefulSet's spec.
+
+    Until then, the controller could recreate a deleted pod from the old template.
+    """
     client = client._patient()
     end = time.monotonic() + _OBSERVED_SECONDS_MAX
     while is_outdated(live := await client.get(kinds.STATEFUL_SETS, name, namespace)) and time.monotonic() < end:

@@ -47,9 +47,9 @@ def goes_with_claim(volume: Object) -> bool:
 
 
 def plan_data(facts: Facts, plan: UndoPlan, claim: Effect) -> bool:
-    """Add what a deleted claim needs to get its data.
+    """Add the steps and notes for restoring a deleted claim's data to the plan.
 
-    Returns False if the claim has no data to get back, so that the claim may get a new volume.
+    Returns False if there is no data to restore. The claim may then get a new volume.
     """
     key, wanted = claim.key, volume_key(claim.before or {})
     live = facts.live.get(key)
@@ -84,9 +84,9 @@ def _was_used(volume: Object) -> bool:
 
 
 def _was_bound(facts: Facts, claim: Object) -> bool:
-    """Whether the deleted volume that a claim names was its own.
+    """Whether a claim was really bound to the deleted volume that it names.
 
-    A claim could name a volume of the namespace's previous owner.
+    The name alone is no proof: a claim could name a volume that belonged to the namespace's previous owner.
     """
     if at(claim, "status", "phase") not in ("Pending", "Lost"):
         return True
@@ -155,7 +155,10 @@ def _bin_restore_command(claim: Key, entry: str) -> str:
 
 
 def _backup_restore_hint(claim: Key, volume: Object | None, flags: str = "") -> str:
-    """The hint for a volume's newest backup, or "". A backup lacks the later writes, so the user has to ask for it."""
+    """A hint on how to restore a volume's newest backup, or "".
+
+    The undo does not restore a backup by itself, because a backup lacks the later writes.
+    """
     backup = BackupResult.of(volume or {})
     if not backup.id:
         return ""
@@ -238,7 +241,7 @@ def data_loss(facts: Facts, claim: Key, edited: dict[str, Object]) -> Note | Non
 
 
 def reclaim_loss(facts: Facts, step: Step) -> Note | None:
-    """What happens to a volume's data if an edit leaves it with the policy `Delete` and a claim that is gone."""
+    """A note about lost data, if an edit leaves a volume with the policy `Delete` while its claim is gone."""
     has_other_claim = at(step.body, "spec", "claimRef", "uid") != at(step.live, "spec", "claimRef", "uid")
     is_released = has_other_claim or at(step.live, "status", "phase") != "Bound"
     if not is_released or not goes_with_claim(step.body):

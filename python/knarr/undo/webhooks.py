@@ -11,7 +11,7 @@ from knarr.client.errors import ApiError
 from knarr.client.protocol import Resource
 from knarr.undo.plan import Step
 
-#: Kubernetes gives these failures no reason of their own, so only their messages identify them.
+#: Webhook failures have no distinct `reason` in the Status, so only their messages identify them.
 _FAILURE: Final = re.compile(r"failed calling webhook|conversion webhook for")
 _SERVICE_URL: Final = re.compile(r"https://[^./]+\.(?P<namespace>[^./]+)\.svc\b")
 _SERVERS: Final = (kinds.DEPLOYMENTS, kinds.STATEFUL_SETS, kinds.DAEMON_SETS, kinds.REPLICA_SETS, kinds.PODS)

@@ -41,7 +41,8 @@ impl Conditions {
 
     /// Whether all conditions are true for a request. `equivalent` is the version in which the webhook gets the object.
     ///
-    /// Fails if a condition cannot be evaluated and no other is false. `failurePolicy: Ignore` makes that a non-match.
+    /// Fails if a condition cannot be evaluated, unless another condition is false. With `failurePolicy: Ignore`, the
+    /// caller treats the failure as a non-match.
     pub fn matches(
         &self,
         request: &Attributes<'_>,

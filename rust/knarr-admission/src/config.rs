@@ -11,7 +11,7 @@ use crate::webhook::Webhook;
 /// The compiled objects of the group admissionregistration.k8s.io.
 #[derive(Debug, Default)]
 pub struct AdmissionConfig {
-    /// The webhooks in call order, those from manifests first, then by the name of their configuration.
+    /// The webhooks in call order. Webhooks from manifests come first, and the rest is sorted by configuration name.
     pub mutating: Vec<Webhook>,
     pub validating: Vec<Webhook>,
     pub policies: Policies,
@@ -50,7 +50,7 @@ impl AdmissionConfig {
             || self.mutating_policies.may_match(group, plural)
     }
 
-    /// Whether requests for a resource may evaluate CEL expressions. The subresource None stands for all.
+    /// Whether requests for a resource may evaluate CEL expressions. If `subresource` is None, all subresources count.
     pub fn may_evaluate_cel(&self, group: &str, plural: &str, subresource: Option<&str>) -> bool {
         let webhooks = self.mutating.iter().chain(&self.validating);
         let conditional = webhooks.filter(|webhook| webhook.has_conditions() && webhook.may_match(group, plural));

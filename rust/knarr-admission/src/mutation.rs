@@ -112,7 +112,7 @@ impl Invocation<'_> {
         &self.policy.mutations
     }
 
-    /// Identifies this run in the second round. None if the policy has `reinvocationPolicy: Never`.
+    /// Identifies this run in the reinvocation pass. None if the policy has `reinvocationPolicy: Never`.
     pub fn reinvocation_key(&self) -> Option<String> {
         let names = [self.policy_name(), self.binding, metadata::name(&self.params)];
         self.policy.reinvoke_if_needed.then(|| names.join("/"))

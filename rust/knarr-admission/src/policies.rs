@@ -49,7 +49,7 @@ pub struct PolicyOutcome {
     pub denied: Option<Denial>,
     /// Audit annotations, with unique keys.
     pub annotations: Vec<(String, String)>,
-    /// The failures of bindings with the action Audit, until they become one annotation.
+    /// The failures of bindings with the action Audit. They are collected here, and then joined into one annotation.
     audited: Vec<Value>,
 }
 
@@ -183,7 +183,7 @@ impl Policies {
     /// The policies whose rules name a resource, with their bindings.
     pub(crate) fn candidates(&self, group: &str, plural: &str) -> impl Iterator<Item = &(Arc<Policy>, Vec<Binding>)> {
         self.0.iter().filter(move |(policy, _)| {
-            // A stored policy does not apply to requests for policies and bindings, so that a broken one can be fixed.
+            // A stored policy does not apply to requests for policies and bindings, so a broken policy can be fixed.
             let is_protected = group == GROUP && !plural.ends_with("webhookconfigurations") && !policy.is_from_manifest;
             !is_protected && !is_review(group, plural) && policy.matching.may_match(group, plural)
         })

@@ -13,7 +13,8 @@ use crate::conditions::Conditions;
 use crate::matching::{Matcher, is_from_manifest};
 use crate::variables::{RequestVariables, authorize};
 
-/// The CEL cost budget of all validations per request. Audit annotations, and each mutation, get the same.
+/// The CEL cost budget of all validations per request. The audit annotations get a separate budget of this size, and so
+/// does each mutation.
 pub const COST_BUDGET: u64 = 10_000_000;
 /// The cost limit of one expression.
 const CALL_COST_MAX: u64 = 1_000_000;
@@ -209,7 +210,8 @@ impl Policy {
         findings
     }
 
-    /// The worst-case cost of all messages. If the budget covers it, they need not be evaluated for a valid request.
+    /// The worst-case cost of all message expressions. If the budget covers this cost, they cannot exhaust the budget,
+    /// so they need not be evaluated for a valid request.
     fn messages_cost_max(&self) -> u64 {
         let messages = self.validations.iter().filter(|validation| validation.message_expression.is_some()).count();
         if messages == 0 { 0 } else { (messages + self.variables.len()) as u64 * CALL_COST_MAX }

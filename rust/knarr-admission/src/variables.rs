@@ -109,7 +109,8 @@ pub fn request_fields(uid: &str, request: &Attributes<'_>, kind: &Kind, resource
     fields
 }
 
-/// Reads `namespaceObject`, which is null for cluster-scoped objects, including Namespaces. Fails if it is missing.
+/// Reads `namespaceObject`, which is null for cluster-scoped objects, including Namespaces. Fails if the request's
+/// namespace does not exist.
 pub fn read_namespace_object(request: &Attributes<'_>, cluster: &dyn Cluster) -> Result<Value, Box<Denial>> {
     if request.namespace.is_empty() || (request.kind.group.is_empty() && request.kind.kind == "Namespace") {
         return Ok(Value::Null);

@@ -124,7 +124,8 @@ impl Authorizer {
         state.classes.clear();
     }
 
-    /// Invalidates a node's references after one of its pods was bound, deleted, or changed its references.
+    /// Drops the cache of the objects that a node's pods refer to. Call this after one of the node's pods was bound or
+    /// deleted, or changed its references.
     pub fn invalidate_node(&self, node: &str) {
         self.graph.invalidate(node);
     }

@@ -1,8 +1,8 @@
 //! Whether the rules that a user holds cover those that the user wants to grant.
 //!
 //! A rule stands for the product of its groups, resources, verbs and names, which can be billions of permissions. So the
-//! product is never built. It is walked one list at a time with the held rules that still match, and the walk ends when
-//! it has found enough for a message or has taken too many steps.
+//! product is never built. Nested loops walk the four lists, and each level keeps only the user's rules that still
+//! match. The walk ends early when it has found enough missing permissions for a message, or has taken too many steps.
 //!
 //! Source: component-helpers `auth/rbac/validation/policy_comparator.go`, kubernetes
 //! `pkg/registry/rbac/validation/policy_compact.go`.
@@ -20,7 +20,7 @@ const MISSING_BYTES_MAX: usize = 64 << 10;
 /// Hashing or comparing this many bytes counts as one more step.
 const STEP_BYTES: usize = 64;
 
-/// The result of a comparison. The rules are covered only if it is complete and nothing is missing.
+/// The result of a comparison. The rules are covered only if `complete` is true and `missing` is empty.
 pub(crate) struct Coverage {
     /// The missing permissions. Each rule has one resource and name with its verbs, or one URL and verb.
     pub missing: Vec<Rule>,

@@ -145,8 +145,8 @@ impl Index {
         }
     }
 
-    /// The bindings that name the user or one of its groups, sorted and without duplicates. Equal sets grant the same
-    /// permissions.
+    /// The bindings that name the user or one of its groups, sorted and without duplicates. Users with equal results
+    /// have the same permissions.
     pub(crate) fn bindings_of(&self, user: &User) -> Vec<Key> {
         let subjects = user.groups.iter().map(|group| format!("g:{group}"));
         let subjects = std::iter::once(format!("u:{}", user.name)).chain(subjects);

@@ -140,7 +140,7 @@ pub fn node_of(user: &User) -> Option<&str> {
     user.groups.iter().any(|group| group == NODES).then_some(name)
 }
 
-/// Authorizes a node's request. An error means no opinion, and holds the reason.
+/// Authorizes a node's request. An error holds the reason. It means "no opinion", so RBAC may still allow the request.
 pub(crate) fn authorize(
     graph: &Graph,
     objects: &dyn Objects,
@@ -319,8 +319,8 @@ pub(crate) fn static_node_rules() -> Vec<Rule> {
     ]
 }
 
-/// All references in a pod's spec to objects in its namespace, sorted. A mirror pod has none, because it could name
-/// objects that its node must not read.
+/// All references in a pod's spec to objects in its namespace, sorted. A mirror pod's references are ignored: the node
+/// writes that pod itself, and could name objects that it must not read.
 fn references_of_pod(pod: &Value) -> Vec<Reference> {
     let (mut found, namespace) = (Vec::new(), pod.str_at(&["metadata", "namespace"]));
     let annotations = pod.path(&["metadata", "annotations"]);

@@ -55,7 +55,7 @@ fn authorizer() -> Authorizer {
     Authorizer::new(Box::new(Held::default()))
 }
 
-/// `verb group/resource/subresource namespace name`, `-` for empty; or `verb path /x`.
+/// Parses a request: `verb group/resource/subresource namespace name`, or `verb path /x`. `-` stands for an empty word.
 fn attributes<'a>(text: &'a str) -> Attributes<'a> {
     let words: Vec<&'a str> = text.split(' ').map(|word| if word == "-" { "" } else { word }).collect();
     if words[1] == "path" {

@@ -14,12 +14,12 @@ from knarr.testing.envtest.process import PARENT_POLL_SECONDS, remove_abandoned,
 
 
 def main() -> None:
-    gc.disable()  # Nearly everything that the start creates stays in use.
+    gc.disable()  # Startup creates almost no garbage, so collecting would waste time.
     run_stand_in(_serve)
 
 
 def _serve(flags: Flags, is_suite_running: Callable[[], bool]) -> None:
-    # Imported here, so that a broken installation is reported too.
+    # Import here, so that `run_stand_in` also reports the ImportError of a broken installation.
     import dataclasses
     import shutil
     from pathlib import Path
@@ -42,7 +42,7 @@ def _serve(flags: Flags, is_suite_running: Callable[[], bool]) -> None:
     try:
         credentials.install(scratch, for_controllers=bool(parts.controllers))
         with control_plane(options, parts) as plane:
-            try:  # The port opens last, because envtest takes the first response for readiness.
+            try:  # The port opens last, because envtest treats the first response as a sign of readiness.
                 plane.server.port = plane.server.gateway.serve(address, options.port, *credentials.serving)
             except OSError as error:
                 raise Refusal(f"--secure-port: cannot listen on {address}:{options.port}: {error}") from None

@@ -1,4 +1,4 @@
-"""Runs an API server without knarr's extras, and the chosen parts."""
+"""Runs an API server without knarr's extras. The parts that KNARR_ENVTEST chooses run beside it."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def control_plane(options: Options, parts: Parts, kubeconfig: Path | None = None
     """Yields once all parts work. The server listens, on a free loopback port, only if controllers run or a
     `kubeconfig` is to be written. Raises Refusal."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    with suppress(ValueError):  # The hard limit is lower.
+    with suppress(ValueError):  # Raised if the hard limit is lower than the requested limit.
         resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, _OPEN_FILES), hard))
     options = dataclasses.replace(
         options,

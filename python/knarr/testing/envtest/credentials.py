@@ -1,4 +1,4 @@
-"""Turns the certificates and keys that kube-apiserver's flags name into the directory that `ApiServer` reads."""
+"""Builds the directory of certificates and keys for `ApiServer` from the files named in kube-apiserver's flags."""
 
 from __future__ import annotations
 
@@ -11,7 +11,8 @@ from knarr.testing.envtest.flags import Flags, unsupported
 
 _SIGNING_FLAG: Final = "service-account-signing-key-file"
 _VERIFYING_FLAG: Final = "service-account-key-file"
-# Every P-256 key in PKCS #8 that Go writes begins like this. Importing a parser would slow each start by a fifth.
+# When Go writes a P-256 key in PKCS #8, the key always begins like this. Checking the prefix avoids importing a parser,
+# which would slow each start by a fifth.
 _P256_PREFIX: Final = b"KEY-----\nMIGHAgEAMBMGByqGSM49AgEGCCqGSM49AwEH"
 
 

@@ -18,8 +18,8 @@ PARENT_POLL_SECONDS: Final = 1.0
 def run_stand_in(serve: Callable[[Flags, Callable[[], bool]], None]) -> None:
     """Run a stand-in's `serve` function.
 
-    `serve` gets a function that tells whether the suite still runs. It needs that because envtest starts its programs
-    in process groups of their own, so Ctrl-C does not reach them.
+    `serve` gets a function that tells whether the suite still runs. envtest starts each stand-in in its own process
+    group, so Ctrl-C does not reach the stand-in. It must notice the end of the suite by itself.
     """
     parent = os.getppid()
     for number in (signal.SIGINT, signal.SIGTERM):
@@ -52,8 +52,8 @@ def remove_abandoned(directory: str) -> None:
 def _report(text: str, parent: int) -> None:
     """Show a text to the user.
 
-    By default, envtest discards our output and reports a timeout. Then the text goes to the suite's own standard error
-    where the system offers that, or else to the terminal.
+    By default, envtest discards our output and reports only a timeout. In that case, write the text to the suite's own
+    standard error through /proc. If that fails, write it to the terminal.
     """
     sys.stderr.write(text)
     if os.path.samestat(os.fstat(2), os.stat(os.devnull)):

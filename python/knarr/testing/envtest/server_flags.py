@@ -27,7 +27,7 @@ _FIXED: Final[dict[str, bool | str]] = {
     "logtostderr": True,
     "profiling": False,
 }
-# The plugins of Kubernetes that knarr lacks, so that they are already disabled.
+# The admission plugins of Kubernetes that knarr lacks. A flag may disable them, which changes nothing.
 _ABSENT_PLUGINS: Final = (
     "AlwaysAdmit AlwaysDeny AlwaysPullImages EventRateLimit ExtendedResourceToleration ImagePolicyWebhook "
     "LimitPodHardAntiAffinityTopology NamespaceAutoProvision NamespaceExists OwnerReferencesPermissionEnforcement "
@@ -41,7 +41,7 @@ def read_options(flags: Flags, bind_address: str) -> Options:
     """Read the server's options from the flags. The directories are left empty."""
     for name, value in _FIXED.items():
         flags.accept_only(name, value)
-    flags.text("insecure-bind-address")  # The insecure port is closed.
+    flags.text("insecure-bind-address")  # Accept and ignore the flag, because the insecure port is closed.
     if (modes := flags.items("authorization-mode")) and set(modes) - {"Node"} != {"RBAC"}:
         raise unsupported(f"authorization-mode={','.join(modes)}", "it must be RBAC or Node,RBAC")
     _check_feature_gates(flags)

@@ -41,7 +41,7 @@ def run_with_cluster(command: Sequence[str]) -> int:
 
 class _Program:
     """The child process, which gets this process's signals. On a terminal, it shares our process group, so that it can
-    read input and be suspended. Otherwise it has its own, so that the signals also reach its children."""
+    read input and be suspended. Otherwise it has its own group, so that the signals also reach its children."""
 
     def __init__(self) -> None:
         self._target = 0  # The argument for kill(2), while the program runs.

@@ -23,7 +23,7 @@ _CAPACITY: Final = {"cpu": "8", "memory": "32Gi", "pods": "110"}
 
 @contextmanager
 def run_workers(server: ApiServer, kubeconfig: Path, pki: Path, parts: Parts) -> Iterator[Callable[[], None]]:
-    """Once the nodes accept pods, yields a function that raises the thread's error, if it has failed."""
+    """Start the thread, and wait until the nodes accept pods. Yields a function that raises if the thread failed."""
     started, stop, names = threading.Event(), threading.Event(), list[str]()
     config = RunConfig(
         kubeconfig=kubeconfig,
