@@ -3,9 +3,9 @@
 //! Knows: types for ids and positions ([`Revision`], [`Term`], [`LogIndex`], [`MemberId`]), every limit of the system
 //! with its reason ([`limits`]), and the traits through which a pure core uses a clock, randomness, a disk and a
 //! network. Does not know: sockets, files, threads, Kubernetes. Start reading at [`disk`], which lists the guarantees
-//! that knarr expects of storage. The simulator provides exactly these.
+//! that knarr expects of storage. The simulated disk provides exactly these guarantees.
 
-// The limits assume 64 bits, and the pause program makes the system calls of these two processors.
+// The limits assume 64 bits, and the pause program implements system calls only for these two architectures.
 #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
 compile_error!("knarr runs on x86-64 and arm64 only; on a Raspberry Pi, install the 64-bit operating system");
 
@@ -30,8 +30,8 @@ pub use rng::{Rng, SeededRng};
 /// A boxed future that can be passed between crates.
 pub type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
-/// A boxed future that borrows. A large public function returns it, because an `async fn` is compiled again in each
-/// crate that awaits it.
+/// A boxed future that borrows. Large public functions return this type to save compile time, because an `async fn` is
+/// compiled again in each crate that awaits it.
 pub type BorrowedFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
 macro_rules! position {

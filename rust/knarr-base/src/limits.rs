@@ -1,13 +1,13 @@
 //! The limits that bound memory and time, with units and reasons. Reaching one is a normal case with a defined
 //! response.
 //!
-//! A limit of one parser or protocol is next to its code; docs/reference/limits.md lists all that clients can reach.
-//! Limits that a core gets as a value (the `Options` of its crate) are smaller in simulations, so that rare paths run
-//! often.
+//! A limit of one parser or protocol is defined next to its code. docs/reference/limits.md lists every limit that
+//! clients can reach. Some limits are passed to a crate in its `Options`. Simulations use smaller values for those, so
+//! that rare paths run often.
 
 // The build fails if the limits contradict each other.
 const _: () = {
-    // The largest entry is an almost full one plus the largest transaction.
+    // One sync must hold the largest possible entry: an almost full entry, to which the largest transaction is added.
     assert!(ENTRY_BYTES_MAX + TXN_BYTES_MAX <= SYNC_BYTES_MAX);
     assert!(SYNC_BYTES_MAX <= PROPOSAL_QUEUE_BYTES_MAX && SYNC_BYTES_MAX as u64 <= SEGMENT_BYTES);
     assert!(SYNC_BYTES_MAX <= ENTRY_CACHE_BYTES_MAX && ENTRY_CACHE_BYTES_MAX <= ENTRIES_FOR_RECEIVER_BYTES_MAX);
@@ -45,8 +45,8 @@ pub const SEGMENT_BYTES: u64 = 64 << 20;
 pub const FIRST_SEGMENT_BYTES: u64 = 4 << 20;
 /// Bytes of applied entries kept in memory for members that lag behind. A member that lags further gets a snapshot.
 pub const ENTRY_CACHE_BYTES_MAX: usize = 16 << 20;
-/// Bytes of entries kept in memory while a member receives a snapshot, because it needs them afterwards: one minute of
-/// writing at full speed. A slower member starts again with a newer snapshot.
+/// Bytes of entries kept in memory for a member that is receiving a snapshot, and needs the entries afterwards. This
+/// covers one minute of writing at full speed. A member that takes longer starts again with a newer snapshot.
 pub const ENTRIES_FOR_RECEIVER_BYTES_MAX: usize = 512 << 20;
 /// The log must have grown by at least this many bytes before a snapshot is taken, even if the last one was small.
 /// Otherwise a small store would write snapshots all the time.
@@ -64,7 +64,7 @@ pub const RANGE_KEYS_PER_LOCK: usize = 128;
 pub const HISTORY_SECONDS: u64 = 300;
 /// Seconds between two checks of history, snapshots and leases.
 pub const MAINTENANCE_SECONDS: u64 = 5;
-/// Bytes of superseded versions in memory beyond which history is compacted early.
+/// Maximum bytes of superseded versions in memory. Beyond this, history is compacted early.
 pub const HISTORY_BYTES_MAX: usize = 512 << 20;
 /// Maximum number of consecutive delta-encoded versions of a key. Decoding takes about 5 us per version.
 pub const DELTA_CHAIN_MAX: usize = 16;
@@ -88,12 +88,13 @@ pub const REQUEST_BODY_BYTES_MAX: usize = 3 << 20;
 /// Maximum bytes of large responses that clients have not read yet, enough for several lists of 100,000 pods. Beyond
 /// this, lists wait and then get 429.
 pub const UNREAD_RESPONSE_BYTES_MAX: usize = 1 << 30;
-/// Bytes of a body or stored object above which a write is processed outside the I/O threads. Such a write takes about
-/// a millisecond, so switching threads adds little.
+/// A write is processed outside the I/O threads if its body or the stored object has more bytes than this. Such a write
+/// takes about a millisecond, so switching threads adds little.
 pub const INLINE_BYTES_MAX: usize = 32 << 10;
 /// Maximum number of validation errors in one response. Further errors are only counted.
 pub const CAUSES_MAX: usize = 1_000;
-/// Maximum number of warnings in one response. Each is a header, and some rules warn about every pair of items.
+/// Maximum number of warnings in one response. Each warning is an HTTP header. Without a limit there could be very
+/// many, because some rules warn about every pair of items.
 pub const WARNINGS_MAX: usize = 256;
 /// Maximum number of look-ups in the check that a user holds all rules of a role: about 0.1 s.
 pub const ESCALATION_STEPS_MAX: usize = 5_000_000;
@@ -102,10 +103,10 @@ pub const ESCALATION_STEPS_MAX: usize = 5_000_000;
 pub const WATCH_RING_BYTES_MAX: usize = 64 << 20;
 /// Bytes of protobuf messages cached between lists: about 40,000 pods.
 pub const PROTOBUF_CACHE_BYTES_MAX: usize = 64 << 20;
-/// Bytes of custom objects cached after a webhook has converted them to another version, with their stored forms: about
-/// 10,000 objects. Without a webhook there are none.
+/// Bytes in the cache of custom objects that a webhook has converted to another version: about 10,000 objects. The size
+/// includes their stored forms. Conversions without a webhook are not cached.
 pub const CONVERSION_CACHE_BYTES_MAX: usize = 32 << 20;
-/// Number of objects whose last update is cached to speed up the next. A Lease takes about 600 bytes.
+/// Number of objects whose last update is cached to speed up the next update. A Lease takes about 600 bytes.
 pub const CACHED_UPDATES_MAX: usize = 1 << 18;
 /// Stored bytes of the objects that admission caches in parsed form: about 10,000 Namespaces and ServiceAccounts.
 pub const PARSED_READS_BYTES_MAX: usize = 4 << 20;
@@ -113,7 +114,7 @@ pub const PARSED_READS_BYTES_MAX: usize = 4 << 20;
 pub const LIST_PIECES_BYTES_MAX: usize = 128 << 20;
 /// Seconds that a list stays cached after its last request. Less frequent lists are assembled each time.
 pub const LIST_PIECES_SECONDS: u64 = 30;
-/// Seconds after which a ring drops its events. The store's own history covers the same time.
+/// Seconds after which the watch hub's ring drops its events. The store's own history covers the same time.
 pub const WATCH_RING_AGE_SECONDS_MAX: u64 = 300;
 /// Seconds between two bookmarks of a watcher (kube-apiserver's watch cache: about a minute).
 pub const WATCH_BOOKMARK_SECONDS: u32 = 60;
@@ -126,11 +127,11 @@ pub const ELECTION_TICKS: usize = 20;
 pub const HEARTBEAT_TICKS: usize = 2;
 /// Ticks between the campaigns of successive voters after the leader disconnects, to avoid split votes.
 pub const STAGGER_TICKS: u64 = 3;
-/// Ticks after which a silent member counts as gone: three seconds, so that clients are no longer sent to it after five
-/// seconds.
+/// Ticks after which a silent member counts as gone: three seconds. The goal is to stop sending clients to that member
+/// within five seconds.
 pub const SILENT_TICKS_MAX: u64 = 60;
-/// Ticks that a write or a read waits for a leader before the caller learns that there is none, or that the outcome is
-/// unknown: five seconds, enough for several elections.
+/// Ticks that a write or a read waits for a leader: five seconds, enough for several elections. After that, the caller
+/// learns that there is no leader, or that the outcome is unknown.
 pub const REQUEST_TIMEOUT_TICKS: u64 = 100;
 /// Ticks after which a follower sends its messages to the leader again, because some may have been lost.
 pub const RETRY_TICKS: u64 = 10;
@@ -141,7 +142,8 @@ pub const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 /// Messages to one member that may be in flight.
 pub const MESSAGES_IN_FLIGHT_MAX: usize = 256;
 
-/// Steps of the search for one pod's devices, over all nodes. A step takes some 35 ns, so other pods wait 0.15 s.
+/// Steps of the search for one pod's devices, over all nodes. A step takes some 35 ns, so one search delays other pods
+/// by up to about 0.15 s.
 pub const DEVICE_SEARCH_STEPS_MAX: u64 = 4_000_000;
 /// Steps on each node that do not count towards `DEVICE_SEARCH_STEPS_MAX`, so that ordinary claims never reach that
 /// limit in a large cluster.

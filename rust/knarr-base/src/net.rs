@@ -10,7 +10,7 @@ pub trait Net: Send {
     /// Sends the bytes of `file`, in pieces and interleaved with other messages, and then `message`, which refers to
     /// them.
     fn send_file(&mut self, to: MemberId, message: Vec<u8>, file: Box<dyn File>);
-    /// Must follow each series of sends, because a network may buffer them.
+    /// Sends any buffered messages. Call this after each series of sends, because a network may buffer them.
     fn flush(&mut self) {}
 }
 

@@ -5,8 +5,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Runs `work` until it returns. After a panic, it calls `on_panic`, which may log and pause, and starts `work` again.
 ///
-/// `work` must create its state itself each time, so that a panic leaves nothing half done. State that it shares with
-/// others must survive a panic, such as values behind locks that are held only for single assignments.
+/// `work` must create its state itself each time, so that a panic leaves nothing half done. Any shared state must stay
+/// consistent after a panic. For example, a value is safe if its lock is held only for single assignments.
 pub fn restart_on_panic(mut work: impl FnMut(), mut on_panic: impl FnMut(&str)) {
     while let Err(panic) = catch_unwind(AssertUnwindSafe(&mut work)) {
         on_panic(panic_message(&*panic));

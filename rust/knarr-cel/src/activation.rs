@@ -13,8 +13,8 @@ use std::cell::{Cell, RefCell};
 
 /// The cost limit of one evaluation.
 const CALL_COST_MAX: u64 = 1_000_000;
-/// The maximum nesting of variable evaluations, which protects the stack. Variables that an expression names are
-/// computed before it, so only indirect access such as `dyn(variables).a` nests.
+/// The maximum nesting of variable evaluations, which protects the stack. Before a variable is computed, the variables
+/// that it names are computed in a loop. So evaluations nest only for indirect access, such as `dyn(variables).a`.
 const DEPTH_MAX: usize = 3;
 
 /// A compiled expression and its source. If compilation failed, evaluating it returns that error.

@@ -8,8 +8,8 @@ pub const COST_MAX: u64 = 1_000_000;
 /// The cost of compiling one byte of an expression or a pattern.
 pub const SOURCE_BYTE_COST: u64 = 20;
 
-/// Compiles a pattern and adds the effort to `work`. Fails rather than exceed [`COST_MAX`]. The crate `regex` does not
-/// report the size of a pattern, so this tries growing limits.
+/// Compiles a pattern and adds the effort to `work`. Fails if `work` would exceed [`COST_MAX`]. The crate `regex` does
+/// not report the size of a compiled pattern, so this tries increasing size limits, and charges for each attempt.
 pub fn compile_pattern(source: &str, work: &mut u64) -> Result<Regex, String> {
     let mut result = Err("the regular expressions are too large".to_owned());
     for bytes_max in [16 << 10, 128 << 10, 1 << 20] {
@@ -25,8 +25,8 @@ pub fn compile_pattern(source: &str, work: &mut u64) -> Result<Regex, String> {
     result
 }
 
-/// The cost of parsing a pattern. To ignore case, the parser visits each character of a class. For a wide class that
-/// takes milliseconds.
+/// The cost of parsing a pattern. In a case-insensitive pattern, the parser visits each character of a character class.
+/// That takes milliseconds for a wide class, so such classes cost extra.
 fn parsing_cost(pattern: &str) -> u64 {
     const WIDE_CLASS_COST: u64 = 100_000;
     const WIDE_CLASSES: [&str; 9] = [r"\p", r"\P", r"\x{", r"\u", r"\U", r"\D", r"\S", r"\W", "[:^"];

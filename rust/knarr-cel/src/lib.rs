@@ -51,8 +51,8 @@ enum Dialect {
     Standard,
     /// Has the types of patches.
     Mutation,
-    /// Has `cel.bind`. The scheduler evaluates device selectors, so they are also charged for work that is free in
-    /// Kubernetes.
+    /// The dialect of device selectors, which has `cel.bind`. A slow selector would stall the scheduler, so selectors
+    /// are also charged for work that is free in Kubernetes.
     Device,
 }
 
@@ -160,7 +160,7 @@ impl Expression {
         self.cost_max
     }
 
-    /// Evaluates the expression until its cost exceeds `limit`. `variables` are in declaration order.
+    /// Evaluates the expression, and stops if its cost exceeds `limit`. `variables` are in declaration order.
     pub fn evaluate<'a>(&'a self, variables: Vec<Val<'a>>, limit: u64) -> EvalOutcome<'a> {
         self.evaluate_with(variables, limit, &host::NoHost)
     }

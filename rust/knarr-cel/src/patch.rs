@@ -11,8 +11,8 @@ use crate::compiler::types::Type;
 use crate::library::numbers;
 use crate::runtime::val::{self, List, Result, Val, eval_error};
 
-/// The maximum size of a patch, which is the same as for a request. An expression can repeat a large value at little
-/// cost.
+/// The maximum size of a patch, which is the same as for a request. The cost limit does not bound the size, because an
+/// expression can repeat a large value at little cost.
 const PATCH_BYTES_MAX: usize = 3 << 20;
 
 /// The `patchType` of a mutation.
@@ -102,7 +102,8 @@ impl Converter {
         Ok(converted)
     }
 
-    /// `expected` is the name that an object literal must have here, which is its path. None allows any name.
+    /// Converts a value to JSON. An object literal must be named after its path, such as `Object.spec`. `expected` is
+    /// that name, or None to allow any name.
     fn convert(&mut self, value: &Val<'_>, expected: Option<&str>, depth: usize) -> Result<Value> {
         self.bytes += 2 + if let Val::Str(_) | Val::Bytes(_) = value { value.size().unwrap_or(0) as usize } else { 0 };
         if self.bytes > PATCH_BYTES_MAX || depth >= json::DEPTH_MAX {

@@ -181,7 +181,8 @@ impl Checker<'_> {
         self.variables[self.global_count..].iter().any(|(local, _)| local == name)
     }
 
-    /// Returns the type of a variable or type name. A leading dot selects a global that a macro's variable shadows.
+    /// Returns the type of a variable or type name. A leading dot selects the global variable, even if a macro's
+    /// variable shadows it.
     fn check_ident(&mut self, id: NodeId, name: &str) -> Option<Type> {
         let bare_name = name.strip_prefix('.').unwrap_or(name);
         if name != bare_name

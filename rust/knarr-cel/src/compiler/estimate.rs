@@ -1,5 +1,5 @@
-//! Estimates the worst-case cost of an expression from the size limits of its data. Kubernetes rejects rules by this
-//! number, so the estimate follows it exactly, quirks included.
+//! Estimates the worst-case cost of an expression from the size limits of its data. Kubernetes rejects rules whose
+//! estimate is too high, so this module follows Kubernetes' algorithm exactly, quirks included.
 
 use crate::Dialect;
 use crate::compiler::check::TypeInfo;
@@ -442,7 +442,8 @@ impl Estimator<'_> {
         let list = inside.map_or(matches!(self.checked.type_of(fold.range), Type::List(_)), |entries| entries.list);
         let keys = (if list { PathStep::Indices } else { PathStep::Keys }, inside.map(|entries| entries.keys));
         let values = (PathStep::Items, inside.map(|entries| entries.values));
-        // Kubernetes quirk: both paths share a Go slice, so the second overwrites the first unless the slice is full.
+        // Kubernetes quirk: the paths of the two loop variables share a Go slice. So the second path overwrites the
+        // first, unless the slice is at its capacity and `append` copies it.
         let overwritten = !self.path(fold.range).len().is_power_of_two();
         let variables = match &fold.second {
             Some(second) if overwritten => vec![(&fold.first, (PathStep::Items, keys.1)), (second, values)],
@@ -470,7 +471,7 @@ impl Estimator<'_> {
     }
 }
 
-/// The size that the API allows for a part of a device, where Kubernetes' cost estimate knows it.
+/// The maximum size that the API allows for a part of a device. None if Kubernetes' cost estimate knows no size for it.
 fn device_size_max(path: &[PathStep]) -> Option<u64> {
     use PathStep::{Field, Items, Keys, Root};
     let [Root, Field(field), rest @ ..] = path else { return (path == [Root]).then_some(0) };

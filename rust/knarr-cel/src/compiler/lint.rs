@@ -139,7 +139,7 @@ fn accepts_literal(function: &str, literal: &Literal, dialect: Dialect) -> bool 
         ("duration" | "timestamp", _) => {
             crate::library::numbers::convert(function, &plan::literal_value(literal)).is_ok()
         }
-        // The planner compiles these patterns, within a limit for the whole expression.
+        // Skip a device selector's patterns. The planner compiles them, within a cost limit for the whole expression.
         ("matches", _) if dialect == Dialect::Device => true,
         ("matches", Literal::Str(pattern)) => compile(pattern, COMPILED_BYTES_MAX).is_ok(),
         _ => true,

@@ -78,8 +78,8 @@ pub enum Op {
     Otherwise {
         sides: OperandPair,
         value: bool,
-        /// Whether a non-optional `a` is an error, as in Kubernetes. Otherwise `a` is the result, as in earlier
-        /// releases. The standard dialect is not strict, because an earlier release may have stored the expression.
+        /// If true, a non-optional `a` is an error, as in Kubernetes. If false, `a` is the result, as in earlier
+        /// releases. The standard dialect is not strict, so that expressions stored by an earlier release keep working.
         is_strict: bool,
     },
     List(Vec<(Op, bool)>),

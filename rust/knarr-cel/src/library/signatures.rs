@@ -1,8 +1,9 @@
 //! The signatures of all functions and operators that Kubernetes offers to rules and policies.
 //!
-//! These are CEL's standard library, optional values, and the libraries strings (version 2), lists, sets, comprehensions with two
-//! variables, and Kubernetes' own: lists, regular expressions, URLs, quantities, IP addresses, CIDRs, semantic versions and
-//! named formats, and authorization (only policies have a variable for it).
+//! CEL provides the standard library, optional values, and the extensions for strings (version 2), lists, sets and
+//! two-variable comprehensions. Kubernetes adds libraries for lists, regular expressions, URLs, quantities, IP
+//! addresses, CIDRs, semantic versions, named formats and authorization. Only policies and match conditions have the
+//! variable `authorizer`.
 
 use crate::compiler::types::{Param, Type};
 use hashbrown::HashMap;
@@ -180,7 +181,8 @@ const GLOBAL_FUNCTIONS: &[SignatureRow] = &[
     ("double", "(string) double", CostRule::Unit),
     ("double", "(uint) double", CostRule::Unit),
     ("duration", "(duration) duration", CostRule::Unit),
-    // Kubernetes has removed this overload, which always fails. Stored expressions that never reach it must still compile.
+    // This overload always fails, and Kubernetes has removed it. It is kept so that stored expressions still compile:
+    // they may contain such a call and never evaluate it.
     ("duration", "(int) duration", CostRule::Unit),
     ("duration", "(string) duration", CostRule::Unit),
     ("dyn", "(A) dyn", CostRule::Unit),

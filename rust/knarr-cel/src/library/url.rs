@@ -21,7 +21,8 @@ type Result<T> = std::result::Result<T, String>;
 /// Parses an absolute URL or an absolute path. Errors have Go's text.
 pub fn parse(text: &str) -> Result<Url> {
     let wrap = |why: String| format!("parse {}: {why}", quote(text));
-    // Kubernetes parses twice, because a request URI keeps the fragment in its path or query.
+    // Parse twice, like Kubernetes. The first pass only validates the text as a request URI. Its result is unusable,
+    // because it leaves the fragment in the path or query.
     Url::parse_without_fragment(text, true).map_err(wrap)?;
     parse_reference(text)
 }

@@ -68,8 +68,8 @@ fn pairs_cost(list: Option<&Val<'_>>) -> u64 {
     LIST_CALL_COST.saturating_add(((list.len() as f64).powi(2) * factor) as u64)
 }
 
-/// The part of a call's cost that earlier Kubernetes releases did not charge. It has a limit of its own, because
-/// stored expressions must stay within their budgets.
+/// The part of a call's cost that earlier Kubernetes releases did not charge. This part counts against a separate
+/// limit, so that it cannot push stored expressions over their budgets.
 pub fn surcharge(rule: CostRule, args: &[Val<'_>], cost: u64) -> u64 {
     match rule {
         CostRule::GlobalMatches => cost.saturating_sub(1),

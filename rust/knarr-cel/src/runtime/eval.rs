@@ -24,7 +24,7 @@ const LIST_COST: u64 = 10;
 const MAP_COST: u64 = 30;
 const MESSAGE_COST: u64 = 40;
 /// The cost of compiling a non-constant pattern, charged once per pattern after the first few. Kubernetes charges
-/// nothing, but data could hold thousands of expensive patterns.
+/// nothing for this. knarr does, because the data could hold thousands of expensive patterns.
 const PATTERN_COST: u64 = 1000;
 const PATTERNS_FREE: usize = 16;
 /// The memory limit of a compiled non-constant pattern.
@@ -251,8 +251,8 @@ impl<'a, 'h> Evaluator<'a, 'h> {
         }
     }
 
-    /// Evaluates the arguments of a call. With `is_eager`, up to two arguments are both evaluated even if the first
-    /// fails, and the failed call costs one unit.
+    /// Evaluates the arguments of a call. If `is_eager` is set and there are at most two arguments, all are evaluated
+    /// even if the first fails. The failed call then costs one unit.
     fn eval_args(&mut self, ops: &'a [Op], is_eager: bool) -> Result<Vec<Val<'a>>> {
         if !is_eager || ops.len() > 2 {
             return ops.iter().map(|op| self.eval(op)).collect();
@@ -368,7 +368,8 @@ impl<'a, 'h> Evaluator<'a, 'h> {
         Ok(value)
     }
 
-    /// Evaluates a branch or an index. Kubernetes does not charge for the variable that starts a lookup there.
+    /// Evaluates a branch of `?:`, or an index. If that is a lookup, this refunds one unit, because Kubernetes does not
+    /// charge for the lookup's first variable in these positions.
     fn eval_branch(&mut self, op: &'a Op) -> Result<Val<'a>> {
         let value = self.eval(op);
         self.cost -= u64::from(op.is_lookup() && !matches!(value, Err(EvalError::Limit)));
@@ -424,7 +425,8 @@ impl<'a, 'h> Evaluator<'a, 'h> {
         })
     }
 
-    /// Evaluates `optMap` or `optFlatMap`. The target is charged twice if the variable is used, as in the expansion.
+    /// Evaluates `optMap` or `optFlatMap`. If the variable is used, the target is charged twice, because the macro's
+    /// expansion evaluates the target twice.
     fn eval_bind(&mut self, sides: &'a (Op, Op), flat: bool, used: bool) -> Result<Val<'a>> {
         let before = self.cost;
         let target = self.eval(&sides.0)?;

@@ -5,7 +5,7 @@ use crate::runtime::val::{EvalError, List, Map, Result, Text, Val};
 
 /// The maximum size of a string that a function creates. Concatenating this much exceeds the cost limit anyway.
 pub const TEXT_BYTES_MAX: usize = 10 << 20;
-/// The maximum total size of an evaluation's values. A shared part counts once per use, because it is read that often.
+/// The maximum total size of an evaluation's values. A shared part is counted for each use, because each use reads it.
 const BYTES_MAX: usize = 256 << 20;
 /// The maximum nesting of created lists, maps and optional values. Functions recurse this deep.
 const DEPTH_MAX: usize = 512;

@@ -33,7 +33,7 @@ impl<'a> Evaluator<'a, '_> {
         if self.extra_work() > self.limit { Err(EvalError::Limit) } else { Ok(()) }
     }
 
-    /// Counts everything inside the arguments of a call.
+    /// Charges for the full size of a call's arguments, including nested values.
     #[inline]
     pub(super) fn meter_arguments(&mut self, args: &[Val<'a>]) -> Result<()> {
         if self.meter.is_none() {
@@ -45,7 +45,7 @@ impl<'a> Evaluator<'a, '_> {
         self.add_work(0)
     }
 
-    /// Counts a call that compares each element with all others.
+    /// Charges for a call that compares each element with all others.
     pub(super) fn meter_quadratic_call(&mut self, args: &[Val<'a>]) -> Result<()> {
         let before = self.memory.as_values();
         self.meter_arguments(args)?;
@@ -53,7 +53,7 @@ impl<'a> Evaluator<'a, '_> {
         self.add_work((self.memory.as_values() - before).saturating_mul(rounds))
     }
 
-    /// Counts a search in `text`. A computed pattern is compiled here, at its true cost.
+    /// Charges for a search in `text`. A non-constant pattern is compiled here, and its real cost is charged.
     pub(super) fn meter_pattern(&mut self, text: &str, computed: Option<&str>) -> Result<()> {
         self.add_work(text.len() as u64 * SEARCH_WORK_PER_BYTE)?;
         if let (Some(meter), Some(pattern)) = (&mut self.meter, computed)
