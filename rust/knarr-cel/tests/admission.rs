@@ -68,7 +68,7 @@ fn answers_are_those_of_kubernetes() {
     });
 }
 
-/// An intended difference from Kubernetes, on which stored policies may rely.
+/// This differs from Kubernetes on purpose, because stored policies may rely on the result.
 #[test]
 fn or_value_returns_a_plain_value_outside_mutations() {
     let expression = Environment::new(false).compile("dyn('web').orValue('a')", &[]).expect("valid");

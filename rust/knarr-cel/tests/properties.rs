@@ -30,7 +30,7 @@ fn object() -> Value {
     value!({"n": 3, "s": "abc", "names": ["a", "b"], "numbers": [1, 2, 3], "map": {"a": 1}, "any": 5})
 }
 
-/// Expressions; most of them have valid types.
+/// Generates random expressions, most of which pass the type check.
 fn expression() -> impl Strategy<Value = String> {
     let leaf = prop::sample::select(vec![
         "1",

@@ -12,7 +12,7 @@ use crate::support::{compare, list, read, show};
 
 const LIMIT: u64 = 1_000_000;
 
-/// The part of a schema that the test data uses.
+/// Converts a schema to a CEL type declaration. Supports only the keywords that the test data uses.
 fn decl(schema: &Value, root: bool) -> Decl {
     let limit = |name| schema.get(name).and_then(Value::as_i64).map(|n| n as u64);
     let is = |name| schema.get(name) == Some(&Value::Bool(true));
@@ -100,7 +100,8 @@ fn answers_are_those_of_kubernetes() {
     compare(recorded, |source| answer(source, &root, part("object"), part("old")));
 }
 
-/// Kubernetes has become stricter in these cases. Stored rules and policies may rely on the former results.
+/// Kubernetes has become stricter in these cases. knarr keeps the former results, because stored rules and policies may
+/// rely on them.
 #[test]
 fn formerly_valid_expressions_keep_their_results() {
     for source in [

@@ -1,9 +1,9 @@
 //! Requests, and when they are retried.
 //!
-//! A request that was never sent is retried, if necessary at the next server. A request that the server may have
-//! received is retried only if it is a read; the caller of a write decides again based on what it then sees. After 429
-//! or 503 with Retry-After the client waits and retries a few times. After a 401 it retries once with new credentials,
-//! if it can get any.
+//! A request that was never sent is retried, if necessary at the next server. If the server may have received the
+//! request, only a read is retried. For a write, the caller checks the current state and decides whether to repeat it.
+//! After 429 or 503 with Retry-After the client waits and retries a few times. After a 401 it retries once with new
+//! credentials, if it can get any.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -128,7 +128,7 @@ impl Client {
         self.inner.pool.current_server() != 0
     }
 
-    /// Sends new requests to the first server again, if that responds to `check` with success. Returns whether it did.
+    /// Switches back to the first server if it responds to `check` with success. Returns whether the client switched.
     pub async fn try_failback(&self, check: &ApiRequest) -> bool {
         self.try_server(0, check).await
     }
@@ -138,7 +138,8 @@ impl Client {
         self.inner.pool.is_server_leaving.load(Ordering::Relaxed)
     }
 
-    /// Sends new requests to the first other server that responds to `check` with success. Returns whether one did.
+    /// Sends `check` to the other servers in turn, and switches to the first one that responds with success. Returns
+    /// whether the client switched.
     pub async fn try_other_servers(&self, check: &ApiRequest) -> bool {
         let current = self.inner.pool.current_server();
         for server in (0..self.inner.pool.servers.len()).filter(|server| *server != current) {
@@ -231,7 +232,7 @@ impl Client {
         }
     }
 
-    /// Sends a request, and returns the status and headers of the first response. Errors: there was none.
+    /// Sends a request, and returns the status and headers of the first response. Errors: there was no response.
     pub fn request_head<'a>(&'a self, call: &'a ApiRequest) -> BoxFuture<'a, Result<Response<()>, Error>> {
         let exchange = async move {
             let (response, guard, server) = self.send(call).await?;
@@ -359,7 +360,7 @@ impl Client {
         Ok(request)
     }
 
-    /// Returns a client on the same connections whose requests also have these headers.
+    /// Returns a client that shares this client's connections, and adds `headers` to each request.
     #[must_use]
     pub fn with_headers(&self, mut headers: HeaderMap) -> Self {
         for (name, value) in self.extra_headers.iter().flat_map(|earlier| earlier.iter()) {

@@ -28,7 +28,7 @@ pub struct Config {
     pub headers: Vec<(String, String)>,
 }
 
-/// The credentials in the request's headers, in addition to the client certificate.
+/// The source of a client's credentials, apart from a fixed client certificate in [`Config`].
 #[derive(Clone, Default)]
 pub enum Login {
     #[default]

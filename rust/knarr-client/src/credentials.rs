@@ -1,5 +1,6 @@
-//! The Authorization header of the next request. It is constant, or comes from a file that may change, or from a plugin
-//! that is called when the last result expires. Client certificates may also come from files that change.
+//! Provides the Authorization header of the next request. The header is constant, or comes from a file that may change,
+//! or from a plugin. The plugin is called again when its last result expires. Client certificates may also come from
+//! files that change.
 
 use std::process::{Command, Stdio};
 use std::sync::Arc;

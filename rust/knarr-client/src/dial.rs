@@ -31,7 +31,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum number of concurrent dials. If thousands of hollow nodes did their handshakes at once, each would get so
 /// little CPU time that all would keep timing out.
 pub const DIALS_MAX: usize = 256;
-/// A TCP connect releases its dial permit after this long: it needs no CPU, and must not delay other dials.
+/// A pending TCP connect releases its dial permit after this long. Waiting for a connection needs no CPU, so it must
+/// not delay other dials.
 const CONNECT_PERMIT_HOLD_MAX: Duration = Duration::from_millis(100);
 /// HTTP/2: the interval and timeout of pings on a silent connection (client-go: 30 s and 15 s).
 const PING_INTERVAL: Duration = Duration::from_secs(30);
@@ -39,7 +40,8 @@ const PING_TIMEOUT: Duration = Duration::from_secs(15);
 /// WebSockets and HTTP/1.1 have no pings here, so the kernel ends a connection after two minutes without an answer.
 const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(15)).with_retries(4);
-/// Maximum number of requests on one HTTP/2 connection; then another one is opened. Servers written in Go allow 100.
+/// Maximum number of concurrent requests on one HTTP/2 connection. Further requests open another connection. Servers
+/// written in Go allow 100.
 const STREAMS_MAX: usize = 100;
 /// Replaces `STREAMS_MAX` if the server allows at least this many streams, as a master does for a node.
 const GENEROUS_STREAMS_MAX: usize = 1_000;
@@ -154,8 +156,8 @@ impl Dialer {
                 .map_err(failed)?;
             let streams_max = Arc::new(AtomicUsize::new(STREAMS_MAX));
             let allowed = streams_max.clone();
-            // Each request wakes this task, which keeps the stream limit current. The task's result can be
-            // ignored, because a connection error also fails the running requests.
+            // This task drives the connection and updates the stream limit each time a request wakes it. The task's
+            // result can be ignored, because a connection error also fails the running requests.
             tokio::spawn(std::future::poll_fn(move |context| {
                 let is_generous = connection.current_max_send_streams() >= GENEROUS_STREAMS_MAX;
                 allowed.store(if is_generous { GENEROUS_STREAMS_MAX } else { STREAMS_MAX }, Ordering::Relaxed);

@@ -1,4 +1,4 @@
-//! Errors that occur before a server has responded. Each message is one line, and says what to do if we know it.
+//! Errors that occur before a server has responded. Each message is one line, and suggests a fix if one is known.
 
 use std::time::Duration;
 

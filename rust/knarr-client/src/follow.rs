@@ -29,9 +29,9 @@ use crate::{ApiRequest, ApiResponse, Client, Error};
 const BACKOFF_FIRST: Duration = Duration::from_millis(800);
 const BACKOFF_RECONNECT: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
-/// The minimum duration of a watch. Jitter adds up to as much again, so that watches do not all end at once.
+/// The minimum duration of a watch. Jitter can double the duration, so that watches do not all end at once.
 const WATCH_SECONDS: u64 = 300;
-/// After this many watches in a row that the server ended immediately, the delay increases.
+/// The retry delay starts to grow once the server has immediately ended this many watches in a row.
 const SHORT_WATCHES_MAX: u32 = 100;
 /// A watch that lasted this long counts as working.
 const WORKING_WATCH_MIN: Duration = Duration::from_secs(5);
@@ -82,7 +82,8 @@ impl From<Error> for Interruption {
     }
 }
 
-/// Whether the server does not have our revision yet: it may have been restored from a backup.
+/// Whether the error says that our revision is newer than the server's. That can happen after the server was restored
+/// from a backup.
 fn is_revision_too_large(status: &serde_json::Value) -> bool {
     status["details"]["causes"][0]["reason"] == "ResourceVersionTooLarge"
 }

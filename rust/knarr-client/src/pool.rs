@@ -1,4 +1,5 @@
-//! The connections of a client: a few that carry many requests each (HTTP/2), or one per concurrent request (HTTP/1.1).
+//! The connection pool of a client. With HTTP/2, a few connections carry many requests each. With HTTP/1.1, each
+//! concurrent request has its own connection.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -21,7 +22,7 @@ pub struct Pool {
     idle: Mutex<Vec<(http1::SendRequest<Body>, Origin)>>,
     /// How often `close` was called.
     close_count: AtomicU64,
-    /// Held while a connection is opened, so that concurrent requests share it.
+    /// Held while a connection is being opened, so that concurrent requests wait for that connection and share it.
     opening: tokio::sync::Mutex<()>,
     /// The servers use HTTP/1.1, so connections cannot be shared.
     is_http1: AtomicBool,
@@ -31,7 +32,7 @@ pub struct Pool {
     pub opened: watch::Sender<u64>,
 }
 
-/// How a connection was opened. It is reused only while a new one would be opened in the same way.
+/// The pool's state when a connection was opened. The connection is reused only while this state is unchanged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Origin {
     /// The index of its server.

@@ -45,7 +45,8 @@ impl ClientCertificate {
         self.set(certificate, key)
     }
 
-    /// Sets another certificate and key (PEM). Errors: they are unusable or expired; then the old ones stay in use.
+    /// Replaces the certificate and key (PEM). Errors: the new pair is unusable or expired. In that case the old pair
+    /// stays in use.
     pub fn set(&self, certificate: &[u8], key: &[u8]) -> Result<(), Error> {
         let wrong = |why: String| Error::Config(format!("the client certificate cannot be used: {why}"));
         let chain: Vec<CertificateDer<'static>> =

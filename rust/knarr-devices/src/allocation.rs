@@ -53,7 +53,8 @@ impl Allocation {
         self.has_binding_conditions
     }
 
-    /// The devices that count as in use. Admin access takes nothing away from other claims.
+    /// The devices that count as in use. Devices allocated with admin access are left out, because they stay available
+    /// to other claims.
     pub(crate) fn used_devices(&self) -> impl Iterator<Item = &AllocatedDevice> {
         self.devices.iter().filter(|device| !device.has_admin_access)
     }

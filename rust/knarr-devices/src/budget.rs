@@ -22,7 +22,7 @@ impl Budget {
         Self { left: steps, spent: 0 }
     }
 
-    /// Whether every further search fails.
+    /// Whether no steps are left, so that every further search fails.
     pub fn is_exhausted(&self) -> bool {
         self.left == 0
     }
@@ -38,9 +38,10 @@ impl Budget {
         if self.is_exhausted() { Err(Failure::SearchLimit) } else { Ok(()) }
     }
 
-    /// The part of the budget that one node may use. A node's first `DEVICE_SEARCH_FREE_STEPS` steps are free, and the
-    /// part shrinks towards that number, so an easy node still gets enough steps after any number of hard nodes. Only
-    /// an expensive selector can exhaust the whole budget, because its evaluation is not interrupted.
+    /// Returns the part of the budget that one node may use. The first `DEVICE_SEARCH_FREE_STEPS` steps of each node
+    /// are not deducted from the budget. As the budget is spent, the part shrinks towards that number. So a node with a
+    /// short search still gets enough steps after any number of long searches. Only an expensive selector can exhaust
+    /// the whole budget, because its evaluation is not interrupted.
     pub(crate) fn part_for_node(&self) -> Self {
         Self::new(if self.is_exhausted() { 0 } else { self.left / 4 + DEVICE_SEARCH_FREE_STEPS / 2 })
     }

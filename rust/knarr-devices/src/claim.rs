@@ -8,8 +8,8 @@ use knarr_value::{Str, Value};
 use crate::capacity::Amounts;
 use crate::{Allocation, Failure, field, flag, selectors, text, texts};
 
-/// The most tolerations per request. An allocation repeats them for each device. Kubernetes documents this limit, but
-/// its validation does not check it.
+/// The maximum number of tolerations per request. The limit matters because an allocation repeats the tolerations for
+/// each device. Kubernetes documents this limit, but its validation does not check it.
 const TOLERATIONS_MAX: usize = 16;
 
 /// The API's limit for the length of a prioritized list.
@@ -43,7 +43,7 @@ pub struct Alternative {
     pub raw_tolerations: Value,
     /// This alternative's contribution to [`Claim::score`]. Zero for an exact request.
     pub score: i64,
-    /// The end of an error message, if the request uses something unknown.
+    /// Set if the request uses an unsupported feature. The text is the last part of the error message.
     unsupported: Option<String>,
 }
 

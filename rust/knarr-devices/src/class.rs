@@ -10,7 +10,7 @@ pub struct Class {
     pub name: Str,
     /// The extended resource that the class serves; may be empty.
     pub extended_resource: Str,
-    /// The creation time. In the API's format, text order is time order.
+    /// The creation timestamp. Timestamps in the API's format sort chronologically when compared as text.
     pub(crate) created: Str,
     pub(crate) selectors: Vec<Str>,
     pub(crate) config: Vec<Value>,

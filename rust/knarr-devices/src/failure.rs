@@ -25,7 +25,7 @@ pub enum Failure {
     Invalid(String),
 }
 
-/// A request for which a node lacks devices. Similar nodes have equal shortages.
+/// Describes a request for which a node lacks devices. The descriptions for similar nodes compare equal.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Shortage {
     pub claim: Str,
@@ -33,7 +33,8 @@ pub struct Shortage {
     pub class: Str,
     pub needed: usize,
     pub found: usize,
-    /// Why the other devices of the class do not fit, each with the number of devices or pools.
+    /// Why the remaining devices of the class do not fit. Each cause comes with the number of affected devices or
+    /// pools.
     pub causes: Vec<(Cause, usize)>,
 }
 

@@ -13,7 +13,7 @@ use crate::slice::PoolId;
 use crate::taints::TaintRules;
 use crate::{Allocation, Cause, Class, HashMap, Node, Slice, TaintRule};
 
-/// Every class serves the extended resource with this prefix and its own name.
+/// Every class provides an extended resource whose name is this prefix followed by the class name.
 const CLASS_RESOURCE_PREFIX: &str = "deviceclass.resource.kubernetes.io/";
 
 /// All slices, classes and taint rules, and the devices in use. Objects may arrive in any order.
@@ -92,7 +92,8 @@ impl Inventory {
         serving.min_by_key(|class| Reverse(&class.created))
     }
 
-    /// Marks devices as in use. Allocations are counted, so remove each as often as it was added.
+    /// Marks the allocation's devices as in use. Usage is reference counted, so call `remove_allocation` once for each
+    /// call of this function.
     pub fn add_allocation(&mut self, allocation: &Allocation) {
         for device in allocation.used_devices() {
             self.update_pool(&device.pool, |pool| pool.count(device, 1));
@@ -144,7 +145,7 @@ impl Inventory {
                 Err(cause) => supply.unusable_pools.push((&slices[0].pool, cause)),
             }
         }
-        // Prefer devices that the pod need not wait for.
+        // Try pools without binding conditions first, because such conditions make the pod wait.
         supply.offers.sort_by_key(|offer| offer.pool_has_binding_conditions);
         supply
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use knarr_base::limits::DEVICE_SELECTOR_RESULTS_MAX;
 use knarr_base::rng::mix;
 
-/// The codes of a device's recent results. Zero is an empty slot.
+/// A device's recent selector results, each encoded as a number (see `Selectors`). Zero is an empty slot.
 #[derive(Debug, Default)]
 pub struct KnownResults([AtomicU64; DEVICE_SELECTOR_RESULTS_MAX]);
 

@@ -12,9 +12,9 @@ use crate::{Cause, HashMap, HashSet, Slice};
 #[derive(Clone, Debug, Default)]
 pub struct Pool {
     slices: Vec<Arc<Slice>>,
-    /// By device name. A device stays in use while its slice is missing.
+    /// The allocations of each device, by device name. A device stays in use even while its slice is missing.
     usage: HashMap<Str, Usage>,
-    /// Computed when a search first needs it after a change.
+    /// The cached summary of the newest generation. It is cleared by a change, and recomputed when a search needs it.
     newest: OnceLock<Generation>,
 }
 
@@ -34,7 +34,8 @@ pub struct Generation {
     has_duplicate_devices: bool,
     counter_error: Option<String>,
     pub counters_left: Amounts,
-    /// Whether the devices in use exceed a counter. Then no further device may consume any counter.
+    /// Whether the devices in use consume more of a counter than exists. If so, no further device may consume any
+    /// counter.
     pub is_overdrawn: bool,
 }
 
@@ -88,7 +89,7 @@ impl Pool {
         let generation = if is_newest && newest.slice_count as i64 == expected_count {
             Cow::Borrowed(newest)
         } else if visible.len() as i64 == expected_count {
-            // Kubernetes does not look at other nodes if this node has enough slices.
+            // This node sees the expected number of slices, so ignore the slices of other nodes, as Kubernetes does.
             Cow::Owned(self.summarize(visible))
         } else if is_newest {
             return Err(Cause::IncompletePool);

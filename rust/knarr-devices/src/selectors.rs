@@ -1,4 +1,4 @@
-//! Lists of CEL selectors. Each list is compiled once, and devices remember its result.
+//! Lists of CEL selectors. Each list is compiled once and cached, and each device caches its result for the list.
 //!
 //! Both caches are shared by the clones of an inventory. They change only the number of steps that a search takes.
 
@@ -32,7 +32,7 @@ pub struct Selectors {
 }
 
 impl Selectors {
-    /// The index of the first selector that is false for a device. Errors start with `owner`.
+    /// The index of the first selector that is false for a device. Error messages start with `owner`.
     pub fn first_mismatch(
         &self,
         owner: &dyn Display,
@@ -52,8 +52,8 @@ impl Selectors {
         Ok((passed < count).then_some(passed))
     }
 
-    /// Counts the selectors before the first false one. The result is cached even if the evaluation has used up the
-    /// budget, so that the next attempt gets further.
+    /// Returns how many selectors the device passes before one is false. The result is cached even if the evaluation
+    /// has used up the budget, so that the next attempt gets further.
     fn evaluate(
         &self,
         owner: &dyn Display,

@@ -13,7 +13,7 @@ pub struct TaintRule {
     driver: Str,
     pool: Str,
     device: Str,
-    /// None if the rule prevents nothing.
+    /// The taint to add. None if the rule does not block the allocation of any device.
     taint: Option<Taint>,
 }
 

@@ -1,4 +1,4 @@
-//! No claim keeps the scheduler busy, and ordinary claims never reach the limit.
+//! No claim can keep the scheduler busy for long, and ordinary claims never reach the search's step limit.
 
 use knarr_devices::{Budget, Failure};
 use knarr_value::value;

@@ -39,7 +39,8 @@ fn is_safe(devices: &[Device], uses: &[Use]) -> bool {
     cores <= CORES && used.all(|index| uses_of(index).map(|each| each.memory).sum::<i64>() <= MEMORY)
 }
 
-/// Extends `uses` by the first safe combination. The first request has `taken` devices, all before `start`.
+/// Appends to `uses` the first combination of devices that satisfies `requests` without overcommitting anything.
+/// `requests[0]` already has `taken` devices, and gets its other devices from index `start` on.
 fn solve(devices: &[Device], requests: &[Request], taken: usize, start: usize, uses: &mut Vec<Use>) -> bool {
     let Some(request) = requests.first() else { return true };
     if taken == request.count {

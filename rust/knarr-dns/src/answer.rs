@@ -1,5 +1,5 @@
-//! Answers one query: checks it, decides who is responsible for its name, and encodes the response within the client's
-//! size limit.
+//! Answers one query: validates it, decides whether to answer or forward it, and encodes the response within the
+//! client's size limit.
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{DNSClass, RecordType};
@@ -25,8 +25,8 @@ pub enum Transport {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueryAction {
     Reply(Vec<u8>),
-    /// An alias for an external name: send `question` upstream and respond with [`append_upstream_answers`], or with
-    /// `reply` alone if no server responds.
+    /// The name is an alias for an external name. Send `question` upstream, and add the result to `reply` with
+    /// [`append_upstream_answers`]. If no server responds, send `reply` unchanged.
     Chase {
         reply: Vec<u8>,
         question: Vec<u8>,
@@ -39,8 +39,9 @@ pub enum QueryAction {
     Drop,
 }
 
-/// Answers one query. `zone` is the cluster domain in lower case, without the final dot. `rotation` should differ
-/// between queries: it rotates the addresses, to spread the clients that use only the first.
+/// Answers one query. `zone` is the cluster domain in lower case, without the final dot. `rotation` rotates the
+/// addresses in the answer. It should differ between queries, to balance the load of clients that use only the first
+/// address.
 pub fn answer(index: &Index, zone: &str, query: &[u8], transport: Transport, rotation: u32) -> QueryAction {
     answer_client(index, zone, query, transport, rotation, None)
 }
@@ -132,8 +133,8 @@ pub fn fit_upstream_response(query: &[u8], response: Vec<u8>, transport: Transpo
     if response.len() <= usize::from(UDP_BYTES) { response } else { shortened().unwrap_or(response) }
 }
 
-/// SERVFAIL for a query that no upstream server has answered. It repeats the question: resolvers ignore a response
-/// without it, and wait for their timeout.
+/// Builds the SERVFAIL response for a query that no upstream server has answered. The response repeats the question,
+/// because resolvers would otherwise ignore it and wait for their timeout.
 pub fn build_servfail_response(query: &[u8], transport: Transport) -> Option<Vec<u8>> {
     let request = Message::from_vec(query).ok()?;
     match finish_response(empty_response(&request), ResponseCode::ServFail, &request, transport) {

@@ -90,7 +90,8 @@ pub struct Index {
     services: HashMap<String, HashMap<String, Service, FixedState>, FixedState>,
     /// For reverse look-ups: each address with the namespace and name of each Service that has it.
     reverse: BTreeSet<(IpAddr, Arc<(String, String)>)>,
-    /// Namespaces without Services also have names below `pod`, so they are stored separately.
+    /// All namespaces. They are stored separately, because a namespace without Services still has DNS names below
+    /// `pod`.
     namespaces: HashSet<String, FixedState>,
 }
 

@@ -28,14 +28,15 @@ impl<Server> Upstreams<Server> {
         Upstreams { default, stubs: Vec::new() }
     }
 
-    /// Sends `domain` and the names below it to `servers`. Errors: it is not a domain name.
+    /// Routes queries for `domain` and the names below it to `servers`. Errors: `domain` is not a valid domain name.
     pub fn add_stub(&mut self, domain: &str, servers: Vec<Server>) -> Result<(), String> {
         let name = Name::from_ascii(domain).map_err(|_| format!("{domain:?} is not a domain name"))?;
         self.stubs.push(Stub { domain: domain.to_owned(), name, servers });
         Ok(())
     }
 
-    /// The longest stub domain that contains the name in `query`, and its servers. Otherwise "" and the default ones.
+    /// Returns the longest stub domain that contains the queried name, and that domain's servers. If no stub domain
+    /// matches, returns "" and the default servers.
     pub fn select(&self, query: &[u8]) -> (&str, &[Server]) {
         let name = if self.stubs.is_empty() { None } else { queried_name(query) };
         let containing = self.stubs.iter().filter(|stub| name.as_ref().is_some_and(|name| stub.name.zone_of(name)));

@@ -31,7 +31,7 @@ const SPECIFICATION: &str = "1.1.0";
 /// The namespace and name of this DNS server's own Service.
 const DNS_SERVICE: (&str, &str) = ("kube-system", "kube-dns");
 
-/// The records of one type at a name that exists. There may be none.
+/// The records of one type for an existing name. The list may be empty.
 #[derive(Default)]
 pub(crate) struct Records {
     pub answers: Vec<Record>,
@@ -78,7 +78,8 @@ impl Zone<'_> {
         (!names.is_empty()).then(|| records_of_type(name, kind, data))
     }
 
-    /// Resolves a name, or returns None if it does not exist. Follows aliases within the zone, and omits dead ones.
+    /// Resolves a name, or returns None if it does not exist. Follows aliases within the zone. If an alias leads to no
+    /// records, the answer is empty.
     pub fn resolve(&self, name: &Name, kind: RecordType) -> Option<Records> {
         let mut found = self.look_up(name, kind)?;
         while let Some(target) = unresolved_alias(&found.answers, kind).filter(|target| self.contains(target)) {

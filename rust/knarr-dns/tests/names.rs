@@ -357,7 +357,7 @@ fn a_datagram_keeps_to_what_the_client_takes() {
     let (length, longest) = reply(&query, Transport::Udp);
     assert!((4000..=4096).contains(&length) && longest.metadata.truncation && longest.answers.len() > 150);
 
-    // an upstream server that sends all of them to a client without EDNS
+    // An upstream server sends all 200 records, but the client has no EDNS, so the response is truncated.
     query.edns = None;
     let cut = fit_upstream_response(
         &query.to_vec().expect("query"),

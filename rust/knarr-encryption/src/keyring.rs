@@ -4,8 +4,9 @@
 //! ID of the current key | that key, encrypted with another one | ...
 //! ```
 //!
-//! The encrypted copies are the handover: a master that has the previous key finds the new one here, even if it was
-//! down during the rotation and no other master is left. They are removed once every master has saved the new key.
+//! The encrypted copies are called the handover. With them, a master that has the previous key can decrypt the new key,
+//! even if it was down during the rotation and no other master is left. The copies are removed once every master has
+//! saved the new key.
 
 use crate::keys::{Error, ID_BYTES, KEY_BYTES, Key, Keys, OVERHEAD_BYTES, key_id};
 

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! The tag also covers the path of the record, so a value cannot be moved to another Secret. ID is a fingerprint of the
-//! key, so that a wrong key is never mistaken for damaged data. No plain object begins like this.
+//! key, so that a wrong key is never mistaken for damaged data. No unencrypted object begins with this prefix.
 
 use std::collections::BTreeMap;
 

@@ -29,7 +29,8 @@ pub struct EncryptedStore {
     cipher: Arc<Cipher>,
 }
 
-/// The keys, shared with the sinks. The inner store owns the sinks, so `inner` is weak to avoid a cycle.
+/// Holds the keys, and is shared with the sinks that decrypt changes. The inner store owns those sinks, so `inner` is a
+/// weak reference to avoid a cycle.
 struct Cipher {
     inner: Weak<dyn Store>,
     keys: RwLock<Keys>,
@@ -93,7 +94,8 @@ impl Cipher {
         Ok(())
     }
 
-    /// Decrypts a change for watchers, and omits versions that cannot be decrypted. Reads report those errors.
+    /// Decrypts a change for watchers. A version that cannot be decrypted is omitted silently; only reads report the
+    /// error.
     fn decrypt_change(&self, change: &Change) -> Option<Change> {
         let decrypt = |record: &Option<Arc<Record>>| self.decrypt(&change.key, record.as_ref()?).ok();
         let (record, previous) = (decrypt(&change.record), decrypt(&change.previous));
@@ -101,7 +103,8 @@ impl Cipher {
         (record.is_some() || previous.is_some()).then_some(Change { revision, key, record, previous })
     }
 
-    /// Decrypts the results of a transaction. Its writes are already committed, so only reads report errors.
+    /// Decrypts the results of a transaction. Only a result of a read can cause an error. The writes are already
+    /// committed, so their results stay encrypted if decryption fails.
     fn decrypt_results(&self, ops: &[Op], results: &mut [OpResult]) -> Result<(), StoreError> {
         let if_possible = |path: &[u8], record: &mut Arc<Record>| {
             if let Ok(plain) = self.decrypt(path, record) {
@@ -174,7 +177,8 @@ impl EncryptedStore {
         key_id_of_value(value).is_some_and(|id| !is_current(id))
     }
 
-    /// Encodes the [`KEYRING`] record that activates `current`, and hands it to masters that have one of `others`.
+    /// Encodes the [`KEYRING`] record that activates `current`. A master that has one of the keys in `others` can
+    /// decrypt `current` from the record.
     ///
     /// Errors: the system's random generator failed.
     pub fn encode_keyring(current: &Key, others: &[Key]) -> Result<Vec<u8>, StoreError> {
@@ -216,8 +220,9 @@ impl EncryptedStore {
         Ok(self.inner.get(SPACE, KEYRING, None)?.map_or(Revision(0), |record| record.mod_revision))
     }
 
-    /// Encrypts a transaction's Secrets and starts it, on the condition that the keyring is unchanged. This keeps a
-    /// lagging master from storing a Secret unencrypted or with a retired key. Also returns the keyring's revision.
+    /// Encrypts a transaction's Secrets, adds the condition that the keyring is unchanged, and starts the transaction.
+    /// The condition keeps a lagging master from storing a Secret unencrypted or with a retired key. Also returns the
+    /// keyring's revision.
     fn start_encrypted_txn(
         &self,
         txn: &Txn,

@@ -174,7 +174,7 @@ impl FailoverClient {
         self.read_with_attempt_timeout(limit, READ_TIMEOUT.min(limit), call).await
     }
 
-    /// Like `read`, and waits up to `attempt` for each member.
+    /// Like `read`, but `attempt` sets the timeout for each member.
     pub async fn read_with_attempt_timeout<T, F: Future<Output = Result<T, Status>>>(
         &self,
         limit: Duration,

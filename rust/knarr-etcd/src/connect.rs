@@ -38,7 +38,7 @@ pub struct Options {
     pub clock: Arc<dyn Clock>,
     /// How long history is kept, here and in etcd.
     pub history: Duration,
-    /// Bytes of superseded versions in memory beyond which history is dropped early.
+    /// The memory limit for superseded versions, in bytes. Above this limit, history is dropped early.
     pub history_bytes_max: usize,
     /// Called after the store has closed because it cannot follow etcd: after a restore, a deletion of the prefix, or a
     /// compaction during an outage. The default aborts the process, so that it restarts.

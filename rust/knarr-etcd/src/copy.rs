@@ -1,10 +1,10 @@
 //! Copies another store into an etcd, and checks the copy.
 //!
-//! Revisions must never decrease, because clients compare them. In a new etcd, every record keeps its revision. Each
+//! Revisions should never decrease, because clients compare them. In a new etcd, every record keeps its revision. Each
 //! transaction adds one to etcd's revision, so the copy fills the gaps with transactions that only write the key
 //! `PREFIX/copy`. If other users have already moved etcd past the first record's revision, the records get new
-//! revisions, all greater than the source's. The exception is a gap that would take hours to fill, as in a restored
-//! backup. Then revisions do decrease, and clients list again because their revisions are too large.
+//! revisions, all greater than the source's. Revisions decrease only if the gap would take hours to fill, as with a
+//! restored backup. In that case clients list again, because their revisions are too large.
 
 use bytes::Bytes;
 use knarr_base::Revision;
@@ -66,7 +66,8 @@ impl From<CallError> for CopyError {
 
 type Records = Vec<(Bytes, std::sync::Arc<Record>)>;
 
-/// Copies all records of `from`, which nobody may change meanwhile, to the empty prefix of `options`.
+/// Copies all records of `from` to the etcd prefix in `options`. That prefix must hold no data, and nobody may change
+/// `from` during the copy.
 ///
 /// Errors: [`CopyError`].
 pub fn copy(from: &dyn Store, options: &Options) -> Result<CopyReport, CopyError> {
@@ -79,7 +80,7 @@ pub fn copy(from: &dyn Store, options: &Options) -> Result<CopyReport, CopyError
         })?;
         newest = newest.max(revision);
     }
-    // Merge the spaces by revision. Records of both may have the same revision.
+    // Sort the records of both key spaces by revision. Records from different spaces may have the same revision.
     records.sort_by_key(|(_, record)| record.mod_revision);
     // Keep the source's feature level, because a copy must not finish an upgrade. Only a new store has no level yet.
     let level = Some(from.standing().level).filter(|level| *level > 0).unwrap_or(options.level);

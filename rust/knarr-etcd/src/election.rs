@@ -1,8 +1,8 @@
 //! The masters of a cluster on one etcd, and which of them leads.
 //!
-//! Each master has an etcd lease, and attaches a key with its name to it. The one that creates the key `leader` leads,
-//! and the revision of that creation is its term. If a master stops, it ends its lease, and the others see at once that
-//! the key is gone. If it dies, etcd ends the lease after [`TTL_SECONDS`].
+//! Each master has an etcd lease, and attaches a key with its name to that lease. The master that creates the key
+//! `leader` becomes the leader, and the revision of that creation is its term. A master that stops revokes its lease,
+//! so the others see at once that the key is gone. If a master dies, its lease expires after [`TTL_SECONDS`].
 //!
 //! ```text
 //!   register --> follow <-- key exists ---  try to create the key  <--- the key is deleted
@@ -62,7 +62,7 @@ impl Shared {
     async fn revoke_master_lease(&self, id: i64) {
         let request = LeaseRequest { id };
         let call = |client: Client| client.lease_revoke(request);
-        let _ = self.client.write(call).await; // after a failure, the lease expires
+        let _ = self.client.write(call).await; // if this call fails, the lease expires anyway
     }
 
     /// Gives up this master's registration and leadership by revoking its lease.
@@ -88,7 +88,7 @@ impl Shared {
         let Some((_, term)) = led else { return };
         let key = self.layout.leader_key();
         let request = TxnRequest::if_created_at(key.clone(), term.0, RequestOp::delete(key, Bytes::new()));
-        let _ = self.client.txn(request).await; // after a failure, this master leads until it resigns
+        let _ = self.client.txn(request).await; // if this call fails, this master leads until it resigns
     }
 
     /// Renews this master's lease and campaigns whenever there is no leader, until the store closes.
@@ -131,7 +131,8 @@ impl Shared {
         }
     }
 
-    /// Creates the leader's key, unless it exists. A master that has stepped down first gives the others some time.
+    /// Creates the leader's key, unless it exists. If this master has stepped down, it waits until the cluster has had
+    /// no leader for `TTL`, so that another master can win.
     async fn campaign(&self, leaderless: Duration) {
         let lease = {
             let group = self.group.lock();

@@ -13,7 +13,7 @@ pub enum ConnectError {
     /// A certificate or key cannot be read.
     #[error("{} cannot be read: {why}", .path.display())]
     File { path: PathBuf, why: String },
-    /// No member responds. The fields describe the first one.
+    /// No member responds. The fields describe the failure of the first member.
     #[error("no etcd answers at {address}: {why}")]
     Unreachable { address: String, why: String },
     #[error("this master cannot catch up with etcd: etcd is overloaded, or the link to it is too slow")]
@@ -30,7 +30,7 @@ pub enum ConnectError {
     OtherCluster { prefix: String, cluster: String },
     #[error("{prefix} in etcd holds the data of a Kubernetes cluster")]
     Kubernetes { prefix: String },
-    /// The prefix has no marker, although the cluster has used it.
+    /// The cluster has used this prefix before, but the prefix has no cluster marker.
     #[error("{prefix} in etcd no longer holds the data of this cluster")]
     Missing { prefix: String },
     #[error("{prefix} in etcd holds keys that are not knarr's")]

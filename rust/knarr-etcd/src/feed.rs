@@ -35,7 +35,8 @@ const PROGRESS_REQUEST_DELAY: Duration = Duration::from_millis(1);
 const PROGRESS_REQUEST_INTERVAL: Duration = Duration::from_millis(25);
 /// A lagging watch that delivers no change for this long is reopened at another member.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
-/// The limit up to which the stall timeout doubles. A message with 1,000 revisions takes long on a slow link.
+/// The stall timeout doubles after each stall, up to this limit. The limit is high, because a message with 1,000
+/// revisions takes a long time on a slow link.
 const STALL_TIMEOUT_MAX: Duration = Duration::from_secs(96);
 
 type WatchStream = (mpsc::Sender<WatchRequest>, Streaming<WatchResponse>);
@@ -63,7 +64,8 @@ async fn open_etcd_watch(
 impl Shared {
     /// The first revision from `wanted` on that etcd has not compacted.
     async fn first_readable_revision(&self, wanted: Revision) -> Result<Revision, CallError> {
-        // Try a read first. A watch makes etcd decode all history from the start revision, and block writes meanwhile.
+        // Try a read before a watch, because a watch is expensive: etcd decodes all history from the start revision,
+        // and blocks writes meanwhile.
         let read = RangeRequest { revision: wanted.0.cast_signed(), ..RangeRequest::count(self.layout.cluster_key()) };
         match self.client.range(RESPONSE_TIMEOUT, read).await {
             Ok(_) => Ok(wanted),
@@ -75,8 +77,9 @@ impl Shared {
         }
     }
 
-    /// The revision up to which etcd's history is compacted. etcd reports it only when it cancels a watch, so this
-    /// watches from a revision that is `gone`. None if the watch ends for another reason.
+    /// Returns the revision up to which etcd's history is compacted. etcd reports that revision only when it cancels a
+    /// watch, so this function starts a watch at `gone`, a compacted revision. None if the watch ends for another
+    /// reason.
     async fn fetch_compact_revision(&self, gone: Revision) -> Result<Option<Revision>, Status> {
         let (_requests, mut stream) =
             open_etcd_watch(&self.client, (self.layout.cluster_key(), Bytes::new()), gone).await?;
@@ -115,8 +118,9 @@ impl Shared {
         Ok(now)
     }
 
-    /// Waits for `revision`, and then for what others have written meanwhile, until a read succeeds. Gives up if the lag
-    /// stops shrinking, because replaying history slows etcd down for the other masters.
+    /// Waits until the state in memory has caught up with etcd. It first waits for `revision`, and then repeats the
+    /// wait with etcd's newest revision until a barrier succeeds. Gives up if the lag stops shrinking, because
+    /// replaying history slows etcd down for the other masters.
     pub async fn wait_until_current(self: &Arc<Self>, mut revision: Revision) -> Result<(), ConnectError> {
         let failed = |failure| to_connect_error(&self.client, failure);
         let mut previous_lag = u64::MAX;
@@ -138,7 +142,7 @@ impl Shared {
         }
     }
 
-    /// Waits until the watch has delivered `revision`, for as long as it makes progress.
+    /// Waits until the watch has delivered `revision`. Gives up if the watch stops making progress.
     async fn catch_up(&self, revision: Revision) -> Result<(), CallError> {
         let (mut applied, mut since) = (self.progress.applied(), Instant::now());
         while applied < revision && self.is_open() {
@@ -165,7 +169,8 @@ impl Shared {
         }
     }
 
-    /// Follows etcd until the store is closed, or until it cannot be followed. Changes up to `opened_at` are history.
+    /// Applies etcd's changes until the store is closed, or until etcd has lost changes or data. Changes up to the
+    /// revision `opened_at` happened before the store was opened.
     pub async fn run_feed(self: Arc<Self>, opened_at: Revision) {
         let mut stall_timeout = STALL_TIMEOUT;
         while self.is_open() {
@@ -179,7 +184,8 @@ impl Shared {
 
     /// Follows one watch until it must be reopened. Fails with the reason if etcd has lost changes or data.
     async fn follow_watch(&self, opened_at: Revision, stall_timeout: &mut Duration) -> Result<(), String> {
-        // A restored etcd accepts a watch from a revision that it lacks, so never open one without this check.
+        // Check for a rollback before each watch. An etcd that was restored from a backup accepts a watch even from a
+        // revision that it does not have.
         if !self.confirm_not_rolled_back().await? {
             return Ok(());
         }
@@ -193,8 +199,8 @@ impl Shared {
             self.client.fail_over(member);
             return Ok(());
         };
-        // Set while an awaited revision is missing. Holds the time since which no change has arrived, and the time of
-        // the next progress request.
+        // Set while a revision that a caller waits for has not arrived. Holds the start of the current stall, and the
+        // time of the next progress request.
         let mut behind: Option<(Instant, Instant)> = None;
         let mut queue = RevisionQueue::default();
         loop {
@@ -227,7 +233,8 @@ impl Shared {
                 Ok(Some(message)) if message.canceled && message.compact_revision > 0 => {
                     return Err("etcd was compacted while this master could not reach it".into());
                 }
-                // Do not apply this: the nodes would stop all pods, and the server would set up an empty cluster.
+                // Never apply the deletion of the cluster. The nodes would stop all pods, and the server would set up
+                // an empty cluster.
                 Ok(Some(message)) if message.events.iter().any(|event| self.deletes_cluster(event, opened_at)) => {
                     return Err(format!("{} was deleted in etcd", self.options.prefix));
                 }
@@ -280,7 +287,8 @@ impl Shared {
                 let found = answer.kvs.first().map_or(0, |kv| kv.mod_revision);
                 if found == revision.0.cast_signed() { Ok(true) } else { Err(restored()) }
             }
-            // A compacted revision passes the check. If the compaction has dropped needed history, the watch says so.
+            // Accept a compacted revision. If the compaction has dropped history that is still needed, the watch
+            // reports that.
             Err(failure) => Ok(matches!(StoreError::from(failure), StoreError::Compacted { .. })),
         }
     }

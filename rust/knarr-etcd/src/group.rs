@@ -44,7 +44,7 @@ pub struct Group {
 pub struct ReadLease {
     /// The owner's lease id, and the key's creation revision.
     pub owner: Option<(i64, Revision)>,
-    /// The creation revision of the key that this master has begun to delete.
+    /// The creation revision of the key `sole`, recorded when this master begins to delete that key.
     released: Revision,
     /// The time until which this master's lease is guaranteed to exist.
     pub until: Instant,
@@ -82,7 +82,8 @@ impl Group {
             member: member_id_of(name),
             term: leader.map_or(Term(0), |(_, term)| *term),
             leader: leader.map(|(leader, _)| member_id_of(leader)),
-            // The leader key arrives through the watch, so all earlier revisions are applied.
+            // A leader is always up to date: its key arrives through the watch, after all earlier revisions are
+            // applied.
             leads: self.serves && self.lease != 0 && leader.is_some_and(|(leader, _)| leader == name),
             serves: self.serves,
             alone: false,
@@ -90,8 +91,8 @@ impl Group {
         }
     }
 
-    /// The feature level that all masters support, or None while a master is missing. The missing master may run an
-    /// old release and only be cut off from etcd, in which case it will write again.
+    /// The feature level that all masters support, or None while a master is missing. A missing master may run an old
+    /// release, and may only be cut off from etcd. In that case it will write again when it reconnects.
     pub fn supported_level(&self) -> Option<u32> {
         let is_complete = self.expected.as_ref()?.iter().all(|name| self.masters.contains_key(name));
         self.masters.values().map(|(_, level)| *level).min().filter(|_| is_complete)
@@ -101,7 +102,7 @@ impl Group {
         self.masters.len() == 1 && self.masters.contains_key(name)
     }
 
-    /// Until when this master, whose name is `name`, may read from memory.
+    /// Returns the time until which this master may read from memory. `name` is this master's name.
     pub fn read_lease_deadline(&self, name: &str) -> Instant {
         let owns = |(lease, created)| lease == self.lease && created != self.read_lease.released;
         if self.read_lease.owner.is_some_and(owns) && self.is_alone(name) { self.read_lease.until } else { Instant(0) }
@@ -112,7 +113,8 @@ impl Group {
         self.read_lease.owner.is_some_and(|(lease, _)| lease != self.lease)
     }
 
-    /// Decides whether to create or delete the key `sole`. A deletion stops reads from memory at once.
+    /// Decides whether to create or delete the key `sole`. Once it decides to delete the key, this master immediately
+    /// stops reading from memory.
     pub fn next_read_lease_step(&mut self, name: &str) -> Option<ReadLeaseStep> {
         let alone = self.is_alone(name);
         match self.read_lease.owner {

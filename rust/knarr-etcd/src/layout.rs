@@ -11,8 +11,8 @@
 //!   /knarr/deleted/0/core/pods/default/  rewritten whenever a key of this folder is deleted
 //! ```
 //!
-//! The last kind exists for [`Compare::Unchanged`](knarr_store::Compare::Unchanged). etcd can check that no key of a
-//! range has been written after a revision, but it does not compare deleted keys.
+//! The keys under `deleted/` are needed for [`Compare::Unchanged`](knarr_store::Compare::Unchanged). etcd can check
+//! that no key of a range has been written after a revision, but that check misses deleted keys.
 
 use bytes::Bytes;
 use knarr_store::KeySpace;
@@ -115,7 +115,8 @@ impl Layout {
     }
 
     /// Returns the marker keys to check for deletions in a range: the range of folder markers, and the marker for
-    /// ranged deletions. Unless the range is exactly one folder, they also cover deletions outside it.
+    /// ranged deletions. If the range is not exactly one folder, these markers also change on deletions outside the
+    /// range.
     pub fn deletion_markers(&self, space: KeySpace, from: &[u8], to: &[u8]) -> ((Bytes, Bytes), Bytes) {
         let single = self.folder_marker(space, b"");
         if from.ends_with(b"/") && to == prefix_end(from) {

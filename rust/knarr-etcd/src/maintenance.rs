@@ -118,7 +118,7 @@ impl Shared {
         self.client.compact(COMPACT_TIMEOUT, revision).await.map_err(StoreError::from)
     }
 
-    /// Raises the feature level if every master runs and supports a higher one.
+    /// Raises the feature level if all masters are running and support a higher level.
     pub async fn finish_upgrade(self: &Arc<Self>) -> Result<(), StoreError> {
         self.barrier().await?;
         let (level, supported) = {

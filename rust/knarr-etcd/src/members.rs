@@ -41,7 +41,8 @@ pub async fn fetch_member_statuses(client: &FailoverClient) -> Vec<Member> {
         members.extend(answer.await);
     }
     if client.is_full() {
-        // Only the role `root` sees etcd's alarm, so report the full database for members that hid their status.
+        // A rejected write has shown that the database is full. Only the role `root` sees etcd's alarm for that, so
+        // add the problem to the members that denied access to their status.
         for member in members.iter_mut().filter(|member| member.healthy && member.version.is_empty()) {
             (member.healthy, member.problem) = (false, "its database is full".into());
         }
@@ -64,7 +65,8 @@ async fn fetch_status(address: String, channel: Channel) -> Member {
             }
         }
         Ok(Err(status)) if is_permission_denied(&status) => {
-            // Ask again with `require_leader`: etcd checks for a leader before it checks permissions.
+            // Access is denied, so ask again with `require_leader` to find out whether the member has a leader. etcd
+            // checks for a leader before it checks permissions.
             let again = timeout(RESPONSE_TIMEOUT, Client::new(channel).status(require_leader(()))).await;
             let healthy = matches!(again, Ok(Err(status)) if is_permission_denied(&status));
             let problem = if healthy { "" } else { "it has no leader" }.to_owned();

@@ -1,5 +1,5 @@
-//! Reads many keys in pages whose size adapts to the objects and the link. etcd limits a page only by its number of
-//! keys, so the same page may have 1 MB or 5 GB.
+//! Reads many keys in pages, and adapts the page size to the size of the objects and the speed of the network. etcd
+//! limits a page only by its number of keys, so pages with the same limit may have 1 MB or 5 GB.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use tonic::Code;
 use crate::api::{Client, RangeRequest, RangeResponse};
 use crate::client::{CallError, FailoverClient, require_leader};
 
-/// Keys per read. etcd counts all remaining keys each time, so a small page is expensive.
+/// The maximum number of keys per read. etcd counts all remaining keys for each read, so small pages are expensive.
 const KEYS_MAX: i64 = 5_000;
 /// The timeout of a page starts at the minimum, and doubles after each failure.
 const TIMEOUT_MIN: Duration = Duration::from_secs(2);

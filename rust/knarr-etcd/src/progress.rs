@@ -63,7 +63,7 @@ impl RevisionProgress {
         state.wanted > state.applied
     }
 
-    /// Whether etcd has a revision that has not arrived here. `arrived` is the newest one that is queued.
+    /// Whether etcd has a revision that the watch has not delivered yet. `arrived` is the newest queued revision.
     pub fn is_behind(&self, arrived: Revision) -> bool {
         let state = self.state.lock();
         state.wanted > state.applied.max(arrived)

@@ -1,7 +1,8 @@
 //! The read lease, which lets a cluster's only master read from memory without asking etcd.
 //!
 //! A read must include everything that was acknowledged before it began. Other masters may have acknowledged writes
-//! that have not arrived here yet, so a master asks etcd for its revision first. The owner of the key `sole` need not:
+//! that have not arrived here yet, so a master asks etcd for its revision first. The owner of the key `sole` can skip
+//! that request, because the masters follow these rules:
 //!
 //! ```text
 //!   owner    no other master is registered: create the key, apply its creation, read from memory
@@ -9,8 +10,8 @@
 //!   others   apply the creation of the key, but nothing after it until etcd reports its deletion
 //! ```
 //!
-//! So while the owner reads from memory, the others show nothing newer than the key: no reads, no changes to watchers,
-//! no acknowledged writes. Everything older is in the owner's memory, too.
+//! So while the owner reads from memory, the other masters expose nothing newer than the key's creation. That holds for
+//! reads, for changes sent to watchers, and for acknowledged writes. The owner has all older changes in memory.
 //!
 //! If the owner does not respond, its lease expires and etcd deletes the key. An owner that was only paused or cut off
 //! relies on its clock: it reads from memory for at most [`LEASE_VALIDITY`] after it has sent a successful renewal.
@@ -81,7 +82,8 @@ impl Shared {
             (group.next_read_lease_step(&self.options.name), group.lease)
         };
         let Some(step) = step else { return };
-        self.publish_status(); // before the key is deleted
+        // Publish first, so that reads from memory stop before the key is deleted.
+        self.publish_status();
         let key = self.layout.read_lease_key();
         let (created, request) = match step {
             ReadLeaseStep::Create => {
@@ -101,8 +103,9 @@ impl Shared {
         if self.group.lock().read_lease.owner.is_none_or(|(owner, _)| owner != lease) {
             return Ok(());
         }
-        // Confirm the renewal with a read in the same term. A deposed etcd leader may still renew leases, without
-        // effect, but it cannot serve this read, and the other members are in a later term.
+        // Confirm the renewal with a read in the same Raft term. A deposed etcd leader may still acknowledge renewals,
+        // although they have no effect. That member cannot serve this read, and the other members would respond with a
+        // later term.
         let request = RangeRequest::count(self.layout.read_lease_key());
         if let Ok(read) = self.client.range(RESPONSE_TIMEOUT, request).await {
             let term = |header: Option<&ResponseHeader>| header.map(|header| header.raft_term);

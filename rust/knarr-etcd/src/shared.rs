@@ -47,7 +47,7 @@ pub(crate) struct Shared {
     pub caught_up: AtomicBool,
     /// The id of the etcd cluster.
     pub etcd_id: AtomicU64,
-    /// The key and revision of the last put. If etcd no longer has it, etcd was restored from a backup.
+    /// The key and revision of the last put. If that put is missing in etcd, etcd was restored from a backup.
     pub last_put: Mutex<Option<(Bytes, Revision)>>,
     reads: Mutex<PendingBarriers>,
 }
@@ -160,7 +160,7 @@ impl Shared {
         self.options.clock.now().0 < self.read_lease_deadline.load(Ordering::SeqCst) && self.is_open()
     }
 
-    /// Whether another master may read from memory, so that this master must not be ahead of it.
+    /// Whether another master may read from memory. If so, this master must not apply newer revisions.
     pub fn has_foreign_read_lease(&self) -> bool {
         self.group.lock().has_foreign_read_lease()
     }

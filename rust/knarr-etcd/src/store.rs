@@ -24,12 +24,12 @@ use crate::txn::transact;
 /// How long closing waits for etcd to release the leadership.
 const RESIGN_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long opening waits for a leader. A dead one keeps the leadership for some seconds.
+/// How long opening waits for a leader. A leader that has died keeps the leadership for a few seconds.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// With several masters, a deferrable write waits until the wall clock reaches a multiple of this period, so that etcd
-/// syncs and replicates many writes together. They remain separate transactions, because a watch cannot resume within a
-/// revision.
+/// syncs and replicates many writes together. The writes are not merged into one transaction, because they would share
+/// a revision, and a watch cannot resume in the middle of a revision.
 const DEFERRAL_PERIOD_MICROS: u64 = 50_000;
 
 /// Metrics of a running store.
@@ -53,8 +53,9 @@ pub struct EtcdStore {
 
 /// The thread that runs all etcd calls. It ends when this value is dropped.
 ///
-/// One thread is faster than two, which would need more wake-ups per write. Unlike tokio's multi-threaded runtime, it
-/// also runs all waiting calls before it writes to the connection, so that they share a packet.
+/// One thread is faster than two, because two threads need more wake-ups per write. Unlike tokio's multi-threaded
+/// runtime, a single thread also runs all waiting calls before it writes to the connection, so those calls share a
+/// packet.
 pub(crate) struct EtcdThread {
     pub handle: Handle,
     _running: oneshot::Sender<()>,
@@ -93,9 +94,10 @@ impl EtcdStore {
                 claim_prefix(&shared.client, &shared.layout, &options).await?;
             }
             let current = shared.load().await.map_err(|failure| to_connect_error(&shared.client, failure))?;
-            // Register first: the history that the watch replays can fill the link, and delay other calls.
+            // Register before starting the watch. The watch replays history, which can saturate the network connection
+            // and delay other calls.
             match shared.register().await {
-                // `run_elections` registers as soon as there is space.
+                // Open the store without a registration. `run_elections` registers as soon as etcd has space again.
                 Err(_) if shared.client.is_full() => {
                     tracing::warn!("etcd's database is full; serving only reads");
                     shared.update_group(|group| group.serves = true);
@@ -130,7 +132,7 @@ impl EtcdStore {
             shared.resign().await;
             let _ = done.send(());
         });
-        let _ = resigned.recv_timeout(RESIGN_TIMEOUT); // otherwise the lease ends by itself
+        let _ = resigned.recv_timeout(RESIGN_TIMEOUT); // after a timeout, the lease expires by itself
         self.shared.close();
     }
 
@@ -143,7 +145,7 @@ impl EtcdStore {
         }
     }
 
-    /// Sets the bytes of superseded versions in memory beyond which history is compacted early.
+    /// Sets the memory limit for superseded versions, in bytes. Above this limit, history is compacted early.
     pub fn set_history_bytes_max(&self, bytes: usize) {
         self.shared.history_bytes_max.store(bytes, Ordering::Relaxed);
     }
@@ -166,12 +168,13 @@ impl EtcdStore {
         self.shared.group.lock().list_masters()
     }
 
-    /// Names the masters that must be running for the feature level to rise. It does not rise before the first call.
+    /// Sets the masters that must be running before the feature level can rise. Until this is called, the level never
+    /// rises.
     pub fn expect_masters(&self, names: Vec<String>) {
         self.shared.group.lock().expected = Some(names);
     }
 
-    /// Raises the feature level to the highest that all masters support. Does nothing while one is not running.
+    /// Raises the feature level to the highest that all masters support. Does nothing while any master is down.
     pub fn finish_upgrade(&self) -> BoxFuture<Result<(), StoreError>> {
         let shared = self.shared.clone();
         self.run_on_worker(async move { shared.finish_upgrade().await })

@@ -1,11 +1,11 @@
 //! Transactions: their translation for etcd, and their results.
 //!
-//! Most transactions map to one etcd transaction with the same comparisons. etcd evaluates them, and the results are
-//! read from memory once it has reached the response's revision.
+//! Most transactions map to one etcd transaction with the same comparisons, which etcd evaluates. The results are read
+//! from the state in memory, once that state has reached the response's revision.
 //!
-//! etcd cannot add to a counter. For that, the new value is computed from the state in memory, and the transaction
-//! compares the revisions of everything that was read ([`TxnPlan::optimistic`]). If any of it has changed, the value is
-//! computed again.
+//! etcd has no operation that adds to a counter. So the new value is computed from the state in memory, and the
+//! transaction compares the revisions of all keys that were read ([`TxnPlan::optimistic`]). If any of those keys has
+//! changed, the value is computed again.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -268,7 +268,8 @@ fn collect_results(
         Some(Response::DeleteRange(response)) => response.deleted > 0,
         _ => false,
     };
-    // If nothing has changed, the revision belongs to another transaction.
+    // Read the changes only if this transaction changed something. Otherwise the revision belongs to another
+    // transaction.
     let changes = if responses.iter().take(ops.len()).any(changed) {
         shared.machine.history_with_prefix(space, (revision, revision), b"")?
     } else {

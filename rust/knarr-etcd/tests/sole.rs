@@ -31,7 +31,7 @@ fn read(runtime: &Runtime, store: &EtcdStore) -> Result<String, StoreError> {
     Ok(record.map_or_else(String::new, |record| String::from_utf8(record.value.to_vec()).unwrap()))
 }
 
-/// Waits until a master answers reads itself.
+/// Waits until a master serves reads without asking etcd.
 fn wait_for_sole(runtime: &Runtime, store: &Arc<EtcdStore>) {
     wait("reading alone", || {
         let before = store.stats().revision_requests;
@@ -40,7 +40,7 @@ fn wait_for_sole(runtime: &Runtime, store: &Arc<EtcdStore>) {
     });
 }
 
-/// A master in a process of its own: this program again, with the test `master`.
+/// A master in a separate process. The process runs this test binary with only the test `master`.
 struct Process {
     child: Child,
     input: ChildStdin,
@@ -60,7 +60,8 @@ impl Process {
         Self { child, input, output }
     }
 
-    /// Reads the key at this master. Returns the value, and how often it has asked etcd so far.
+    /// Reads the key at this master. Returns the value, and how often the master has asked etcd for its revision so
+    /// far.
     fn read(&mut self) -> (String, u64) {
         self.input.write_all(b"read\n").unwrap();
         loop {
@@ -130,7 +131,7 @@ fn the_only_master_reads_without_asking_etcd() {
 fn a_paused_master_does_not_return_old_state() {
     let etcd = Etcd::start(1);
     let runtime = runtime();
-    drop(etcd.open("b")); // etcd responds
+    drop(etcd.open("b")); // wait until etcd responds
     let mut master = Process::start(&etcd);
     // First pause the master for a second, which is shorter than its lease. Then pause it until another master has
     // completed a write.
@@ -147,7 +148,7 @@ fn a_paused_master_does_not_return_old_state() {
         let b = etcd.open("b");
         let value = format!("after-{round}");
         runtime.block_on(b.txn(put(SPACE, "key", value.clone()))).unwrap();
-        let _ = written.send(()); // the short pause may be over
+        let _ = written.send(()); // fails if the short pause is already over
         assert_eq!(master.read().0, value);
         assert!(!resume.join().unwrap() || round == 0, "the others wait for the end of the lease at most");
         b.close();
@@ -157,7 +158,7 @@ fn a_paused_master_does_not_return_old_state() {
 #[test]
 fn another_master_leads_after_the_death_of_the_leader() {
     let etcd = Etcd::start(1);
-    drop(etcd.open("b")); // etcd responds
+    drop(etcd.open("b")); // wait until etcd responds
     let mut master = Process::start(&etcd);
     master.read();
     let b = etcd.open("b");

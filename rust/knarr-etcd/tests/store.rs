@@ -51,7 +51,7 @@ fn a_store_on_etcd_behaves_like_every_store() {
     });
     let members = runtime().block_on(store.members());
     assert!(members.len() == 1 && members[0].healthy && members[0].leads && !members[0].version.is_empty());
-    // The next process finds everything.
+    // A reopened store still has all the data.
     let (revision, shared) = (store.revision(SPACE), store.get(SPACE, b"shared", None).unwrap());
     store.close();
     assert_eq!(runtime().block_on(store.txn(put(SPACE, "a", "b"))), Err(StoreError::Closed));
@@ -229,7 +229,8 @@ fn check_that_a_restore_is_noticed(outage: Duration) {
 
 #[test]
 fn a_restored_backup_is_noticed_whenever_etcd_returns() {
-    // The master's calls time out meanwhile, so each outage ends at another step of its attempts to reconnect.
+    // The master's calls time out during the outage. Outages of different lengths therefore end at different steps of
+    // its reconnect loop.
     std::thread::scope(|scope| {
         for seconds in [0, 3, 4, 7, 8, 9] {
             scope.spawn(move || check_that_a_restore_is_noticed(Duration::from_secs(seconds)));
@@ -328,12 +329,12 @@ fn an_etcd_that_cannot_be_used_is_refused_before_anything_is_written() {
     assert!(matches!(newer, ConnectError::Newer { .. }), "{newer}");
 }
 
-/// The address of a server that responds to everything with the version of an etcd.
+/// Starts a fake etcd that answers every call with this version. Returns its address.
 async fn etcd_of_version(version: &'static str) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let answer = move |_| async move {
-        // The message is not compressed and has this length. Its only field is number 2, a text.
+        // The gRPC prefix holds a zero for "not compressed", and the length. The message has only field 2, a string.
         let length = u8::try_from(version.len()).unwrap();
         let message = [&[0, 0, 0, 0, length + 2, 0x12, length][..], version.as_bytes()].concat();
         let mut trailers = HeaderMap::new();
@@ -501,7 +502,8 @@ fn a_starting_master_waits_for_what_was_written_while_it_loaded() {
 
 #[test]
 fn a_lagging_watch_that_makes_progress_is_not_reopened() {
-    // etcd sends 1,000 revisions in a message, so each message takes under a second, and all take about seven.
+    // etcd sends 1,000 revisions per message. On the slow link, each message takes under a second, and all messages
+    // together take about seven seconds.
     const REVISIONS: usize = 9_000;
     const VALUE_BYTES: usize = 700;
     const CONCURRENT_WRITES: usize = 100;

@@ -76,8 +76,8 @@ impl ColdReply {
 pub trait ColdHandler: Send + Sync {
     fn call(&self, request: ColdRequest) -> BoxFuture<Result<ColdReply, String>>;
 
-    /// Whether the handler authorizes requests itself, because the permission depends on their query. Then every
-    /// authenticated user reaches it. This has no effect on the path of a resource.
+    /// Whether the handler authorizes requests itself, because the required permission depends on the query string. If
+    /// so, every authenticated user reaches the handler. This setting is ignored for resource paths.
     fn authorizes(&self) -> bool {
         false
     }
@@ -158,7 +158,7 @@ fn segments(pattern: &str) -> impl Iterator<Item = &str> {
 
 impl ColdRoutes {
     /// Handles `method` at `pattern` with `handler`. In a pattern, `{name}` matches one segment, and `{name...}` at the
-    /// end matches the rest. The same method and pattern again replaces the handler.
+    /// end matches the rest. If a route with the same method and pattern exists, its handler is replaced.
     pub fn add(&self, method: &str, pattern: &str, handler: Arc<dyn ColdHandler>) {
         let _writing = self.writing.lock();
         let route =
@@ -183,7 +183,8 @@ impl ColdRoutes {
         removed
     }
 
-    /// The handler for a request and its parameters. `Err(true)`: the path exists only with other methods.
+    /// Finds the handler for a request, and the path's parameters. Returns `Err(true)` if the path has routes only for
+    /// other methods.
     pub fn find(&self, method: &str, info: &RequestInfo<'_>) -> Result<(Arc<dyn ColdHandler>, Params), bool> {
         let path = info.segments().ok_or(false)?;
         let mut other_method = false;
@@ -215,7 +216,7 @@ impl ColdRoutes {
         }))
     }
 
-    /// Whether the request goes to a handler that authorizes it.
+    /// Whether the request's handler does its own authorization.
     pub fn handler_authorizes(&self, method: &str, info: &RequestInfo<'_>) -> bool {
         info.resource.is_none() && self.find(method, info).is_ok_and(|(handler, _)| handler.authorizes())
     }

@@ -1,7 +1,8 @@
 //! Follows the objects that define custom kinds and aggregated APIs.
 //!
-//! Python reads them (`apiserver/crds/definitions.py`) and reports back. A request for an unknown kind first waits
-//! until Python has processed all definitions received so far, because another master may already serve that kind.
+//! Python reads the definitions (`apiserver/crds/definitions.py`) and reports the revision up to which it has processed
+//! them. A request for an unknown kind first waits until Python has processed all definitions received so far, because
+//! another master may already serve that kind.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +29,8 @@ impl DefinitionTracker {
         made
     }
 
-    /// Waits at most `wait` for the revision of the last changed definition to differ from `known`, and returns it.
+    /// Waits at most `wait` for the revision of the last changed definition to differ from `known`. Returns that
+    /// revision.
     pub async fn wait_for_change(&self, known: u64, wait: Duration) -> u64 {
         let mut changed = self.changed.subscribe();
         let news = async { changed.wait_for(|revision| *revision != known).await.map_or(known, |revision| *revision) };

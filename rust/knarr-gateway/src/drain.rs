@@ -1,8 +1,9 @@
 //! Moves the nodes of a master that is about to stop to the other masters, a few at a time.
 //!
 //! The master keeps serving, and releases its connections at random times within a period that grows with its node
-//! count. New connections are released immediately. On a released connection, /readyz fails and each response has the
-//! header [`LEAVING`]. A node sees that at its next probe, and moves if another master is ready.
+//! count. To release a connection means to ask its client to leave: /readyz fails on that connection, and each response
+//! has the header [`LEAVING`]. New connections are released immediately. A node notices the release at its next probe,
+//! and moves if another master is ready.
 
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
@@ -24,12 +25,12 @@ const NODE_LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lea
 const NODES_AT_ONCE: usize = 50;
 /// The period in which connections are released grows by this much for each node.
 const PERIOD_PER_NODE: Duration = Duration::from_millis(10);
-/// The longest time until the last node has noticed its release. It covers the release period and the wait for the
-/// node's next poll, so the period is shorter when nodes poll less often.
+/// The time within which every node must have noticed that its connection is released. This time covers the release
+/// period plus one poll interval, so the release period is shorter when nodes poll less often.
 const NOTICED_WITHIN: Duration = Duration::from_secs(50);
-/// The least time that a node gets to notice its release.
+/// The minimum time that a node gets to notice that its connection is released.
 const NOTICE_MIN: Duration = Duration::from_secs(10);
-/// The time in which a node then closes its connections.
+/// The time that a node gets to close its connections after it has noticed the release.
 const CLOSED_WITHIN: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy)]
@@ -55,14 +56,15 @@ impl Schedule {
 /// Counts a server's nodes, and releases them before it stops.
 #[derive(Default)]
 pub struct Drain {
-    /// Each connection that has renewed a node's Lease, or polled /readyz as a node, holds a clone.
+    /// Counts nodes through its reference count. A connection holds a clone once it has renewed a node's Lease, or
+    /// polled /readyz as a node.
     nodes: Arc<()>,
     schedule: OnceLock<Schedule>,
 }
 
 impl Drain {
-    /// Begins the drain if there are many nodes; it cannot be undone. Returns the number of nodes to wait for, which is
-    /// 0 once few are left or the time is over.
+    /// Begins the drain if there are many nodes. A drain cannot be undone. Returns the number of nodes to wait for, or
+    /// 0 once few nodes are left or the deadline has passed.
     pub fn advance(&self, health: &Health) -> usize {
         let nodes = self.node_count();
         if nodes <= NODES_AT_ONCE {
@@ -85,7 +87,8 @@ impl Drain {
         self.node_count().max(peer.connection.anonymous_count())
     }
 
-    /// Counts the connection as a node's if it renews a node Lease. Marks each response on a released connection.
+    /// Counts the connection as a node if the request renewed a node Lease. If the connection is released, adds
+    /// [`LEAVING`] to the response and makes /readyz fail.
     pub(crate) fn process_reply(&self, peer: &Peer, request: &Parts, reply: &mut Reply) {
         let (path, succeeded) = (request.uri.path(), reply.status().is_success());
         if request.method == Method::PUT && succeeded && path.starts_with(NODE_LEASES) {

@@ -1,11 +1,12 @@
 //! Connects a host to a working master: it accepts TCP connections on loopback and forwards their bytes unchanged.
 //!
 //! A kubeconfig can name only one server; on the hosts of a cluster it names this forwarder. All connections go to one
-//! chosen master. The forwarder probes its `/readyz` once a second; a master with many nodes can ask for a longer
-//! interval. The forwarder switches masters if the chosen one is gone, is not ready while another is, or has been
-//! silent for five seconds. The forwarder then closes all connections, and the clients reconnect. If the old
-//! master still serves, a connection is closed only once its client pauses, so that its requests get their responses.
-//! A silent master whose host still accepts connections is only slow, and is kept while no other is ready.
+//! chosen master. The forwarder probes that master's `/readyz` once a second; a master with many nodes can ask for a
+//! longer interval. The forwarder switches masters if the chosen master is gone, or has been silent for five seconds,
+//! or is not ready while another master is ready. The forwarder then closes all connections, and the clients reconnect.
+//! If the old master still serves, each connection stays open until its client pauses, so that pending requests get
+//! their responses. If a silent master's host still accepts connections, the master is only slow. The forwarder keeps
+//! it as long as no other master is ready.
 //!
 //! ```text
 //!            ready                                not ready or silent, and another is ready
@@ -13,15 +14,15 @@
 //!            gone, not a member any more
 //!   chosen ----------------------------------> another, or none until one answers
 //! ```
-//! A master prefers its own server whenever that is ready. Every other host ranks the masters in a random order of its
-//! own, which spreads the nodes over them. When a higher-ranked master is restarted or added, the host moves there
-//! after a random delay, so that the connections even out again.
+//! A master prefers its own server whenever that server is ready. Every other host ranks the masters in its own random
+//! order, which spreads the nodes over the masters. When a higher-ranked master is restarted or added, the host moves
+//! there after a random delay, so that the connections even out again.
 //!
 //! A master of an earlier or unrelated [`Group`] counts as gone, even if no other responds.
 //!
-//! While the chosen master is ready, the probes use a connection of the agent ([`SharedProbe`]). Any other response on
-//! it, or an error, is checked on a connection of the forwarder's own, which is closed again afterwards.
-//! In a large cluster, a successful renewal of the node's Lease replaces a probe.
+//! While the chosen master is ready, the probes share a connection of the agent ([`SharedProbe`]). If such a probe
+//! fails or reports anything but ready, the forwarder repeats it on a separate connection. That connection is closed
+//! once the shared probe succeeds again. In a large cluster, a successful renewal of the node's Lease replaces a probe.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -44,14 +45,16 @@ use crate::readiness::{Group, Probe, Readiness};
 /// Maximum number of concurrent connections; a node's agent has some dozens.
 const CONNECTIONS_MAX: usize = 4_096;
 
-/// How long a busy connection stays at a master that is about to stop. That master ends it gracefully before then.
+/// How long a busy connection may stay open to a master that is about to stop. The master closes the connection
+/// gracefully within this time.
 const LEAVING_GRACE: Duration = Duration::from_secs(60);
 const BUFFER_BYTES: usize = 8 << 10;
 
 /// Multiplies the probe interval on a cluster's only master, because there is no other master to switch to.
 const ONLY_MASTER_FACTOR: u32 = 10;
 
-/// Renewals replace at most this many probes in a row, because only a probe brings the master's announcements.
+/// Lease renewals replace at most this many probes in a row, because the master announces its settings only in the
+/// response to a probe.
 pub const REPLACED_PROBES_MAX: u32 = 5;
 
 /// A node returns to its usual master after a random delay in this range. So a restarted master gets its nodes back
@@ -59,7 +62,7 @@ pub const REPLACED_PROBES_MAX: u32 = 5;
 /// which is one second except in tests.
 pub const RETURN_SECONDS: (u64, u64) = (30, 80);
 
-/// Requests /readyz on a connection that a client has through this forwarder. Yields None if there is no response.
+/// Requests /readyz on a client's existing connection through this forwarder. Yields None if there is no response.
 pub type SharedProbe = Box<dyn Fn() -> BoxFuture<Option<Readiness>> + Send + Sync>;
 
 /// The timeouts of a forwarder.
@@ -93,7 +96,8 @@ struct ForwarderState {
     own: Option<SocketAddr>,
     timeouts: Timeouts,
     masters: watch::Sender<Vec<SocketAddr>>,
-    /// The masters that the cluster lists as serving. The others may have left it, and are used only after a failure.
+    /// The masters that the cluster lists as serving. Other masters may have left the cluster, so they are used only if
+    /// the chosen master fails.
     serving: parking_lot::Mutex<Vec<SocketAddr>>,
     /// The newest group of masters that this host has seen.
     group: parking_lot::Mutex<Option<Group>>,
@@ -156,7 +160,8 @@ impl Forwarder {
         }
     }
 
-    /// Sets the masters that the cluster lists as serving. Only these are switched to while the chosen one works.
+    /// Sets the masters that the cluster lists as serving. While the chosen master works, the forwarder switches only
+    /// to one of these.
     pub fn set_serving(&self, masters: Vec<SocketAddr>) {
         *self.shared.serving.lock() = masters;
     }
@@ -176,7 +181,7 @@ impl Forwarder {
         self.shared.chosen.borrow().master
     }
 
-    /// Sends the probes of the chosen master on a client's connection. Only the first call counts.
+    /// Makes the forwarder probe the chosen master over a client's connection. Calls after the first have no effect.
     pub fn share_connection(&self, probe: SharedProbe) {
         self.shared.shared_probe.get_or_init(|| probe);
     }
@@ -282,7 +287,7 @@ impl ForwarderState {
         let first = self.chosen.borrow().master;
         let mut masters = first.into_iter().chain(self.other_masters(first)).peekable();
         while let Some(master) = masters.next() {
-            // The last one gets more time, because the link may be slow.
+            // The last master in the list gets a longer timeout, because the network may be slow.
             let limit = if masters.peek().is_some() { self.timeouts.trial } else { self.timeouts.silence };
             if let Ok(Ok(server)) = timeout(limit, TcpStream::connect(master)).await
                 && self.is_in_group(master, first).await
@@ -322,7 +327,8 @@ impl ForwarderState {
         Health::Ready
     }
 
-    /// Ranks a master; lower is better. Ranks are independent, so a membership change moves as few nodes as possible.
+    /// Ranks a master; lower is better. A master's rank does not depend on the other masters, so a membership change
+    /// moves as few nodes as possible.
     fn rank(&self, master: SocketAddr) -> (bool, u64) {
         (Some(master) != self.own, self.ranks.hash_one(master))
     }
@@ -364,8 +370,8 @@ impl ForwarderState {
         });
     }
 
-    /// Returns the first ready master. The probes are staggered, so that the order decides among ready masters, and a
-    /// dead master causes no delay.
+    /// Returns the first ready master. The probes start shortly after each other and run concurrently. So an earlier
+    /// master in the list wins if several are ready, and a dead master causes no delay.
     async fn first_ready(&self, masters: Vec<SocketAddr>) -> Option<SocketAddr> {
         let mut asked: FuturesUnordered<_> = masters
             .into_iter()
@@ -384,7 +390,7 @@ impl ForwarderState {
         None
     }
 
-    /// Whether the master's kernel accepts a connection. It does so however busy its host is.
+    /// Whether the master's host accepts a TCP connection. Its kernel does so even if the host is overloaded.
     async fn is_listening(&self, master: SocketAddr) -> bool {
         matches!(timeout(self.timeouts.trial, TcpStream::connect(master)).await, Ok(Ok(_)))
     }
@@ -404,7 +410,7 @@ impl ForwarderState {
         health.unwrap_or(Health::Gone)
     }
 
-    /// Probes the chosen master, and closes `connection` if the shared one suffices.
+    /// Probes the chosen master. If the shared connection reports it as ready, closes the forwarder's own `connection`.
     async fn probe_chosen(&self, connection: &mut Option<Probe>, master: SocketAddr) -> Health {
         if self.is_ready_on_shared_connection(master).await {
             *connection = None;
@@ -414,25 +420,27 @@ impl ForwarderState {
     }
 
     async fn is_ready_on_shared_connection(&self, master: SocketAddr) -> bool {
-        // Skip a master of release 0.5, which announces no Lease interval. It counts polling nodes only by their
-        // anonymous connections, so with shared connections it would let all nodes poll every second.
+        // Do not use the shared connection for a master of release 0.5, which is recognized by its missing Lease
+        // interval. Such a master counts polling nodes only by their anonymous connections. With shared connections it
+        // would count no nodes, and let all of them poll every second.
         let last = self.last_response(master).filter(|last| last.ready && last.lease_interval_seconds.is_some());
         let (Some(probe), Some(member)) = (self.shared_probe.get(), last.and_then(|last| last.member)) else {
             return false;
         };
-        // Check who responded. The shared connection leads to another master if the chosen master did not accept it,
-        // or was chosen after the connection was opened.
+        // Check which master responded. The shared connection may lead to another master: the chosen master may have
+        // refused the connection, or may have been chosen after the connection was opened.
         let readiness = probe().await.filter(|readiness| readiness.member.as_ref() == Some(&member));
         readiness.is_some_and(|readiness| self.assess_health(master, readiness) == Health::Ready)
     }
 
-    /// Waits until the next probe is due. If probes are rare, a Lease renewal also ends the wait, and returns true.
+    /// Waits until the next probe is due. If the probe interval is long, a Lease renewal also ends the wait. Returns
+    /// true in that case.
     async fn wait_for_probe_or_renewal(&self, factor: u32) -> bool {
         if factor <= POLL_FACTOR_USUAL_MAX {
             sleep(self.timeouts.probe_interval * factor).await;
             return false;
         }
-        // The extra second lets a renewal with the same interval come first.
+        // Wait one second longer, so that a Lease renewal with the same interval arrives before the timeout.
         timeout(self.timeouts.probe_interval * (factor + 1), self.renewed.notified()).await.is_ok()
     }
 
@@ -493,7 +501,7 @@ async fn monitor_master(shared: &ForwarderState) {
                 sleep(shared.timeouts.probe_interval / 20).await;
                 false
             }
-            // The sender lives as long as the forwarder.
+            // This cannot fail, because the sender lives as long as the forwarder.
             _ = masters.changed() => false,
         };
         let replaces_probe = has_renewed && renewals_in_a_row < REPLACED_PROBES_MAX;

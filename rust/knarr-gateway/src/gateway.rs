@@ -65,7 +65,7 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long running requests may continue when the server stops.
 const STOP_GRACE: Duration = Duration::from_secs(2);
 
-/// The only object that anonymous users may read: the CA and its signatures, with which a kubelet joins.
+/// The only object that anonymous users may read. It holds the CA and its signatures, which a kubelet needs to join.
 const CLUSTER_INFO: &str = "/api/v1/namespaces/kube-public/configmaps/cluster-info";
 
 /// Health, version and the CA: everything that anonymous users may read.
@@ -140,7 +140,8 @@ impl Objects for NodeObjects {
 }
 
 impl Gateway {
-    /// Subscribes authorization to the store and reads its contents. Call this before anything is written.
+    /// Creates the gateway, loads the authorization data from the store, and subscribes to changes. Call this before
+    /// anything is written.
     pub fn new(machinery: Arc<Machinery>, clock: Arc<dyn Clock>, config: Config) -> Result<Arc<Self>, SetupError> {
         let authorizer = Arc::new(Authorizer::new(Box::new(NodeObjects(machinery.clone()))));
         AuthzFeed::start(machinery.store(), authorizer.clone())?;

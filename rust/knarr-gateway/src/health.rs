@@ -21,7 +21,7 @@ pub const LEASE_INTERVAL: HeaderName = HeaderName::from_static("knarr-lease-inte
 pub(crate) const POLL_FACTOR_USUAL_MAX: u32 = 10;
 /// The largest poll factor. It limits how long a node stays with a frozen master, where it gets no new pods.
 pub const POLL_FACTOR_MAX: u32 = 30;
-/// The poll factor grows by one for every this many polling nodes.
+/// The number of polling nodes that raises the poll factor by one.
 const POLLS_MAX: usize = 200;
 
 /// The named health checks. Each part of the server reports its own result.
@@ -81,8 +81,8 @@ impl Health {
         self.lease_interval_seconds.store(seconds, Relaxed);
     }
 
-    /// A node's poll interval in seconds, which grows with the number of nodes. Beyond `POLL_FACTOR_USUAL_MAX` it
-    /// equals the Lease interval, so that renewals can replace the polls.
+    /// Returns a node's poll interval in seconds, which grows with the number of nodes. If it would exceed
+    /// `POLL_FACTOR_USUAL_MAX`, the Lease interval is used instead, so that Lease renewals can replace the polls.
     pub fn poll_factor(&self, polling_nodes: usize) -> u32 {
         match u32::try_from(polling_nodes / POLLS_MAX + 1) {
             Ok(factor) if factor <= POLL_FACTOR_USUAL_MAX => factor,
@@ -105,8 +105,8 @@ impl Health {
         }
     }
 
-    /// Serves a health path such as `/readyz` or `/readyz/NAME`; returns None for other paths. `store` runs the `etcd`
-    /// check, and is passed true for /livez.
+    /// Serves a health path such as `/readyz` or `/readyz/NAME`; returns None for other paths. The callback `store`
+    /// runs the `etcd` check. Its argument is true for /livez.
     pub fn respond(&self, path: &str, query: &Query<'_>, store: impl FnOnce(bool) -> bool) -> Option<Reply> {
         let mut reply = self.report_checks(path, query, store)?;
         if path != "/readyz" {

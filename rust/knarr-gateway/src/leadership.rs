@@ -36,7 +36,8 @@ impl Gateway {
         self.polls.is_active()
     }
 
-    /// Waits up to `wait` for the leadership term to differ from `known`, and returns it. 0 means not leading.
+    /// Waits up to `wait` for the leadership term to differ from `known`, and returns the term. The term is 0 while
+    /// this server does not lead.
     pub async fn wait_for_term(&self, known: Term, wait: Duration) -> Term {
         let store = self.machinery.store();
         let news = async {
@@ -68,7 +69,7 @@ impl Gateway {
         let mut revision = Revision(0);
         if term != known && term != Term(0) {
             // This revision includes all writes of earlier leaders. Send bookmarks, so that the client can tell when
-            // its watches have caught up with it.
+            // its watches have reached this revision.
             revision = self.machinery.revision();
             self.machinery.hub().send_bookmarks(knarr_watch::hash_user(&user.name));
         }

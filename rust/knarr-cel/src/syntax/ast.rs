@@ -1,5 +1,5 @@
 //! The syntax tree, stored in an arena. Each node has a source offset for errors. `optMap` and `optFlatMap` use their
-//! target twice; both uses share one node, so that chains of them stay small.
+//! target twice. Both uses share one node, so that a chain of these macros yields a small tree.
 
 use crate::syntax::issues::Issue;
 use knarr_value::Str;
@@ -118,8 +118,9 @@ pub enum MacroForm {
     Let,
 }
 
-/// The maximum height of a tree. Later stages recurse this deep, with up to 3 kB of stack per level. The parser's own
-/// limit does not bound the height, because each of its levels may add a chain: `((a.b.c).d.e).f.g`.
+/// The maximum height of a tree. Later stages recurse this deep, with up to 3 kB of stack per level. The parser's depth
+/// limit does not bound the height, because each nesting level may add a whole chain of selections:
+/// `((a.b.c).d.e).f.g`.
 const HEIGHT_MAX: usize = 300;
 
 /// The accumulator's name, which no expression can contain.
@@ -168,7 +169,7 @@ impl Ast {
         }
     }
 
-    /// Whether an identifier with this name occurs, even one that a macro declares.
+    /// Whether the expression contains an identifier with this name. Variables that a macro declares count too.
     pub fn has_identifier(&self, name: &str) -> bool {
         self.nodes.iter().any(|(node, _)| matches!(node, Node::Ident(ident) if ident == name))
     }

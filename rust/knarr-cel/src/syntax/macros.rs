@@ -168,7 +168,7 @@ fn apply_filter(ast: &mut Ast, at: u32, filter: Option<NodeId>, step: NodeId) ->
     ast.add_call(at, "_?_:_", &[filter, step, so_far])
 }
 
-/// Builds a comprehension that does not loop, but only gives `init` a name in `result`.
+/// Builds a comprehension that does not loop. It only binds `init` to a variable that `result` can read.
 fn build_binding(ast: &mut Ast, at: u32, accumulator: Str, init: NodeId, result: NodeId, form: MacroForm) -> NodeId {
     let range = ast.add(at, Node::List(Vec::new()));
     let condition = ast.add(at, Node::Literal(Literal::Bool(false)));

@@ -59,7 +59,7 @@ struct Parser<'a> {
     depth: [usize; 4],
     /// The number of brackets that are still open.
     open: usize,
-    /// Set from a syntax error until the next matched token. Follow-up errors are suppressed meanwhile.
+    /// Set by a syntax error, and cleared when a token matches again. While it is set, further errors are suppressed.
     recovering: bool,
 }
 
@@ -151,7 +151,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Parses a recursive rule and then restores its depth.
+    /// Parses a recursive rule one level deeper, and then restores the rule's depth counter.
     fn parse_nested(&mut self, rule: GrammarRule, parse: impl FnOnce(&mut Self) -> ParseResult) -> ParseResult {
         let before = self.depth[rule as usize];
         self.enter_rule(rule)?;

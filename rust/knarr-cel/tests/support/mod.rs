@@ -1,4 +1,4 @@
-//! How answers of Kubernetes' own code are read and compared.
+//! Reads the recorded answers of Kubernetes' own code, and compares them with knarr's answers.
 
 use knarr_cel::Val;
 use knarr_value::{Value, json};

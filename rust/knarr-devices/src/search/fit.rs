@@ -10,7 +10,7 @@ use crate::capacity::Amounts;
 use crate::demand::Request;
 use crate::pool::Usage;
 
-/// Why a device does not fit. Unlike a [`crate::Cause`], it is made without copying.
+/// Why a device does not fit. Unlike a [`crate::Cause`], it borrows its strings instead of copying them.
 pub enum Misfit<'a> {
     /// The device is of another class, or on another node.
     Unrelated,
@@ -158,7 +158,7 @@ impl<'a> Search<'a> {
         for (index, constraint) in constraints.filter(|(index, _)| request.is_constrained[*index]) {
             let attribute = |of: Candidate<'a>| of.device.attribute(&of.offer.slice.pool.driver, &constraint.attribute);
             let value = attribute(candidate);
-            // Matching values are all equal, so one comparison is enough.
+            // Under a match constraint, all earlier picks have the same value, so one comparison is enough.
             let comparisons = if constraint.is_distinct { self.picks_of_claim(request).count() } else { 1 };
             self.budget.spend(((1 + comparisons) * (1 + candidate.device.attributes.len() / 8)) as u64)?;
             let mut others =
@@ -171,7 +171,8 @@ impl<'a> Search<'a> {
     }
 }
 
-/// Checks the requested capacity against an unused device. Returns what a share of it consumes.
+/// Checks the requested capacity against the device's total, ignoring current use. Returns the capacity that the
+/// request consumes if the device is shareable.
 fn consumption<'a>(request: &'a Request, candidate: Candidate<'a>) -> Result<Amounts, Misfit<'a>> {
     let device = candidate.device;
     for (name, _) in request.spec.capacity.entries() {

@@ -1,5 +1,5 @@
-//! Proves that a node has too few devices, without trying every order: nine requests for eight devices have 40,320
-//! orders.
+//! Proves that a node has too few devices, without trying every permutation. Nine requests for eight devices would have
+//! 40,320 permutations.
 //!
 //! It solves an easier problem, a bipartite matching of requests and devices. That ignores how picks affect each other
 //! through constraints, counters and capacity. If the easier problem has no solution, the real one has none.
@@ -10,14 +10,14 @@ use super::Search;
 use crate::demand::Request;
 use crate::{Budget, Failure, HashMap, HashSet};
 
-/// The minimum that a request needs for its exclusive use: `count` of the devices at the positions in `devices`.
+/// The devices that a request needs exclusively: at least `count` out of `devices`, which holds their positions.
 struct Need {
     count: usize,
     devices: BTreeSet<usize>,
 }
 
 impl<'a> Search<'a> {
-    /// The index of the first request that cannot have its devices together with the earlier requests.
+    /// Returns the index of the first request that cannot be satisfied together with the requests before it.
     pub(super) fn find_impossible_request(&mut self) -> Result<Option<usize>, Failure> {
         let picks = std::mem::take(&mut self.picks);
         let result = self.match_requests();
@@ -41,7 +41,8 @@ impl<'a> Search<'a> {
         Ok(None)
     }
 
-    /// The least that a request needs; None if no alternative has enough devices.
+    /// Returns a lower bound on what a request needs, over all its alternatives. None if no alternative has enough
+    /// devices.
     fn least_need(&mut self, alternatives: &'a [Request]) -> Result<Option<Need>, Failure> {
         let mut least = None;
         for request in alternatives {
@@ -71,7 +72,7 @@ impl<'a> Search<'a> {
 #[derive(Default)]
 struct Matching {
     request_by_device: HashMap<usize, usize>,
-    /// The requests that have been asked to make room for the current one.
+    /// The requests that the current search for an augmenting path has visited.
     visited: HashSet<usize>,
 }
 

@@ -37,7 +37,8 @@ impl Inventory {
         Err(if has_invalid_pool { Failure::InvalidPool } else { Failure::NoFit })
     }
 
-    /// Repeats a failed search, and describes each alternative of the last request that it reached.
+    /// Repeats a failed search to explain it. Describes what is missing for each alternative of the furthest request
+    /// that the search reached.
     pub fn explain(&self, node: Node<'_>, demand: &Demand, budget: &mut Budget) -> Vec<Shortage> {
         let supply = self.supply(node);
         let mut search = Search::new(&self.rules, &supply, node, demand, budget);
@@ -57,11 +58,11 @@ impl Inventory {
 #[derive(Clone, Copy, PartialEq)]
 enum Outcome {
     Solved,
-    /// Other devices for the earlier requests may help.
+    /// The search failed, but may succeed with other devices for the earlier requests.
     Stuck,
     /// The claim has too many devices. Only a smaller alternative of an earlier request can help.
     ClaimFull,
-    /// Nothing can help.
+    /// The search failed, and backtracking cannot help.
     Hopeless,
 }
 
@@ -107,7 +108,7 @@ struct Pick<'a> {
     candidate: Candidate<'a>,
     /// Empty unless the device is shareable.
     consumed: Amounts,
-    /// Only the first share of a device consumes its counters.
+    /// Whether this pick consumes the device's counters. For a shared device, only the first share does.
     consumes_counters: bool,
 }
 
@@ -119,11 +120,11 @@ struct Search<'a> {
     budget: Budget,
     picks: Vec<Pick<'a>>,
     failure_count: usize,
-    /// The index of the furthest request that the search has reached. The next field is the index of a request that
-    /// can never be satisfied.
+    /// The index of the furthest request that the search has reached.
     furthest_request: usize,
+    /// The index of a request that can never be satisfied, once `matching` has found one.
     impossible_request: Option<usize>,
-    /// Only recorded for an explanation.
+    /// Where the search got stuck. Recorded only when the search runs for an explanation.
     dead_ends: Option<DeadEnds<'a>>,
 }
 
@@ -267,7 +268,8 @@ impl<'a> Search<'a> {
         Ok(Outcome::Stuck)
     }
 
-    /// Whether `count` devices fit, each on its own. Without this, asking for 17 of 16 devices would try all subsets.
+    /// Whether `rest` has at least `count` devices that fit individually. Without this check, a request for 17 of 16
+    /// devices would try all subsets.
     fn has_enough(&mut self, request: &'a Request, count: usize, rest: Candidates<'a>) -> Result<bool, Failure> {
         let mut found = 0;
         for candidate in rest {

@@ -1,5 +1,5 @@
-//! The messages of etcd's API, without the fields that this crate does not use. `()` stands for a message
-//! of which it uses no field.
+//! The messages of etcd's API, without the fields that this crate does not use. If the crate uses no field of a
+//! message, `()` stands for that message.
 
 use bytes::Bytes;
 
@@ -35,7 +35,8 @@ pub struct KeyValue {
 pub struct RangeRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
-    /// Exclusive. Empty: only `key`. A zero byte: to the end.
+    /// The exclusive end of the range. If empty, the range is only `key`. A single zero byte means all keys from `key`
+    /// on.
     #[prost(bytes = "bytes", tag = "2")]
     pub range_end: Bytes,
     #[prost(int64, tag = "3")]
@@ -198,7 +199,7 @@ pub struct WatchRequest {
 pub enum RequestUnion {
     #[prost(message, tag = "1")]
     CreateRequest(WatchCreateRequest),
-    /// Requests a response without events that reports the revision which the stream has reached.
+    /// Asks for the revision that the stream has reached. etcd reports it in a response without events.
     #[prost(message, tag = "3")]
     ProgressRequest(()),
 }
@@ -260,7 +261,7 @@ pub struct LeaseRequest {
     pub id: i64,
 }
 
-/// The response to a grant, a keep-alive or a revocation. The latter has only the header.
+/// The response to a grant, a keep-alive or a revocation. For a revocation, only the header is set.
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 pub struct LeaseResponse {
     #[prost(message, optional, tag = "1")]

@@ -1,8 +1,8 @@
 //! The part of the etcd v3 API that this crate uses. Names and numbers are those of etcd's `api/etcdserverpb/rpc.proto`
 //! and `api/mvccpb/kv.proto`.
 //!
-//! Requests share the caller's keys and values. Responses are copied, because a key would otherwise keep the whole
-//! response in memory.
+//! Requests share the caller's keys and values. Keys and values in responses are copied, because a single shared key
+//! would keep the whole response buffer in memory.
 
 mod messages;
 

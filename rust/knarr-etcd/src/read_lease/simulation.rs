@@ -264,7 +264,7 @@ impl World {
     }
 }
 
-/// Whether all reads from memory of one run were current.
+/// Runs one simulation. Returns whether all reads from memory were current, and the final state.
 fn run(seed: u64, validity: Duration) -> (bool, World) {
     let mut world = World::new(seed, validity);
     let held = (0..4_000).all(|_| world.step(true));
@@ -278,7 +278,7 @@ fn reads_from_memory_are_current() {
         let (held, mut world) = run(seed, LEASE_VALIDITY);
         assert!(held, "seed {seed}");
         alone += world.alone;
-        // Without faults, all masters follow, and nobody owns the key.
+        // Without faults, all masters keep up with etcd, and no master owns the key `sole`.
         assert!((0..2_000).all(|_| world.step(false)), "seed {seed}");
         assert!(world.etcd.sole.is_none(), "seed {seed}");
         for master in &world.masters {

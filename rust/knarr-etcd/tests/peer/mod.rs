@@ -18,7 +18,8 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair}
 
 const DEADLINE: Duration = Duration::from_secs(120);
 
-/// The program: $ETCD, or what tests/programs/etcd.sh prints.
+/// The path of the program `name`, in the same directory as etcd. etcd's path is $ETCD, or the output of
+/// tests/programs/etcd.sh.
 fn program(name: &str) -> PathBuf {
     static ETCD: OnceLock<PathBuf> = OnceLock::new();
     let etcd = ETCD.get_or_init(|| {
@@ -116,7 +117,7 @@ impl Etcd {
     pub fn run_slowly(&self, member: usize, sync: Duration) {
         let mut traced = Command::new("strace");
         let delay = format!("inject=fsync,fdatasync:delay_exit={}", sync.as_micros());
-        // -D: the child is etcd itself
+        // With -D, the child process is etcd itself and not strace.
         traced.args(["-D", "-f", "-qq", "--seccomp-bpf", "-o", "/dev/null"]);
         traced.args(["-e", "trace=fsync,fdatasync", "-e", &delay]);
         traced.arg(program("etcd"));

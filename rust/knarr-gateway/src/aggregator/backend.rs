@@ -67,7 +67,7 @@ impl Backend {
         })
     }
 
-    /// Sends a request to one of the Service's endpoints. Errors: why there is no response.
+    /// Sends a request to one of the Service's endpoints. If there is no response, the error says why.
     pub async fn send(
         &self,
         machinery: &Machinery,

@@ -40,7 +40,7 @@ const AGGREGATOR_USER: &str = "system:kube-aggregator";
 /// The largest document that is read into memory. Kubernetes' own OpenAPI has 4 MB.
 const DOCUMENT_BYTES_MAX: usize = 32 << 20;
 
-/// The APIServices that name a Service, and the certificate that their servers trust.
+/// Holds the APIServices that refer to a Service, and the client certificate that the aggregated servers trust.
 #[derive(Default)]
 pub struct Aggregator {
     /// Indexed by the APIService's key in the store.
@@ -68,10 +68,12 @@ impl Aggregator {
         Ok(aggregator)
     }
 
-    /// Sets the front proxy's client certificate and key (PEM) for new connections. After an error the old ones stay.
+    /// Sets the front proxy's client certificate and key (PEM) for new connections. On error, the old certificate and
+    /// key stay in use.
     pub fn set_certificate(&self, certificate: &[u8], key: &[u8]) -> Result<(), TlsError> {
         self.certificate.store(Some(Arc::new(tls::certified_key(certificate, key, "front proxy certificate")?)));
-        // Reconnect with the new certificate: servers verify a connection's certificate again for each request.
+        // Close the pooled connections, which still use the old certificate. Servers verify a connection's certificate
+        // again for each request.
         self.backends.load().values().for_each(|backend| backend.close_idle());
         Ok(())
     }

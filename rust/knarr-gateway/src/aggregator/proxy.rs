@@ -53,10 +53,12 @@ impl Gateway {
         if !backend.available {
             return Ok(reply::text(503, "service unavailable\n"));
         }
-        // Count one connection against the client's limit: the request occupies it until the response is read.
+        // Count one connection against the client's limit, because the request occupies a connection until the response
+        // is read.
         let usage = client.map(|client| self.clients.acquire_usage(client, user, 1, 0)).transpose()?;
         let protocol = upgrade::requested_protocol(&parts.headers);
-        // Re-encode the query, so that the backend reads what was authorized. Go skips pairs with `;` or bad escapes.
+        // Re-encode the query, so that the backend sees the same parameters that were authorized. Go's parser would
+        // skip pairs that contain `;` or invalid escapes.
         let query = kubelet::encode_query(&info.query.pairs_with_repeats());
         let uri = if query.is_empty() { info.path.to_owned() } else { format!("{}?{query}", info.path) };
         let request = Request::builder().method(&parts.method).uri(uri).body(body);

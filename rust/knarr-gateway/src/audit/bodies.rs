@@ -4,7 +4,7 @@ use bytes::Bytes;
 use knarr_value::types::{TypeId, TypeTable};
 use knarr_value::{Map, Value, json, protobuf, value, yaml};
 
-/// A larger body is left out of its event.
+/// A body larger than this is left out of its audit event.
 pub(super) const BYTES_MAX: usize = 8 << 20;
 /// A JSON or protobuf body names its kind within this many leading bytes.
 const KIND_BYTES_MAX: usize = 32;
@@ -31,7 +31,7 @@ pub(super) fn without_unknown_fields(types: &TypeTable, api_version: &str, kind:
     with_kind(api_version, kind, decoded.map_or_else(|| object.clone(), |decoded| decoded.value))
 }
 
-/// Whether a successful response is worth decoding to look for a Status.
+/// Whether a successful response may be a Status. This cheap check avoids decoding other responses.
 pub(super) fn may_be_status(content_type: &str, chunks: &[Bytes]) -> bool {
     let [only] = chunks else { return false };
     let start = &only[..only.len().min(KIND_BYTES_MAX)];

@@ -24,7 +24,7 @@ impl RequestIds {
         let (high, low) = (self.high.hash_one(count), self.low.hash_one(count));
         let random = u128::from(high) << 64 | u128::from(low);
         let mut bits = random & !VERSION_AND_VARIANT_MASK | VERSION_AND_VARIANT;
-        // Every request gets an id, and `format!` would take a thirtieth of a GET's time.
+        // Format by hand, because every request gets an id and `format!` would take about 3% of a GET's time.
         let mut id = String::with_capacity(36);
         for at in 0..32 {
             if matches!(at, 8 | 12 | 16 | 20) {

@@ -8,7 +8,7 @@
 //! A request never waits for a backend: the owner of the server empties the queues, and a full queue drops events and
 //! counts them.
 //!
-//! A request's [`Trail`] is found through its task, so code that records details needs no parameter for it.
+//! A request's [`Trail`] is stored in a task-local variable, so code that records details needs no parameter for it.
 //!
 //! Source: apiserver `pkg/audit`, `pkg/endpoints/filters/{audit,authn_audit,authorization}.go`.
 
@@ -156,14 +156,16 @@ fn url_path_of(target: &Target<'_>, version: &str) -> String {
     path
 }
 
-/// Normalizes a non-resource path, so that an unusual spelling cannot bypass a rule. None: it is normal already.
+/// Normalizes a non-resource path, so that an unusual spelling cannot bypass a rule. Returns None if the path needs no
+/// change.
 fn normalized_path(info: &RequestInfo<'_>) -> Option<String> {
     let path = info.path;
     let is_odd = info.resource.is_none() && (path.contains('%') || path.starts_with("//") || path.ends_with('/'));
     is_odd.then(|| format!("/{}", info.segments().unwrap_or_default().join("/")))
 }
 
-/// An HTTP request before authentication. If the client disconnects first, the request is audited without a user.
+/// An HTTP request that is not authenticated yet. If the client disconnects before authentication ends, the request is
+/// audited without a user.
 pub(crate) struct PendingRequest<'a> {
     /// The auditor and the arrival time. None if auditing is off or the trail has already begun.
     audit: Option<(&'a Arc<Auditor>, WallTime)>,

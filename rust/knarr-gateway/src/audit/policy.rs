@@ -116,8 +116,9 @@ impl Policy {
         self.matching_rule(user, request)?.settings
     }
 
-    /// Like `settings_for`, for a path that is an alias of a resource. The first rule that matches the resource
-    /// decides if it records the request, or if it lists resources or namespaces. Otherwise the path's rules apply.
+    /// Like `settings_for`, for a path that is an alias of a resource. Finds the first rule that matches the resource.
+    /// That rule applies if its level is not None, or if it lists resources or namespaces. Otherwise the rules for the
+    /// path apply.
     pub(crate) fn settings_for_alias(
         &self,
         user: Option<&User>,

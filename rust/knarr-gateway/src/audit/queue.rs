@@ -1,7 +1,7 @@
 //! The events that wait for one backend, as lines of JSON.
 
 use std::collections::{HashMap, VecDeque};
-// Use std's locks: with parking_lot, a forked child would inherit its table of waiting threads.
+// Use std's locks. parking_lot has a global table of waiting threads, which a forked child would inherit.
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -21,7 +21,7 @@ struct Batch {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
-    /// All events so far, the lost ones too.
+    /// The number of events so far, including lost events.
     pub events: u64,
     pub lost: u64,
     /// The size of the waiting events.
@@ -54,8 +54,8 @@ impl Queue {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether an event may include bodies of this size. It may if half of the queue stays free, or if the tenant has
-    /// little queued. This keeps bodies from crowding out other events.
+    /// Whether an event may include bodies of this size. That is allowed if half of the queue stays free, or if the
+    /// tenant's events use little of the queue. This rule keeps bodies from crowding out other events.
     pub(crate) fn has_room_for_bodies(&self, tenant: TenantId, bytes: usize) -> bool {
         let state = self.lock();
         let own = state.tenant_bytes.get(&tenant).unwrap_or(&0) + bytes;
@@ -85,7 +85,8 @@ impl Queue {
         batch.sizes.push((tenant, line.len()));
     }
 
-    /// Waits for an event, and then at most `linger` for the batch to fill. None: the queue is closed and empty.
+    /// Returns the next batch. Waits for an event, and then waits at most `linger` for the batch to fill. Returns None
+    /// if the queue is closed and empty.
     pub fn take(&self, linger: Duration) -> Option<Vec<u8>> {
         let state = self.changed.wait_while(self.lock(), |state| state.batches.is_empty() && !state.closed);
         let state = state.unwrap_or_else(PoisonError::into_inner);

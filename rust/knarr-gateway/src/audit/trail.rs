@@ -69,7 +69,8 @@ pub struct Trail {
     streams: bool,
     /// If false, the request gets a single event, with the stage ResponseStarted, as in Kubernetes.
     authenticated: bool,
-    /// Whether the response is an API object. Other responses may contain keys, and are never recorded.
+    /// Whether the response is an API object. Other response bodies may contain secret keys, so they are never
+    /// recorded.
     returns_object: bool,
     details: Mutex<EventDetails>,
 }
@@ -165,7 +166,8 @@ impl Trail {
         }
     }
 
-    /// Records the decoded body. Only the first is kept, because a request (an eviction, say) may cause others.
+    /// Records the decoded request body. Only the first body is kept, because a request such as an eviction may cause
+    /// further requests with their own bodies.
     pub fn record_request(&self, body: RequestBody<'_>) {
         let details = &mut *self.details.lock();
         if let (RequestBody::Object { object, .. }, Some(reference)) = (body, &mut details.object) {

@@ -84,13 +84,13 @@ mod tests {
         }
     }
 
-    /// A Secret with these values, in addition to those of every token.
+    /// Builds a valid token's Secret. The values in `more` are added, and replace defaults with the same key.
     fn secret(more: &[(&str, &str)]) -> Secrets {
         let mut values = vec![
             ("token-id", "abcdef"),
             ("token-secret", "0123456789abcdef"),
             ("usage-bootstrap-authentication", "true"),
-            ("expiration", "1970-01-01T00:33:20Z"), // 2000
+            ("expiration", "1970-01-01T00:33:20Z"), // 2,000 seconds after the epoch
         ];
         values.retain(|(key, _)| !more.iter().any(|(other, _)| other == key));
         values.extend(more);

@@ -47,8 +47,8 @@ impl Mode {
     }
 }
 
-/// Authorizes `sender` to make a request as `wanted`, and adds the groups that this user has implicitly. Returns the
-/// first mode that permits it. Errors: the 403 of the first mode that applies.
+/// Authorizes `sender` to make a request as `wanted`, and adds the implicit groups to `wanted`. Returns the first mode
+/// that permits the request. Errors: if no mode permits it, the 403 of the first mode that was tried.
 pub fn impersonate(
     authorizer: &Authorizer,
     sender: &User,
@@ -104,7 +104,7 @@ impl<'a> Attempt<'a> {
             self.require(Attributes { verb, target: request.target })?;
         }
         self.require(match (self.mode, parse_node(&wanted.name), parse_service_account(&wanted.name)) {
-            // One permission serves all pods of a DaemonSet, so it must not depend on the node's name.
+            // Check the name `*` and not the node's name, because one permission must cover all pods of a DaemonSet.
             (Mode::AssociatedNode, ..) => self.identity("nodes", "", "", "*"),
             (Mode::ArbitraryNode, Some(node), _) => self.identity("nodes", "", "", node),
             (_, _, Some((namespace, account))) => self.identity("serviceaccounts", "", namespace, account),
@@ -163,7 +163,7 @@ impl<'a> Attempt<'a> {
     }
 }
 
-/// Why no constrained mode allows this extra attribute.
+/// Validates an extra attribute for constrained impersonation. Returns the error message if the attribute is invalid.
 fn extra_problem(key: &str, values: &[String]) -> Option<String> {
     if key.is_empty() {
         return Some("impersonating the empty string key in extra is not allowed".to_owned());

@@ -125,7 +125,8 @@ impl Gateway {
     }
 }
 
-/// Looks up bound objects in the store. Reads only the header, unless the object is being deleted.
+/// Reads a token's bound objects from the store. `is_live` reads only the record's header, unless the object is being
+/// deleted.
 pub struct StoredObjects<'a>(pub &'a Machinery);
 
 impl StoredObjects<'_> {

@@ -1,16 +1,16 @@
 //! Credentials that stop working before they expire: those of a retired CA or token key, and those of a removed host.
 //!
-//! A host's certificates state its name and when it joined. The Secret `kube-system/knarr-host-NAME` has the time from
-//! which that name's credentials are valid. That time moves forward when the host is removed, and when another host
-//! joins under the same name.
+//! A host's certificates state its name and when it joined. The Secret `kube-system/knarr-host-NAME` holds a
+//! `valid-from` time, and credentials for that name with an earlier time are revoked. `valid-from` moves forward when
+//! the host is removed, and when another host joins under the same name.
 //!
 //! ```text
 //!  joins at 100       is removed at 200      another host joins at 300
 //!  valid-from 100     valid-from 201         valid-from 300
 //!  "node-1:100" ok    "node-1:100" revoked   "node-1:100" revoked, "node-1:300" ok
 //! ```
-//! A credential holds shared atomics with its issuer's state and its host's time, so checking it on every request takes
-//! no lock.
+//! A credential refers to two shared atomics: its issuer's state and its host's `valid-from` time. So the check on
+//! every request takes no lock.
 
 use std::collections::HashMap;
 use std::sync::Arc;

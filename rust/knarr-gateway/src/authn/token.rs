@@ -268,15 +268,17 @@ impl TokenVerifier {
         &self.issuer
     }
 
-    /// Returns the user of a valid token for the server's audiences. The peer's connection then ends when the token's key
-    /// is retired or its node is removed. `now` is in seconds since the epoch.
+    /// Returns the token's user if the token is valid for the server's audiences. Also records the credential on the
+    /// peer's connection, so that the connection is closed when the token's key is retired or its node is removed.
+    /// `now` is in seconds since the epoch.
     pub fn authenticate_peer(&self, peer: &Peer, token: &str, now: i64, objects: &dyn Objects) -> Option<Arc<User>> {
         let (_, user, credential) = &*self.validate(token, &self.audiences, now, objects)?;
         peer.connection.credentials.add(credential);
         Some(user.clone())
     }
 
-    /// The result of a TokenReview: the user, and which of `audiences` (empty: the server's own) the token is for.
+    /// Validates a token for a TokenReview. Returns the user, and those of `audiences` that the token is valid for. An
+    /// empty `audiences` means the server's own audiences.
     pub fn review(
         &self,
         token: &str,

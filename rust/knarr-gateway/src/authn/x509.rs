@@ -19,7 +19,8 @@ pub struct Subject {
 }
 
 /// Reads the host name and join time from the subject's dnQualifier, which a signing request cannot set. Certificates
-/// of kubelets and older releases lack it, so they fall back to the user's node name and the signing time.
+/// of kubelets and of older releases have no dnQualifier. For those, returns the node name in `user` and the signing
+/// time.
 fn host_and_join_time(certificate: &X509Certificate<'_>, user: &str) -> Option<(String, i64)> {
     let stated = certificate.subject().iter_by_oid(&OID_X509_DN_QUALIFIER).find_map(|qualifier| {
         let (name, time) = qualifier.as_str().ok()?.rsplit_once(':')?;

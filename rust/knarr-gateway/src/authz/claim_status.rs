@@ -1,5 +1,6 @@
-//! Who may change which part of a ResourceClaim's status. The allocation needs a permission for
-//! `resourceclaims/binding`, and a driver's devices need one for `resourceclaims/driver`. Only RBAC knows these names.
+//! Checks who may change which part of a ResourceClaim's status. Changing the allocation needs a permission for
+//! `resourceclaims/binding`. Changing a driver's devices needs a permission for `resourceclaims/driver`. These two
+//! subresources exist only in RBAC rules.
 //!
 //! Source: kubernetes `pkg/registry/resource/utils.go`.
 
@@ -26,7 +27,7 @@ pub fn check_update(authorizer: &Authorizer, request: &Request, new: &Value, old
     };
     let changes = |field: &str| {
         let [now, before] = [new, old].map(|claim| claim.path(&["status", field]).unwrap_or(&NULL));
-        // An empty allocation differs from none.
+        // Also compare presence, because an empty allocation differs from a missing allocation.
         !semantic_eq(now, before) || now.as_map().is_some() != before.as_map().is_some()
     };
     let (verb, mut errors) = (request.verb.as_str(), Vec::new());

@@ -1,5 +1,5 @@
-//! Checks the writes that need more permissions than their own verb, before they are stored. Above all, users can grant
-//! only the permissions that they hold.
+//! Some writes need more permissions than their own verb. This module checks such writes before they are stored. The
+//! main rule is that users can grant only the permissions that they hold.
 //!
 //! Source: kubernetes `pkg/registry/rbac/{role,clusterrole,rolebinding,clusterrolebinding}/policybased/storage.go`.
 
@@ -17,8 +17,8 @@ use crate::audit;
 use crate::authz::{access, claim_status, node_restriction, signing_requests};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
-/// Fields that need no escalation check, because the garbage collector changes them. Labels do need it: they can add a
-/// role to an aggregated role.
+/// Fields that need no escalation check, because the garbage collector changes them. Labels are checked, because a
+/// label can add a role to an aggregated role.
 const UNCHECKED_FIELDS: [[&str; 2]; 3] =
     [["metadata", "ownerReferences"], ["metadata", "finalizers"], ["metadata", "managedFields"]];
 
@@ -129,7 +129,8 @@ impl EscalationGuard {
     }
 
     fn may_write_role(&self, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), EscalationError> {
-        // The verb `escalate` applies to the name in the URL, so a POST needs it for all names.
+        // The verb `escalate` is checked for the name in the URL. A POST has no name there, so it needs `escalate` for
+        // all names.
         let check =
             |rules: &[Rule]| self.authorizer.check_role(&request.user, &request.namespace, &request.name, rules);
         check(&Rule::list_from_role(new))?;

@@ -30,7 +30,8 @@ fn node_of(record: Option<&Arc<Record>>) -> Option<String> {
     stored.field("spec.nodeName").filter(|node| !node.is_empty()).map(str::to_owned)
 }
 
-/// Whether the pod has ephemeral containers or claim statuses, which can add references after it is bound.
+/// Whether the pod has ephemeral containers or claim statuses. Through these fields, a pod can come to refer to more
+/// objects after it is bound.
 fn may_gain_references(pod: &Record) -> bool {
     // The second pattern matches both `resourceClaimStatuses` and `extendedResourceClaimStatus`.
     static FIELDS: LazyLock<[Finder<'static>; 2]> =

@@ -1,5 +1,6 @@
-//! NodeRestriction's rules for the audiences of tokens and the signers of pods' certificates, which need the
-//! authorizer. Its rule for a node's own certificates is in `signing_requests.rs`; the others are in knarr-kinds.
+//! The two rules of NodeRestriction that need the authorizer: for the audiences of tokens, and for the signers of pod
+//! certificates. The rule for a node's own certificates is in `signing_requests.rs`. All other rules are in
+//! knarr-kinds.
 //!
 //! Source: kubernetes `plugin/pkg/admission/noderestriction`.
 
@@ -79,7 +80,7 @@ fn uses_audience(machinery: &Machinery, pod: &Value, audience: &str) -> bool {
     })
 }
 
-/// The CSIDriver of a volume, which is inline or behind a claim.
+/// Finds the CSIDriver of an inline CSI volume, or of the PersistentVolume that the volume's claim is bound to.
 fn csi_driver(machinery: &Machinery, pod: &Value, volume: &Value) -> Option<Value> {
     let driver = |source: &Value| machinery.read("storage.k8s.io", "csidrivers", "", source.str_at(&["driver"]));
     if let Some(inline) = volume.get("csi") {

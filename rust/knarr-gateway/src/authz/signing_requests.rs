@@ -29,7 +29,7 @@ pub fn check_subject(user: &User, request: &Value) -> Result<(), String> {
             return Err(format!("use of {signer} signer with {group} group is not allowed"));
         }
     }
-    // Require exactly one common name, because signers differ in which of several they use.
+    // Require exactly one common name, because different signers would pick different names if there were several.
     if node_of(user).is_some() && NODE_SIGNERS.contains(&signer) && subject()?.common_names != [user.name.as_str()] {
         return Err(format!("can only create a node CSR with CN={}", user.name));
     }
@@ -105,8 +105,8 @@ impl Subject {
     }
 }
 
-/// Decodes a subject attribute. Signers also accept string types with two or four bytes per character; dropping the
-/// zero bytes makes ASCII names equal in all types.
+/// Decodes a subject attribute. Signers also accept string types with two or four bytes per character. For those types
+/// the zero bytes are dropped, so that an ASCII name decodes to the same text in every type.
 fn attribute_text(attribute: &AttributeTypeAndValue<'_>) -> String {
     match attribute.as_str() {
         Ok(text) => text.to_owned(),

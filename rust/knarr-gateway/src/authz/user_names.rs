@@ -4,7 +4,7 @@ use knarr_authz::MASTERS;
 use knarr_base::User;
 use knarr_value::formats::{validate_dns1123_label, validate_dns1123_subdomain};
 
-/// The prefix of the groups that identify masters outside the API.
+/// The prefix of reserved groups. Masters use such groups to authenticate each other outside the Kubernetes API.
 const RESERVED_GROUPS: &str = "knarr:";
 /// The group of a bootstrap token for new masters. A host that joins with this token gets the CA's key.
 const JOINING_MASTERS: &str = "system:bootstrappers:knarr:masters";

@@ -23,13 +23,15 @@ const RECORD_BYTES: usize = 16 << 10;
 /// A connection counts as busy for this long after a write.
 const BUSY_PERIOD: Duration = Duration::from_millis(10);
 
-/// The most that is copied in one call. Above some 2 KiB, glibc's `memcpy` uses `rep movsb`. On AMD's Zen 3 that is many
-/// times slower if source and destination differ in alignment, as they do here because of frame and record headers.
+/// The maximum number of bytes to copy in one call. Above about 2 KiB, glibc's `memcpy` uses `rep movsb`. On AMD's
+/// Zen 3, that instruction is many times slower if source and destination differ in alignment. They do differ here,
+/// because of the frame and record headers.
 const COPY_BYTES_MAX: usize = 2 << 10;
 /// Enough pieces for a full batch and a frame's header.
 const PIECES_MAX: usize = BATCH_BYTES_MAX / COPY_BYTES_MAX + 2;
 
-/// Up to this size, a batch has a buffer of its own and may wait for more frames.
+/// Up to this size, a batch uses a small buffer and may wait for more frames. A larger batch takes the thread's spare
+/// buffer.
 const SMALL_BYTES_MAX: usize = 4 << 10;
 
 thread_local! {
@@ -61,7 +63,7 @@ impl<S: AsyncWrite + Unpin> Buffered<S> {
         while !self.buffer.is_empty() {
             ready!(self.poll_send(cx, &[]))?;
         }
-        // Give up the buffer, because most connections are idle.
+        // Release the buffer to save memory, because most connections are idle.
         let buffer = std::mem::take(&mut self.buffer);
         if buffer.capacity() >= BATCH_BYTES_MAX {
             SPARE_BUFFER.set(buffer);
@@ -173,7 +175,8 @@ impl<S: AsyncWrite + Unpin> Flusher<S> {
             return Poll::Ready(());
         }
         let mut shared = self.shared.lock();
-        // A blocked connection sends the buffer itself. A flush from here could consume the wake-up that it waits for.
+        // Do not flush while the connection is blocked on a write, because that write sends the buffer too. A flush
+        // from here could consume the wake-up that the connection waits for.
         if !shared.needs_flush || shared.is_blocked {
             return Poll::Pending;
         }

@@ -1,8 +1,9 @@
 //! Coalesces the watch bookmarks of a connection into one write.
 //!
-//! The watches of a node get their bookmarks in the same second. Each is a stream of its own, so the connection would
-//! write up to 18 times: a TLS record, a system call and a packet each. Nobody waits for a bookmark, so the first one
-//! waits a moment for the others. Everything else is written immediately, together with any waiting bookmarks.
+//! The watches of a node get their bookmarks in the same second. Each watch is a separate stream, so the connection
+//! would write up to 18 times. Each write costs a TLS record, a system call and a packet. Bookmarks are not urgent, so
+//! the first bookmark waits a moment for the others. Everything else is written immediately, together with any waiting
+//! bookmarks.
 
 use std::io::{IoSlice, Result};
 use std::pin::Pin;

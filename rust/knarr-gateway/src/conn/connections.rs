@@ -16,9 +16,10 @@ use tokio::task::AbortHandle;
 use crate::conn::revocable::ConnectionCredentials;
 use crate::limits::clients::{UsageGuard, host_address};
 
-/// Anonymous connections that every address may have. A node may keep one for its health checks.
+/// The number of anonymous connections that each address may have. A node may keep one open for its health checks.
 const ANONYMOUS_PER_ADDRESS: u32 = 4;
-/// Maximum total of anonymous connections beyond the per-address limit. Each can buffer 128 KiB of headers.
+/// The maximum number of surplus connections over all addresses. A surplus connection is an anonymous connection beyond
+/// the per-address limit. Each connection can buffer 128 KiB of headers.
 const SURPLUS_MAX: usize = 4_096;
 /// Surplus connections younger than this are not evicted for exceeding [`SURPLUS_MAX`]. Otherwise nodes that connect at
 /// the same time would abort each other's handshakes.
@@ -163,7 +164,8 @@ pub struct Connection {
     /// Requests and streams in progress.
     requests: AtomicU32,
     task: OnceLock<AbortHandle>,
-    /// Set by the first authenticated request. Holds the usage charged to the client, unless it is exempt.
+    /// Set by the first authenticated request. Holds the guard that counts this connection against the client's limits,
+    /// or None if the client is exempt.
     owner: OnceLock<Option<UsageGuard>>,
     pub(crate) upgraded_usage: Mutex<Vec<UsageGuard>>,
     pub(crate) credentials: Arc<ConnectionCredentials>,

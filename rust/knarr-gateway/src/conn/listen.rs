@@ -30,11 +30,11 @@ use crate::conn::tls::ServerTls;
 use crate::limits::open_files::connection_capacity;
 use crate::wire::reply::Reply;
 
-/// Maximum number of concurrent streams on one HTTP/2 connection. client-go expects this many, and it limits what one
-/// client can keep open.
+/// Maximum number of concurrent streams on one HTTP/2 connection. client-go expects this many. The limit bounds the
+/// number of requests that one client can keep open.
 const STREAMS_MAX: u32 = 250;
-/// The limit of streams for a node. Its agent has all its watches on one connection, with one for each ConfigMap and
-/// Secret.
+/// The stream limit for a node. It is higher, because the node's agent runs all its watches on one connection,
+/// including a watch for each ConfigMap and Secret.
 const NODE_STREAMS_MAX: u32 = 1_000;
 /// Bytes that a peer may send before they are read, per stream and per connection. Uploads are small, and there are
 /// many connections.
@@ -95,7 +95,8 @@ impl PeerCertificate {
 pub struct Peer {
     pub address: SocketAddr,
     pub certificate: PeerCertificate,
-    /// The connection's number. All its watches get their bookmarks in the same second.
+    /// The connection's number, which sets the timing of bookmarks. All watches on a connection get their bookmarks in
+    /// the same second.
     pub turn: u32,
     pub pending_writes: PendingWrites,
     pub(crate) connection: Arc<Connection>,
@@ -106,8 +107,8 @@ pub struct Peer {
 /// Answers one request.
 pub type Handler = Arc<dyn Fn(Arc<Peer>, Request<Incoming>) -> BoxFuture<Reply> + Send + Sync>;
 
-/// Opens a listening socket. Accepted connections have keep-alive and no delay. The address `::` means both IP families,
-/// or only IPv4 if the kernel has no IPv6. Errors: as for bind(2), for example if the address is in use.
+/// Opens a listening socket. Accepted connections have TCP keep-alive and TCP_NODELAY. The address `::` means both IP
+/// families, or only IPv4 if the kernel has no IPv6. Errors: as for bind(2), for example if the address is in use.
 pub fn bind(address: SocketAddr) -> std::io::Result<std::net::TcpListener> {
     let is_dual_stack = address.ip() == Ipv6Addr::UNSPECIFIED;
     let socket = match Socket::new(Domain::for_address(address), Type::STREAM, None) {

@@ -47,7 +47,8 @@ impl ConnectionCredentials {
         self.ending.notified().await;
     }
 
-    /// Closes in two steps if a credential is revoked: a graceful shutdown (returns true), then a socket failure.
+    /// Closes the connection in two steps if a credential is revoked. The first call starts a graceful shutdown and
+    /// returns true. The next call makes the socket fail.
     fn close_if_revoked(&self) -> bool {
         if !self.credentials.lock().iter().any(Credential::is_revoked) {
             return false;
@@ -66,7 +67,8 @@ impl ConnectionCredentials {
     }
 }
 
-/// Checks all connections after each change of the trusted CAs or the revocations. Never returns while both exist.
+/// Checks all connections after each change of the trusted CAs or the revocations. Returns only when the sender of
+/// either channel is dropped.
 pub async fn close_revoked_connections(
     list_credentials: impl Fn() -> Vec<Arc<ConnectionCredentials>>,
     mut changes: [watch::Receiver<()>; 2],
@@ -82,7 +84,8 @@ pub async fn close_revoked_connections(
         }
         loop {
             let ending = list_credentials().iter().filter(|credentials| credentials.close_if_revoked()).count();
-            // Sleep even if no connection is closing, so that a thousand joins do not cause a thousand sweeps.
+            // Sleep even if no connection is closing. Each host that joins changes the revocations, and a thousand
+            // joins must not cause a thousand scans of all connections.
             tokio::time::sleep(if ending == 0 { GRACE / 10 } else { GRACE }).await;
             if ending == 0 {
                 break;

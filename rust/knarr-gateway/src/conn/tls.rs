@@ -1,5 +1,5 @@
-//! TLS: the server's certificate and the CAs of its clients, both replaceable while it serves, and client connections
-//! to kubelets.
+//! TLS settings for the server, and for its client connections to kubelets. The server's certificate and the client CAs
+//! can be replaced while the server runs.
 //!
 //! The crypto provider is passed explicitly everywhere, because rustls panics if it has to choose between two
 //! providers in one process.
@@ -54,7 +54,7 @@ fn verifier(ca: &[u8], what: &str) -> Result<ServerVerifier, TlsError> {
 pub struct Certificate(ArcSwap<CertifiedKey>);
 
 impl Certificate {
-    /// Sets another certificate and key (PEM). After an error the old ones stay in use.
+    /// Replaces the certificate and key (PEM). On error, the old certificate and key stay in use.
     pub fn reload(&self, certificate: &[u8], key: &[u8]) -> Result<(), TlsError> {
         self.0.store(Arc::new(certified_key(certificate, key, "serving certificate")?));
         Ok(())
@@ -142,7 +142,7 @@ impl ServerTls {
         self.clients.load().config.clone()
     }
 
-    /// The CA under which a client's chain is valid.
+    /// Returns the trusted CA that verifies a client's certificate chain, if any.
     pub(crate) fn issuer_of(&self, chain: &[CertificateDer<'_>]) -> Option<Issuer> {
         let clients = self.clients.load();
         clients.authorities.iter().find(|each| each.verifier.verify(chain)).map(|each| each.issuer.clone())
@@ -159,7 +159,7 @@ pub fn client_config(ca: &[u8], certificate: &[u8], key: &[u8]) -> Result<Arc<Cl
     Ok(Arc::new(client_builder(verifier(ca, "kubelet CA")?)?.with_client_cert_resolver(Arc::new(own_certificate))))
 }
 
-/// Settings for connections to pods. Any certificate is accepted, because we cannot verify them.
+/// Settings for connections to pods. Any certificate is accepted, because we cannot verify a pod's certificate.
 pub fn insecure_config() -> Result<Arc<ClientConfig>, TlsError> {
     Ok(Arc::new(client_builder(ServerVerifier::insecure())?.with_no_client_auth()))
 }

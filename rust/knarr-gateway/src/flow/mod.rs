@@ -6,8 +6,8 @@
 //!  request --schemas--> (level, flow) --seats--> worked on | waits for its flow's turn | 429
 //! ```
 //!
-//! Source: kube-apiserver, API Priority and Fairness. There are two differences: each flow has its own queue instead
-//! of sharing some, and a list uses one seat, whatever its size.
+//! Source: kube-apiserver, API Priority and Fairness. knarr differs in two ways: each flow has its own queue instead of
+//! sharing queues with other flows, and a list request uses one seat, whatever its size.
 
 mod schemas;
 mod seats;

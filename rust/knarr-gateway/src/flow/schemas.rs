@@ -179,7 +179,7 @@ fn parse_level(spec: &Value) -> Level {
     }
 }
 
-/// Keeps the table and the shares up to date with the store.
+/// Keeps the FlowSchema table and the seats of each priority level up to date with the store.
 struct FlowConfigFeed {
     table: Arc<ArcSwap<FlowSchemaTable>>,
     seats: Arc<Seats>,

@@ -148,7 +148,8 @@ impl Seats {
         SeatOutcome::Waits(receiver)
     }
 
-    /// Gives free seats to waiting requests. ended: the level of a request that has just ended.
+    /// Gives free seats to waiting requests. `ended` is the level of a request that has just ended, if any. That
+    /// request's seat is released first.
     fn dispatch(self: &Arc<Self>, mut ended: Option<Arc<str>>) {
         let mut state = self.state.lock();
         let State { busy, waiting, levels, .. } = &mut *state;

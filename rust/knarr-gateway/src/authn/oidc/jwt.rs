@@ -9,10 +9,10 @@ use knarr_value::{Value, json};
 const TOKEN_BYTES_MAX: usize = 64 << 10;
 /// How far the provider's clock may be ahead, as in Kubernetes.
 const NOT_BEFORE_LEEWAY_SECONDS: i64 = 60;
-/// The largest accepted timestamp. Slightly larger ones overflow in Go, which then treats them as past times.
+/// The largest accepted timestamp. Slightly larger timestamps overflow in Go, which then treats them as past times.
 const SECONDS_MAX: f64 = 9e18;
-/// Kubernetes ignores the case of these claims' names. So a token is rejected if it has, say, an `ISS` that differs
-/// from its `iss`.
+/// Kubernetes reads the names of these claims case-insensitively. To avoid ambiguity, a token is rejected if two
+/// spellings disagree, such as `ISS` and `iss`.
 const CHECKED_CLAIMS: [&str; 6] = ["iss", "sub", "aud", "exp", "iat", "nbf"];
 
 /// A parsed token that has not been verified.

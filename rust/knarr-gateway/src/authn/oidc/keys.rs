@@ -24,7 +24,7 @@ use super::list_at;
 use crate::conn::outbound;
 use crate::proxy::locate::Address;
 
-/// A key that the provider has withdrawn works for at most this long.
+/// How often the keys are fetched again. A key that the provider has withdrawn works for at most this long.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(300);
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The minimum time between fetches. Anybody can trigger a fetch with a token that names an unknown key.
@@ -99,7 +99,7 @@ impl KeySet {
     /// Checks the signature. If no key fits, the provider may have a new one, so this waits for another fetch.
     pub async fn verify(&self, jwt: &Jwt<'_>) -> Result<(), String> {
         let mut fetched = self.shared.fetched.subscribe();
-        // Fetches that have already begun may miss the token's key, so only a later fetch can reject it.
+        // A fetch that has already begun may miss the token's key. So the token is rejected only after a later fetch.
         let stale = self.shared.started.load(Ordering::SeqCst);
         let _permit = match self.has_key_for(jwt) {
             true => return Ok(()),
@@ -228,7 +228,7 @@ impl KeySource {
         Err("too many redirects".to_owned())
     }
 
-    /// The URL's host with its port, and the response.
+    /// Sends a GET request. Returns the URL's host and port, and the response.
     async fn get(&self, url: &str) -> Result<(String, Response<Incoming>), String> {
         let url = knarr_cel::url::parse_reference(url)?;
         if url.scheme != "https" {

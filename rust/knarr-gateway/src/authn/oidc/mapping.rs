@@ -104,7 +104,8 @@ fn as_string(value: &Val<'_>) -> Option<String> {
     if let Val::Str(text) = value { Some((**text).to_owned()) } else { None }
 }
 
-/// Converts all numbers to doubles. With `escaped`, the key `a.b` can also be selected as `a__dot__b`.
+/// Converts a value to CEL input, in which all numbers are doubles. With `escaped`, the key `a.b` can also be selected
+/// as `a__dot__b`.
 fn to_cel_input(value: &Value, escaped: bool) -> Value {
     match value {
         Value::Int(number) => Value::Float(*number as f64),

@@ -31,7 +31,8 @@ const CACHE_SECONDS: i64 = 10;
 /// Maximum number of cached tokens.
 const CACHE_MAX: usize = 4096;
 
-/// A compiled AuthenticationConfiguration. The caller validates everything that needs no CEL compiler.
+/// A compiled AuthenticationConfiguration. Only the checks that need the CEL compiler run here. The caller validates
+/// the rest.
 pub struct Configuration {
     issuers: Vec<(KeySource, Vec<String>, ClaimMapping)>,
     anonymous: Option<AnonymousAccess>,
