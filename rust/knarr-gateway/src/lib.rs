@@ -9,7 +9,7 @@
 //!  TLS -> authentication -> audit -> authorization -> flow control -> aggregated APIs | objects | documents | cold routes | health | the node's kubelet
 //! ```
 //! Start reading at [`gateway`], then `serve`. The agent's HTTPS server, [`node_server`], consists of the same parts.
-//! Other hosts reach a working master through the [`forwarder`].
+//! Other hosts connect through the [`forwarder`], which picks a master that is ready.
 
 pub mod aggregator;
 pub mod audit;

@@ -10,7 +10,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(5);
 
 #[derive(Default)]
 pub(crate) struct LongPolls {
-    /// Counts the open requests: each holds a clone.
+    /// Each open request holds a clone of this `Arc`, so the reference count shows whether any request is open.
     open: Arc<()>,
     answered: Mutex<Option<Instant>>,
 }

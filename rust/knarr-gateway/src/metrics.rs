@@ -38,7 +38,8 @@ const DURATIONS: [(&str, &str); 2] = [
     ("apiserver_request_duration_seconds", "Time until the response was ready to be sent."),
     ("apiserver_request_sli_duration_seconds", "Response time as used for service levels."),
 ];
-/// Maximum number of series, which only many CRDs can reach. Beyond it, requests are counted without resource labels.
+/// Maximum number of series. Only a cluster with many CRDs reaches this limit. Further requests are then counted
+/// without resource labels.
 const SERIES_MAX: usize = 4_096;
 
 /// The labels under which a request is counted. They are not escaped, so they must be constants or validated names of
@@ -133,7 +134,7 @@ impl Metrics {
         self.client_certificates.observe(seconds_left as f64);
     }
 
-    /// Counts an attempt to impersonate. Only a successful one has a mode.
+    /// Counts an impersonation attempt. `mode` is None if the attempt failed.
     pub fn record_impersonation(&self, mode: Option<&str>, duration: Duration) {
         let labels = mode.map_or(["denied", ""], |mode| ["allowed", mode]);
         self.impersonations.with(labels, |series| series.observe(duration.as_secs_f64()));

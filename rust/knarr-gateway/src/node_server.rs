@@ -38,7 +38,7 @@ use crate::wire::upgrade;
 
 /// Maximum size of a request body; no path needs a large one.
 const BODY_BYTES_MAX: usize = 1 << 20;
-/// Maximum body size of a request with a token, whose body is read before the token is checked.
+/// Maximum body size of a request without a client certificate. The body is read before the token is checked.
 const UNCHECKED_BODY_BYTES_MAX: usize = 4 << 10;
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long streams may continue when the server stops.
@@ -58,8 +58,8 @@ pub trait NodeHandler: Send + Sync {
 
 pub enum NodeReply {
     Response(ColdReply),
-    /// Forwards an upgrade (exec, attach, portforward) to this CRI streaming URL. The reader carries no data: dropping
-    /// it signals the end of the session.
+    /// Forwards an upgrade (exec, attach, portforward) to this CRI streaming URL. The `StreamReader` carries no data.
+    /// It is dropped to tell the handler that the session has ended.
     Upgrade(String, StreamReader),
 }
 

@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-/// The parameters of the API server and the kubelet that are lists.
+/// The query parameters that may have several values, for both the API server and the kubelet.
 const REPEATABLE: [&str; 6] = ["command", "dryRun", "exclude", "port", "ports", "where"];
 
 /// A request's parameters. A repeated parameter that is not a list keeps only its first value, as in Kubernetes, so

@@ -1,7 +1,7 @@
 //! Asks a master for `/readyz`, and learns which group of masters it belongs to.
 //!
-//! A recovery or a restore starts a new group under the same CA, so a certificate does not tell two groups apart. The
-//! header [`GROUP`] does.
+//! A recovery or a restore starts a new group under the same CA, so certificates cannot tell two groups apart. A master
+//! therefore names its group in the header [`GROUP`].
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -33,8 +33,8 @@ pub struct Group {
 }
 
 impl Group {
-    /// Whether a host in this group may use a master in `other`. None means a release that predates groups, which is
-    /// accepted only in the cluster's first group.
+    /// Whether a host in this group may use a master in `other`. `other` is None if the master's release predates
+    /// groups. Only hosts in the cluster's first group accept such a master.
     #[must_use]
     pub fn admits(&self, other: Option<&Self>) -> bool {
         other.map_or(self.founded == 0, |other| other.id == self.id || other.founded > self.founded)

@@ -24,7 +24,8 @@ pub struct RequestInfo<'a> {
     /// None for a non-resource path.
     pub resource: Option<ResourcePath<'a>>,
     pub query: Query<'a>,
-    /// The resource that a non-resource path reads. Authorization, flow control and audit see it in place of the path.
+    /// Set if a non-resource path is an alias for reading a resource. Authorization, flow control and audit then see
+    /// that resource instead of the path.
     pub alias: Option<Box<ResourcePath<'static>>>,
     /// The field selector of a request for a collection. An invalid one is empty here; the handler rejects it.
     fields: FieldSelector,
@@ -84,7 +85,7 @@ fn method_verb(method: &Method) -> &'static str {
 }
 
 impl<'a> RequestInfo<'a> {
-    /// Parses a request. This never fails: any other path than a resource's counts as a non-resource path.
+    /// Parses a request. This never fails: a path that does not name a resource counts as a non-resource path.
     pub fn parse(method: &Method, path: &'a str, query: &'a str) -> Self {
         let query = Query::parse(query);
         let Some(found) = parse_resource_path(path) else {

@@ -20,7 +20,7 @@ impl Gateway {
         let code = response.status().as_u16();
         let nothing = ResourcePath::default();
         let found = info.resource.as_ref().unwrap_or(&nothing);
-        // Use only served resources as labels, and none for unauthenticated clients.
+        // Set the resource labels only if the resource is served and the client is authenticated.
         let registry = self.machinery.registry();
         let kind = registry.find(&found.group, &found.version, &found.resource).filter(|_| code != 401);
         let known = kind.is_some_and(|kind| {

@@ -22,8 +22,8 @@ pub enum Route {
 pub fn find(kind: &CompiledKind, found: &ResourcePath<'_>, method: &Method, verb: &str) -> Route {
     let named = !found.name.is_empty();
     let all_namespaces = kind.namespaced && found.namespace.is_empty();
-    // Reject a path with the wrong scope, because its namespace decided which RoleBindings applied. A Namespace object
-    // counts as being in its own namespace.
+    // Reject a path whose scope differs from the kind's, because authorization chose the RoleBindings by the path's
+    // namespace. A Namespace object counts as being in its own namespace.
     let is_namespace = found.group.is_empty() && found.resource == "namespaces" && !found.in_namespace;
     let wrong_scope = if kind.namespaced {
         named && (all_namespaces || !found.in_namespace)
@@ -37,7 +37,7 @@ pub fn find(kind: &CompiledKind, found: &ResourcePath<'_>, method: &Method, verb
         return subresource_route(kind, found, method);
     }
     match method.as_str() {
-        // Exclude `?watch=true`: a cold route would respond with a list, which was not authorized.
+        // Keep `?watch=true` from the cold route. That route would return a list, but only `watch` was authorized.
         _ if kind.virtual_kind && (verb != "watch" || found.watch_prefix) => Route::Cold,
         _ if kind.custom.is_some() && all_namespaces && !matches!(verb, "list" | "watch") => Route::NotFound,
         _ if kind.virtual_kind || !kind.verbs.iter().any(|served| served == verb) => Route::WrongMethod,

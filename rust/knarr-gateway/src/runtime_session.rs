@@ -1,7 +1,7 @@
 //! Relays an exec, attach or port-forward between the node's client and the runtime's streaming server.
 //!
-//! This is the last hop, so it protects the runtime however the client, the master or the link between them ends.
-//! [`Intermediary`] describes the dangers.
+//! This relay is the last hop before the runtime. So it must protect the runtime, no matter how the client, the master
+//! or the link between them goes away. [`Intermediary`] describes the dangers.
 
 use std::time::Duration;
 
@@ -70,7 +70,7 @@ struct Session<'a> {
 }
 
 impl Session<'_> {
-    /// Returns when the client has left.
+    /// Copies the client's frames to the runtime. Returns when the client has left.
     async fn copy_input(&self, client: &mut (impl AsyncRead + Unpin), runtime: &mut (impl AsyncWrite + Unpin)) {
         let mut buffer = vec![0; READ_BYTES];
         let mut is_runtime_idle = self.is_runtime_idle.subscribe();
@@ -141,7 +141,7 @@ mod tests {
 
     use super::*;
 
-    /// Long enough for the relay to act, if it would.
+    /// How long a test waits before it concludes that the relay does nothing.
     const PAUSE: Duration = Duration::from_millis(300);
 
     struct Peer {
@@ -154,7 +154,7 @@ mod tests {
             self.socket.write_all(&self.session.take_output()).await.expect("written");
         }
 
-        /// The events of the next bytes; None at the end of the connection.
+        /// Reads once, and returns the decoded events. None at the end of the connection.
         async fn receive(&mut self) -> Option<Vec<Event>> {
             let mut buffer = vec![0; READ_BYTES];
             let count = self.socket.read(&mut buffer).await.expect("read");
@@ -162,7 +162,7 @@ mod tests {
         }
     }
 
-    /// Starts a client that has opened stream 1, the runtime that has seen it, and the relay between them.
+    /// Starts a client, a runtime and the relay between them. Returns once the runtime sees the client open stream 1.
     async fn start(stall_max: Duration) -> (Peer, Peer, JoinHandle<()>) {
         let ((client, near), (far, runtime)) = (duplex(256), duplex(1 << 20));
         let relay = tokio::spawn(relay_streams(near, far, stall_max, "/attach"));

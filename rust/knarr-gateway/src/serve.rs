@@ -268,14 +268,14 @@ impl Gateway {
             || info.path == leadership::PATH
             || info.resource.as_ref().is_some_and(route::is_proxied);
         let limit = match timeout::parse_timeout(&call.info.query) {
-            // Streams have no limit. This call only starts them, and waits only for the store and the node.
+            // Streams have no time limit. This call only starts a stream, and waits only for the store and the node.
             _ if long_running => Duration::MAX,
             // Zero, and values above the limit, mean the default.
             Ok(Some(asked)) if !asked.is_zero() => asked.min(self.request_timeout),
             Ok(_) => self.request_timeout,
             Err(status) => return reply::status(&status),
         };
-        // Box the future, because it is large and would otherwise be copied with its parent.
+        // Box this large future. Otherwise it would be copied whenever the enclosing future moves.
         let mut work = Box::pin(self.serve_with_limits(call, body, upgrade, long_running));
         let answered = self.run_with_timeout(limit, run_fairly(account_of(&call.client), work.as_mut())).await;
         answered
@@ -462,7 +462,7 @@ impl Gateway {
             Some(account) if request.verb.mutates() => account.begin_write(bytes).await,
             _ => None,
         };
-        // Offload a slow user's requests, except those that decode nothing and so cannot be slow.
+        // Offload a slow user's requests. A request that decodes nothing is exempt, because it cannot be slow.
         let is_slow = bytes > 0 && account_of(&call.client).is_some_and(UserLimiter::is_slow);
         let response = if is_slow || offload::is_expensive(&self.machinery, call.info, &request, bytes) {
             Box::pin(self.offload.run(&call.user.name, self.machinery.call(request))).await
@@ -486,7 +486,7 @@ impl Gateway {
         let accept = negotiate::accept(accept, verb, kind.compiled.protobuf)?;
         let agent = header(headers, &USER_AGENT);
         let mut options = Options { user_agent: agent.into(), ..Options::default() };
-        // Browsers, curl and Wget get indented JSON, like from kube-apiserver. If `pretty` is in the query, it decides.
+        // As in kube-apiserver, browsers, curl and Wget get indented JSON. The parameter `pretty` overrides this.
         options.pretty = ["curl", "Wget", "Mozilla/5.0"].iter().any(|prefix| agent.starts_with(prefix));
         for (name, value) in call.info.query.pairs() {
             options.set(name, value)?;
@@ -540,8 +540,8 @@ impl Gateway {
         params: Vec<(String, String)>,
         body: Upload,
     ) -> Result<Reply, Status> {
-        // Wait for current state before a resource's handler, which may decide based on any object. Other paths concern
-        // only this server, and must work without a leader.
+        // Catch up with the leader before a resource's handler runs, because the handler may read any object.
+        // Non-resource paths concern only this server, and must work without a leader.
         if call.info.resource.is_some() {
             self.machinery.barrier().await?;
         }

@@ -89,7 +89,8 @@ impl StaticDocuments {
         if tagged && let Ok(value) = HeaderValue::from_str(&quoted) {
             answer_headers.insert(ETAG, value);
         }
-        // OpenAPI v3 documents are requested with `?hash=`: a changed document has another URL.
+        // Clients request OpenAPI v3 documents with `?hash=`. The URL changes with the document, so a response with the
+        // matching hash may be cached forever.
         if document.immutable
             && let Some(hash) = query.get("hash")
         {

@@ -24,7 +24,7 @@ use crate::proxy::locate::{self, Address};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of idle connections to all webhooks together.
 const IDLE_MAX: usize = 64;
-/// Maximum response size: enough for a base64 patch that replaces all of the largest object.
+/// Maximum response size. It is enough for a base64-encoded patch that completely replaces an object of maximum size.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 type Sender = SendRequest<outbound::OutgoingBody>;

@@ -215,7 +215,7 @@ async fn the_own_server_comes_first_while_it_is_ready() {
     until("the other is chosen", || forwarder.chosen() == Some(masters[0].address)).await;
     masters[1].code.store(200, Ordering::Relaxed);
     until("the own is chosen again", || forwarder.chosen() == Some(own)).await;
-    // A master that is not ready is better than none: an election ends soon, and the connections survive it.
+    // If no master is ready, the forwarder still keeps one. An election ends soon, and the connections survive it.
     for master in &masters {
         master.code.store(500, Ordering::Relaxed);
     }
@@ -260,8 +260,8 @@ async fn a_host_moves_on_to_a_later_group_and_never_back() {
     assert_eq!((forwarder.chosen(), forwarder.group()), (None, Some(later)));
 }
 
-/// Gives the forwarder a fake shared connection, on which `member` responds, or nobody if it is None. Returns the
-/// counter of the probes on that connection.
+/// Gives the forwarder a fake shared connection on which `member` responds. If `member` is None, nobody responds.
+/// Returns the counter of the probes on that connection.
 fn share_connection(forwarder: &Forwarder, member: Arc<parking_lot::Mutex<Option<u64>>>) -> Arc<AtomicU32> {
     share_connection_with_factor(forwarder, member, 1)
 }
@@ -307,7 +307,7 @@ async fn probes_share_a_connection_only_with_a_master_that_announces_a_lease_int
     assert_eq!((only.requests.load(Ordering::Relaxed), forwarder.lease_interval_seconds()), (requests, Some(60)));
 }
 
-/// Counts the probes while the node renews its Lease 60 times. No probe is due by the clock meanwhile.
+/// Counts the probes while the node renews its Lease 60 times. The run is too short for a periodic probe to be due.
 async fn probes_during_renewals(poll_factor: u32) -> u32 {
     let pki = Pki::new();
     let only = master_of(&pki, Some("a/0/0/1"));

@@ -140,7 +140,8 @@ async fn more_service_accounts_do_not_raise_the_rate_of_a_namespace() {
     assert_eq!(other.ask("GET", MAPS, &[], "").await.0, 200);
 }
 
-/// Starts a request whose body never arrives. The server asks for the body once it has counted the request.
+/// Starts a request whose body never arrives. Returns when the server asks for the body, which shows that the server
+/// has counted the request.
 async fn stalled_upload(client: &Client, query: &str, bytes: usize) -> impl AsyncReadExt + Unpin + use<> {
     let mut stream = client.tls(b"http/1.1").await;
     let head =

@@ -225,7 +225,7 @@ async fn exec_carries_streams_and_the_exit_code() {
         tokio::spawn(cri_exec(cri));
         let path = format!("{POD}/exec?command=cat&stdin=true&stdout=true&stderr=true");
         let socket = websocket(&world.admin(), &path, protocol).await.expect("upgraded");
-        // More than any buffer on the way holds, both ways at once.
+        // Send more data than any buffer on the path can hold, in both directions at once.
         let sent: Vec<u8> = (0..30_000_000u32).map(|at| (at % 251) as u8).collect();
         let (mut writer, mut reader) = socket.split();
         let feeding = sent.clone();
@@ -363,7 +363,7 @@ async fn cri_forward(listener: TcpListener) {
 async fn ports_are_forwarded_over_channels_too() {
     use base64::Engine;
     let base64 = base64::engine::general_purpose::STANDARD;
-    // Python's client offers v5 too, which no kubelet speaks here.
+    // The Python client also offers v5, but no kubelet supports v5 for port-forward.
     for protocol in ["v5.channel.k8s.io,v4.channel.k8s.io", "v4.base64.channel.k8s.io", ""] {
         let text = protocol.contains("base64");
         let (world, cri) = node_world().await;
@@ -462,7 +462,7 @@ async fn the_node_proxy_gives_no_access_to_the_api() {
     assert_eq!(admin.ask("GET", "/api/v1/nodes/n/proxy/api/v1/secrets", &[], "").await.0, 401);
 }
 
-/// A user who has one verb on all resources, in addition to those of earlier calls.
+/// Grants the user `u` a verb on all core resources, and returns a client for `u`. Earlier grants remain.
 async fn user_who_may(world: &World, verb: &str) -> Client {
     let metadata = format!(r#""metadata":{{"name":"{verb}"}}"#);
     let role = format!(r#"{{{metadata},"rules":[{{"apiGroups":[""],"resources":["*"],"verbs":["{verb}"]}}]}}"#);

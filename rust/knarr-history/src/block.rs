@@ -18,9 +18,10 @@ use crate::frame::read_exactly;
 use crate::index::Term;
 use crate::point::Point;
 
-/// A block is full at this raw size. A search decompresses a whole block for each change that it finds.
+/// A block is full at this raw size. Blocks are small, because a search decompresses a whole block for each change that
+/// it finds.
 const FULL_BYTES: usize = 128 << 10;
-/// No valid block is larger, raw or compressed: a full one, plus two versions of the largest object.
+/// Maximum size of a valid block, raw or compressed. It covers a full block plus two versions of the largest object.
 const BYTES_MAX: usize = 16 << 20;
 const HEADER_BYTES: usize = 8;
 

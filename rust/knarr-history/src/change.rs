@@ -4,7 +4,7 @@
 //! revision | time | flags | key | author | [before: created, modified, value] | [after: created, modified, value]
 //! ```
 //!
-//! Numbers are varints. Keys and values have their length in front, and are as in the store.
+//! Numbers are varints. Keys and values are length-prefixed, and have the same bytes as in the store.
 
 use bytes::Bytes;
 use knarr_base::{Revision, WallTime};
@@ -24,7 +24,7 @@ const NAMESPACES: &str = "core/namespaces/";
 /// Key prefixes of objects that controllers replace constantly, and can recreate from their owners.
 const REPLACEABLE: [&str; 4] =
     ["core/pods/", "apps/replicasets/", "apps/controllerrevisions/", "discovery.k8s.io/endpointslices/"];
-/// A Job is replaceable only if a CronJob owns it. An operator that recreated a finished Job would run it again.
+/// A Job is replaceable only if a CronJob owns it. If an operator recreated a finished Job, the Job would run again.
 const JOBS: &str = "batch/jobs/";
 const CRON_JOB_OWNER: &[u8] = br#""kind":"CronJob""#;
 
@@ -39,7 +39,7 @@ pub struct ObjectKey<'a> {
 }
 
 impl<'a> ObjectKey<'a> {
-    /// Returns None for the store's other keys.
+    /// Splits a key of the store. Returns None if it is not an object's key.
     pub fn parse(key: &'a [u8]) -> Option<Self> {
         let mut parts = std::str::from_utf8(key).ok()?.splitn(4, '/');
         let group = match parts.next()? {
@@ -119,7 +119,7 @@ pub struct RecordedChange {
 }
 
 impl RecordedChange {
-    /// Records a change. `now` is the time of a write without an author.
+    /// Builds the record of a change. The time comes from `author`, or is `now` if the write has no author.
     pub(crate) fn new(
         revision: Revision,
         key: Bytes,
@@ -213,8 +213,8 @@ impl RecordedChange {
     }
 }
 
-/// Whether a controller's deletion is a lasting change. Controllers delete a namespace's objects, and an undo needs
-/// them long afterwards.
+/// Whether a deletion by a controller is a lasting change. Most are, because controllers delete the objects of a
+/// deleted namespace, and an undo needs those objects long afterwards.
 fn is_deletion_worth_keeping(key: &[u8], before: Option<&Version>) -> bool {
     let is_owned = || {
         let header = before.and_then(|version| stored::decode(&version.value).ok());

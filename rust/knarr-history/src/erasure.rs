@@ -1,8 +1,8 @@
 //! Erasing an object's history.
 //!
-//! The request is a key in the store, so every master obeys it, even a master that is away now or joins later. It
-//! applies to all changes before its own revision. Answers leave those changes out at once, and the segments are then
-//! written again.
+//! An erasure request is a key in the store, so every master obeys it, even a master that is down or joins later. The
+//! request applies to all changes of the object before the request's own revision. Queries omit those changes at once.
+//! The segments are rewritten without them afterwards.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -20,7 +20,7 @@ use crate::retention::Settings;
 use crate::transfer::Piece;
 use crate::view::View;
 
-/// Changes collect for this long, so that the thread wakes up once for many.
+/// How long changes accumulate in the queue, so that the thread handles many changes in one wake-up.
 const BATCH_PAUSE: Duration = Duration::from_millis(50);
 /// How often an idle history looks for expired segments, or tries its disk again.
 const IDLE_PAUSE: Duration = Duration::from_secs(60);
@@ -31,7 +31,7 @@ pub struct History {
     queue: Arc<Queue>,
     start: Point,
     was_store_complete: bool,
-    /// An error until the directory has been opened, and again after the stop.
+    /// Holds an error until the directory has been opened, and again after the history has stopped.
     recorder: Mutex<Result<Recorder, Error>>,
 }
 
@@ -47,7 +47,7 @@ impl History {
         Self { parts: Dependencies { store, host, clock, settings }, queue, start, was_store_complete, recorder }
     }
 
-    /// Works until [`Self::stop`].
+    /// Records changes and does maintenance until [`Self::stop`] is called.
     pub fn run(&self) {
         loop {
             self.queue.rearm();
@@ -67,7 +67,7 @@ impl History {
         let Ok(recorder) = &mut *guard else { return IDLE_PAUSE };
         let has_more = recorder.maintain();
         let due = recorder.write_what_is_due();
-        MutexGuard::unlock_fair(guard); // A search must not wait for a long series of steps.
+        MutexGuard::unlock_fair(guard); // Let a waiting search take the lock before the next step.
         if has_more { Duration::ZERO } else { due.unwrap_or(IDLE_PAUSE) }
     }
 
@@ -97,7 +97,7 @@ impl History {
     /// Returns the history with every change that this master has applied.
     pub fn view(&self) -> View {
         let mut guard = self.record_queued();
-        self.queue.wake(); // The new block needs its sync.
+        self.queue.wake(); // `view_of` writes a block, so the thread must schedule a sync.
         self.view_of(&mut guard)
     }
 
@@ -135,7 +135,7 @@ impl History {
         self.parts.store.txn(Txn { space: KeySpace::Cluster, compare: Vec::new(), then, otherwise: Vec::new() })
     }
 
-    /// Adds the missing changes from a piece made by [`View::export`]. Returns whether there was anything.
+    /// Adds the missing changes from a piece made by [`View::export`]. Returns whether anything was added.
     pub fn fill(&self, piece: Bytes) -> Result<bool, Error> {
         let piece_bytes = piece.len() as u64;
         let piece = Piece::decode(piece)?;
@@ -145,7 +145,8 @@ impl History {
         let Some((start, end)) = view.missing_part(&piece) else { return Ok(false) };
         let settings = &self.parts.settings;
         let expired_before = WallTime(self.parts.clock.wall().0.saturating_sub(settings.keep.as_micros() as i64));
-        // Changes that the size limit has removed must not come back.
+        // Near the size limit, skip changes from before the history's start. Otherwise the changes that the limit has
+        // removed would come back.
         let is_over_cap = view.disk_bytes() + piece_bytes > settings.bytes_max / 4 * 3;
         if end.time < expired_before || (is_over_cap && end.revision <= view.begins().revision) {
             return Ok(false);

@@ -1,7 +1,7 @@
 //! A segment's index: for each term, the blocks that have a matching change.
 //!
-//! In a file, the entries are sorted and stand in pages with a checksum. A lookup reads a few pages, so no index of a
-//! finished segment is kept in memory.
+//! On disk, the entries are sorted and stored in pages, each with a checksum. A lookup reads only a few pages, so the
+//! index of a finished segment is not kept in memory.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! A master's record of who changed what, and the cluster as it was.
+//! A master's record of who changed what. It can also reconstruct past states of the cluster.
 //!
 //! Knows: the store's changes and their authors, segments on the trait `Disk`, how long each change is kept. Does not
 //! know: who may read a change, HTTP, other masters. Start reading at [`History`].
@@ -9,9 +9,9 @@
 //!    '--- current objects --> past <-------'--> search, export
 //! ```
 //!
-//! Each change has its object before and after. So a past state is the store's current state with the later changes
-//! undone, and no copy of the whole cluster is ever written. Each segment names the revisions that it covers, and a gap
-//! is whatever no segment covers.
+//! Each recorded change holds the old and the new version of its object. So a past state is the store's current state
+//! with the later changes undone, and no copy of the whole cluster is ever written. Each segment names the revisions
+//! that it covers. A gap is a range of revisions that no segment covers.
 
 mod block;
 mod change;

@@ -21,14 +21,14 @@ pub(crate) struct Log {
     /// The finished segments, in the order of their revisions.
     pub segments: Vec<Arc<Segment>>,
     pub active: Option<SegmentWriter>,
-    /// Changes that wait for their block.
+    /// Changes that have not been written to a block yet.
     pub batch: Batch,
     /// Where the batch starts. It is beyond the last segment's end if changes were lost in between.
     pub flushed: Point,
     /// A segment is finished at this size.
     pub segment_bytes: u64,
     next_serial: u64,
-    /// Dropped together with the active segment, because it takes half a megabyte.
+    /// The encoder takes half a megabyte, so it is dropped together with the active segment.
     encoder: Option<BlockEncoder>,
 }
 
@@ -86,7 +86,8 @@ impl Log {
 
     /// Adds a change to the batch.
     pub fn push(&mut self, change: &RecordedChange) {
-        // Move an empty log's start time back if needed: a joining master replays writes from before its own start.
+        // A joining master replays writes that were made before it started. So an empty log's start time may have to
+        // move back.
         if self.batch.last.is_none() && self.active.is_none() && self.segments.is_empty() {
             self.flushed.time = self.flushed.time.min(WallTime(change.time.0 - 1));
         }
@@ -155,7 +156,7 @@ impl Log {
         self.segments.extract_if(.., |segment| is_unwanted(segment)).for_each(|segment| segment.file.discard());
     }
 
-    /// Writes a new segment with the changes that `write` gives it. It replaces all segments that it overlaps.
+    /// Writes a new segment with the changes that `write` supplies. The new segment replaces all overlapping segments.
     pub fn write_segment(
         &mut self,
         head: Head,
@@ -209,7 +210,7 @@ impl Log {
         self.rewrite(&[source], range, keep)
     }
 
-    /// Replaces a damaged segment by its blocks before the damage. The rest becomes a gap.
+    /// Rewrites a damaged segment, keeping only the blocks that precede the damage. The rest becomes a gap.
     pub fn repair(&mut self, damaged: &Arc<Segment>) -> Result<(), Error> {
         let content = match self.disk.open(&damaged.file.name()) {
             Ok(content) => Some(content),

@@ -35,8 +35,8 @@ impl View {
             }
             true
         })?;
-        // Where only lasting changes remain, `revision` may be later than `time`. So filter out the objects that
-        // controllers created after `time`.
+        // The older part of the history has only lasting changes, so `revision` may be a revision from after `time`.
+        // Filter out the objects that controllers created after `time`.
         let created_by = (revision < self.details_begin().revision).then(|| time.rfc3339());
         let mut objects = Vec::with_capacity(versions.len());
         for (key, mut version) in versions {
@@ -51,7 +51,8 @@ impl View {
         Ok(objects)
     }
 
-    /// The objects that existed at `revision` and have changed since, each as it was before the first of those changes.
+    /// Finds the objects that existed at `revision` and have changed since. Returns each object's version from before
+    /// its first such change.
     fn replaced_versions(
         &self,
         (from, to): (&[u8], &[u8]),
@@ -80,7 +81,7 @@ impl View {
     }
 }
 
-/// Returns the range of keys, and the terms of the blocks that may have them.
+/// Returns the key range of the wanted objects, and the index terms that find the blocks with their changes.
 fn selection(wanted: &ObjectKey<'_>) -> (Vec<u8>, Vec<u8>, Vec<Term>) {
     if !wanted.name.is_empty() {
         let key = wanted.encode().into_bytes();

@@ -4,7 +4,7 @@ use knarr_base::{Revision, WallTime};
 use knarr_store::Malformed;
 use knarr_store::wire::{Reader, put_varint};
 
-/// A revision and a time. At that time, no later revision had made a change that the history records.
+/// A revision and a time. Every recorded change with a later revision was made after that time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Point {
     pub revision: Revision,

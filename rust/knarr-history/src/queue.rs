@@ -1,4 +1,4 @@
-//! Passes the store's changes to the recorder. Every write waits for the queue, so the queue only copies references.
+//! Passes the store's changes to the recorder. Enqueuing is on the path of every write, so it only copies references.
 
 use std::time::Duration;
 
@@ -69,7 +69,7 @@ impl Queue {
         !state.is_stopped
     }
 
-    /// Makes the next change end a wait.
+    /// Clears the wake-up flag, so that `wait` blocks until the next change.
     pub fn rearm(&self) {
         self.state.lock().is_woken = false;
     }

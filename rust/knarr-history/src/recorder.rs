@@ -20,13 +20,14 @@ use crate::retention::{self, ExpiryClock, Settings};
 use crate::secrets::{self, KEYRING, SECRETS};
 
 const SPACE: KeySpace = KeySpace::Cluster;
-/// How long changes that are not lasting may wait for their block to fill. After a crash, the store's own history still
-/// has them.
+/// How long a batch without lasting changes may stay in memory while it fills. A crash loses nothing, because the
+/// store's own history still has these changes.
 const FLUSH_DELAY: Duration = Duration::from_secs(10);
-/// The flush delay if the store is an etcd. Such a master starts without the store's history, so a crash would lose the
-/// unflushed changes.
+/// The flush delay if the store is an etcd. It is short, because a master on etcd starts without the store's history.
+/// A crash therefore loses the unflushed changes.
 const ETCD_FLUSH_DELAY: Duration = Duration::from_secs(1);
-/// How long a block waits for its sync. The store keeps its own history for five minutes.
+/// How long a written block may stay unsynced. The delay is safe, because the store keeps its own history for five
+/// minutes.
 const SYNC_DELAY: Duration = Duration::from_secs(30);
 const CATCH_UP_REVISIONS: u64 = 256;
 /// The history leaves this much of the disk to the store, or a tenth of a small disk.
@@ -45,7 +46,7 @@ pub(crate) struct Recorder {
     parts: Dependencies,
     pub log: Log,
     pub erasures: Arc<Erasures>,
-    /// The erased objects that a segment may still have changes of.
+    /// The keys of erased objects whose changes may still be in a segment.
     to_erase: Vec<Bytes>,
     /// The segments after this revision may have Secrets that are encrypted with a retired key.
     pub check_keys_from: Option<Revision>,
@@ -60,8 +61,8 @@ pub(crate) struct Recorder {
 }
 
 impl Recorder {
-    /// `start` is the store's state when this process began to follow it. `is_complete` says that the store had all
-    /// committed writes at that point. A member of a group may still lack some.
+    /// Opens the log. `start` is the point at which this process began to follow the store. `is_complete` says that the
+    /// store had all committed writes at that point. That need not be true for a member of a Raft group.
     pub fn open(parts: Dependencies, start: Point, is_complete: bool) -> Result<Self, Error> {
         let mut log = Log::open(parts.host.open_disk()?, start, parts.settings.segment_bytes())?;
         if is_complete && log.end().revision > start.revision {
@@ -85,7 +86,7 @@ impl Recorder {
 
     pub fn record(&mut self, queued: Queued) {
         self.is_behind |= queued.has_overflowed;
-        // A compaction during the attempt makes it fail. The next attempt starts after that compaction.
+        // Catching up fails if the store is compacted meanwhile. The retry starts after the compacted revision.
         while self.is_behind {
             match self.catch_up() {
                 Ok(()) => self.is_behind = false,
@@ -132,7 +133,8 @@ impl Recorder {
             let time = Author::decode(&newest.value).map_or(self.parts.clock.wall(), |author| author.time);
             return Ok(Some(Point { revision: compacted, time }));
         }
-        // If the store lacks the author of the last recorded change, it was restored with a jump in its revision.
+        // If the store lacks the author of the last recorded change, the store was restored from a backup and has
+        // skipped revisions. That leaves a gap too.
         let newest_revision = newest.map_or(Revision(0), |newest| newest.mod_revision);
         if self.log.last_written().is_some_and(|last| !last.author.is_empty() && last.revision > newest_revision) {
             return Ok(Some(Point { revision: compacted, time: self.parts.clock.wall() }));
@@ -259,7 +261,7 @@ impl Recorder {
     pub fn maintain(&mut self) -> bool {
         match self.try_maintain() {
             Ok(has_worked) => has_worked,
-            // The segment is marked, and the next step repairs it.
+            // The failed read has marked the segment as damaged, so the next step repairs the segment.
             Err(Error::Damaged(_)) => self.log.segments.iter().any(|segment| segment.is_damaged()),
             Err(error) => {
                 self.report(error);
@@ -284,7 +286,8 @@ impl Recorder {
         if let Some(from) = self.check_keys_from {
             self.flush();
             let next = self.log.all_segments().into_iter().find(|segment| segment.end.revision > from);
-            // Stop at `followed`: if the store lags behind the history, it does not know the key of later revisions.
+            // Check only up to `followed`. A store that lags behind the history may not know the encryption key of
+            // later revisions yet.
             let (host, followed) = (Arc::clone(&self.parts.host), self.followed);
             if let Some(segment) =
                 next.as_ref().filter(|segment| secrets::has_retired_values(segment, &*host, followed))

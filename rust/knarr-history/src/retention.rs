@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::log::Log;
 use crate::segment::{Head, Segment};
 
-/// A segment is finished after this time, so that its details expire at most this much too late.
+/// The active segment is finished at this age. Only finished segments expire, so this limits how late details expire.
 const ACTIVE_AGE_MAX: Duration = Duration::from_secs(6 * 3600);
 /// Thinned segments are merged while the result is small and covers at most a day.
 const MERGED_BYTES_MAX: u64 = 512 << 10;
@@ -39,7 +39,7 @@ fn micros(duration: Duration) -> i64 {
     i64::try_from(duration.as_micros()).unwrap_or(i64::MAX)
 }
 
-/// The time by which changes expire: the wall clock, without its jumps forward.
+/// The clock that decides when changes expire. It follows the wall clock, but spreads a forward jump over time.
 pub(crate) struct ExpiryClock {
     time: WallTime,
     read_at: Instant,
@@ -52,7 +52,8 @@ impl ExpiryClock {
 
     pub fn read(&mut self, wall: WallTime, now: Instant) -> WallTime {
         let step_max = micros(now.since(self.read_at).saturating_mul(EXPIRY_SPEED_MAX));
-        // Do not follow a clock that was set back either: it would take years to catch up afterwards.
+        // Never move `self.time` backwards. If the wall clock were set back and later corrected, the speed limit could
+        // make catching up take years.
         self.time = wall.clamp(self.time, WallTime(self.time.0.saturating_add(step_max)));
         self.read_at = now;
         self.time.min(wall)
@@ -108,8 +109,8 @@ pub(crate) fn next_step(log: &Log, settings: &Settings, now: WallTime) -> Option
     }
     let thinned = segments.iter().filter(|segment| segment.head.is_thinned);
     let lasting_bytes: u64 = thinned.map(|segment| segment.disk_bytes()).sum();
-    // Reserve a part of the cap for details. Otherwise the last minutes would be inexact once edits have filled the
-    // cap.
+    // Reserve a part of the cap for details. Otherwise edits could fill the cap, and the cluster's state of even a few
+    // minutes ago could not be reconstructed exactly.
     match oldest_with_details {
         Some(position) if lasting_bytes < settings.bytes_max / 8 * 5 => Some(Step::Thin(position)),
         _ => Some(largest_namespace_step(segments, lasting_bytes / 4).unwrap_or(Step::RemoveOldest)),
@@ -127,8 +128,8 @@ fn can_merge(first: &Segment, second: &Segment, settings: &Settings) -> bool {
         && second.end.time.0.saturating_sub(first.head.start.time.0) <= micros(MERGED_SPAN_MAX)
 }
 
-/// A namespace whose lasting changes take more than `share_bytes` loses its own oldest changes, so that it cannot push
-/// out other namespaces' changes.
+/// Returns a step that drops the oldest changes of the largest namespace, if its lasting changes exceed `share_bytes`.
+/// This keeps one namespace from pushing out the changes of the others.
 fn largest_namespace_step(segments: &[Arc<Segment>], share_bytes: u64) -> Option<Step> {
     let mut sums: BTreeMap<&str, (u64, usize)> = BTreeMap::new();
     for (position, segment) in segments.iter().enumerate() {

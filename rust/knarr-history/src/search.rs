@@ -27,7 +27,7 @@ pub enum Include {
 pub struct Search<'a> {
     pub group: &'a str,
     pub plural: &'a str,
-    /// An empty name means cluster-scoped objects. Without a plural, a name also matches the Namespace itself.
+    /// An empty string selects cluster-scoped objects. If `plural` is empty, the Namespace object itself matches too.
     pub namespace: Option<&'a str>,
     pub name: &'a str,
     pub entry: Option<u64>,
@@ -74,7 +74,7 @@ impl Search<'_> {
         terms
     }
 
-    /// Checks everything but the labels, which a Secret shows only after its decryption.
+    /// Checks all criteria except the labels, because a Secret's labels can be read only after decryption.
     fn matches(&self, change: &RecordedChange) -> bool {
         let is_included = match self.include {
             Include::Edits => change.is_edit,
@@ -102,7 +102,7 @@ impl Search<'_> {
 impl View {
     pub fn search(&self, search: &Search<'_>) -> Page {
         let mut page = Page::default();
-        // The times narrow the revisions, so that no block outside them is read.
+        // Convert `since` and `until` to revisions, so that no block outside that range is read.
         let before_since = search.since.and_then(|since| self.revision_at(WallTime(since.0.saturating_sub(1))));
         let after = search.after.max(before_since.unwrap_or_default());
         let at_until = search.until.and_then(|until| self.revision_at(until));

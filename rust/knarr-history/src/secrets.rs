@@ -19,7 +19,7 @@ pub(crate) fn remove_plain_values(change: &mut RecordedChange) {
         return;
     }
     for version in change.before.iter_mut().chain(&mut change.after) {
-        // Ciphertext has no valid header.
+        // Ciphertext has no valid header, so a value that decodes is plain text.
         if let Ok(header) = stored::decode(&version.value) {
             version.value = without_values(&header).unwrap_or_default();
             change.values_lost = true;

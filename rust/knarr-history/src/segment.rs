@@ -4,9 +4,9 @@
 //! magic | frame(head) | blocks ... | index pages | frame(summary) | length of that frame u32
 //! ```
 //!
-//! The index and the summary are added when the segment is finished. Without them, as after a crash, the segment's
-//! valid blocks are read again. The file's name is a serial number. If two files cover the same revision, the newer one
-//! was written to replace the other.
+//! The index and the summary are added when the segment is finished. If they are missing, as after a crash, they are
+//! rebuilt from the valid blocks. The file's name is a serial number. If two files cover the same revision, the newer
+//! file replaces the older one.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -88,13 +88,13 @@ impl SegmentFile {
 impl Drop for SegmentFile {
     fn drop(&mut self) {
         if *self.is_obsolete.get_mut() {
-            // If this fails, the next start finds the file replaced or expired.
+            // Ignore errors: after the next start, the file is found to be replaced or expired, and is removed then.
             let _ = self.disk.remove(&self.name());
         }
     }
 }
 
-/// An unchanging description of a segment. Searches use it while the file may grow or be replaced.
+/// An immutable description of a segment. A search can keep using it while the file grows or is replaced.
 #[derive(Clone)]
 pub(crate) struct Segment {
     pub file: Arc<SegmentFile>,
@@ -108,7 +108,7 @@ pub(crate) struct Segment {
 }
 
 impl Segment {
-    /// The end of a finished segment's file, which follows its index.
+    /// Encodes the summary, which follows the index at the end of a finished segment's file.
     pub fn encode_summary(&self) -> Vec<u8> {
         let mut fields = Vec::new();
         self.end.encode(&mut fields);
@@ -154,8 +154,8 @@ impl Segment {
         self.file.is_damaged.load(Ordering::Relaxed)
     }
 
-    /// Lets `read` use the blocks that have all `terms`. Returns None if the file cannot be read. Answers then show the
-    /// segment as a gap, until the recorder has saved its valid part.
+    /// Calls `read` with the blocks that have all `terms`. Returns None if the file cannot be read. Queries then show
+    /// the segment as a gap, until the recorder has salvaged the segment's valid blocks.
     pub fn read<T>(&self, terms: &[Term], read: impl FnOnce(&Blocks) -> Result<T, Error>) -> Option<T> {
         let result = self.find_blocks(terms).and_then(|blocks| read(&blocks));
         if let Err(error) = &result

@@ -1,4 +1,5 @@
-//! Fills a master's gaps from another master's history. A piece is a segment's end point, followed by its file.
+//! Fills a master's gaps from another master's history. The unit of transfer is a piece: a segment's end point, its
+//! number of blocks, and its file.
 
 use std::sync::Arc;
 
@@ -38,7 +39,8 @@ impl View {
         std::iter::once(before_begin).chain(gaps).find_map(|(start, end)| {
             let start = std::cmp::max_by_key(start, piece.head.start, |point| point.revision);
             let end = std::cmp::min_by_key(piece.end, end, |point| point.revision);
-            // A damaged segment is shown as a gap, but must be repaired before anything replaces a part of it.
+            // Skip a gap that overlaps a segment. Such a segment is damaged, and must be repaired before a piece can
+            // replace a part of it.
             let is_free = !self.segments.iter().any(|segment| segment.overlaps(start.revision, end.revision));
             (start.revision < end.revision && is_free).then_some((start, end))
         })

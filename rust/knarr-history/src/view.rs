@@ -23,7 +23,7 @@ pub struct View {
     pub(crate) parts: Dependencies,
     pub(crate) segments: Vec<Arc<Segment>>,
     pub(crate) erasures: Arc<Erasures>,
-    /// The last recorded change, or the end of a gap that nothing has followed yet.
+    /// The last recorded change. If the history ends with a gap, this is the end of that gap.
     pub end: Point,
     /// The store's revision that this view belongs to.
     pub revision: Revision,

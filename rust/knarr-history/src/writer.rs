@@ -1,4 +1,4 @@
-//! Writes a segment, and saves the valid part of one that was not finished.
+//! Writes segments, and recovers the valid blocks of an unfinished segment.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::index::{Index, IndexEntry, Term, encode_pages};
 use crate::point::Point;
 use crate::segment::{Head, Segment, SegmentFile};
 
-/// How many of its largest namespaces a segment names.
+/// A segment's summary lists this many namespaces: those that take the most room in the segment.
 const LARGEST_COUNT: usize = 4;
 
 pub(crate) struct SegmentWriter {
@@ -46,7 +46,7 @@ impl SegmentWriter {
         Self { file, content, head, end, first_time: end.time, file_bytes, index, lasting_bytes }
     }
 
-    /// Reads the blocks from `offset` on, up to the first invalid one. Only [`Self::finish`] may follow.
+    /// Reads the blocks from `offset` up to the first invalid block. Call only [`Self::finish`] on the returned writer.
     pub fn recover(file: Arc<SegmentFile>, content: Box<dyn File>, head: Head, offset: u64) -> Result<Self, Error> {
         let mut writer = Self::resume(file, content, head, offset);
         let mut batch = Batch::default();
@@ -118,7 +118,7 @@ impl SegmentWriter {
 
     /// Adds the index and the summary, and syncs the file.
     pub fn finish(&mut self) -> Result<Segment, Error> {
-        // The summary must end the file, even if a torn block follows the valid ones.
+        // Write after any torn block, because the summary must be at the very end of the file.
         let offset = self.file_bytes.max(self.content.len()?);
         let mut segment = Segment { index: Index::File { offset, entries: self.index.len() }, ..self.segment() };
         let pages = encode_pages(&self.index);

@@ -35,7 +35,7 @@ impl Clock for TestClock {
     }
 }
 
-/// A host whose "ciphertext" is `key`, a digit for the key, and the plain value.
+/// A host with fake encryption. A ciphertext is the word `key`, one digit that identifies the key, and the plain value.
 pub struct TestHost {
     pub disk: SimDisk,
     pub free_bytes: AtomicU64,
@@ -90,7 +90,7 @@ impl Master {
         Self { store, clock, host, history, settings }
     }
 
-    /// Ends the process without warning. The store goes on, as with other masters.
+    /// Simulates a crash of this master. The store keeps running, as it would on the other masters.
     pub fn kill(&self) {
         self.host.disk.kill_process();
         self.store.machine().unsubscribe_all();

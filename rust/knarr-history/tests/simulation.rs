@@ -1,5 +1,5 @@
-//! Goal: whatever fails, the history has each change with its user, or shows a gap in its place. Each past state after
-//! the last gap equals the list that was taken at its revision.
+//! Goal: whatever fails, each change is either recorded with its user or covered by a gap. After the last gap, each
+//! reconstructed state equals the list of objects that the test took at that revision.
 //!
 //! Method: seeded runs with power losses at any disk operation, full disks, flipped bits, compactions of the store, and
 //! days that pass. A second master without faults must then fill every gap.
@@ -15,7 +15,7 @@ use knarr_store::{MemoryStore, Store};
 
 use crate::common::{DAY, Master, SETTINGS, SPACE, with_data};
 
-/// One write, and the list right after it.
+/// One write, and the list of objects right after that write.
 struct Write {
     user: &'static str,
     time: WallTime,

@@ -13,7 +13,8 @@ use serde_json::Value;
 use crate::reflector::{Cache, Reflector};
 use crate::sample::LastError;
 
-/// The versions that are kept of one object. Dropping an older one can only make the object seem slower.
+/// Maximum number of versions kept per object. If an older version is dropped, the object may seem to reach a condition
+/// later than it did, but never earlier.
 const VERSIONS_MAX: usize = 8;
 
 /// One version of an object.

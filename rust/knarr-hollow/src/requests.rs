@@ -1,5 +1,5 @@
-//! Sends requests from one template at a given rate, even if the server has not answered earlier ones, up to a maximum
-//! number in progress. A request's latency counts from the moment it is due, so that a late start counts as latency.
+//! Sends requests from one template at a given rate. A request does not wait for earlier responses, unless the
+//! concurrency limit is reached. Latency is measured from the request's due time, so a late start counts as latency.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -31,7 +31,7 @@ pub struct RequestPlan {
     pub rate: f64,
     /// Maximum number of concurrent requests.
     pub concurrency: usize,
-    /// Deletes each created object after this time: the paths, as above, and the body.
+    /// If set, each created object is deleted again. Holds the delay, the paths (used like `paths`) and the body.
     pub delete: Option<(Duration, Vec<Template>, Template)>,
 }
 
@@ -47,7 +47,7 @@ struct RunState {
     permits: Arc<Semaphore>,
     samples: Samples,
     begun: AtomicUsize,
-    /// How long after its time the latest request was started.
+    /// How long after its due time the latest request was started.
     lag: Mutex<Duration>,
     ended: AtomicBool,
     /// Since when the server has not responded.
@@ -87,7 +87,7 @@ impl RequestRun {
         self.state.begun.load(Ordering::Relaxed)
     }
 
-    /// How long after its time the latest request was started.
+    /// How long after its due time the latest request was started.
     pub fn lag(&self) -> Duration {
         *self.state.lag.lock()
     }

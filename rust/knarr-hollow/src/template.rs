@@ -29,7 +29,7 @@ impl Template {
     }
 }
 
-/// Whether `$N` followed by `rest` is a variable such as `$NODE_NAME`. In `$NMi` and `$N_a`, it is the placeholder.
+/// Whether `$N` followed by `rest` is a variable such as `$NODE_NAME`. In `$NMi` and `$N_a`, `$N` is the placeholder.
 fn continues_variable(rest: &str) -> bool {
     let word = rest.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_').next().unwrap_or_default();
     word.contains(|letter: char| letter.is_ascii_uppercase())

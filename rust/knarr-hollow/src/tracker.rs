@@ -306,7 +306,7 @@ impl Tracker {
         starting.map(|(key, entry)| (key.clone(), entry.shown)).collect()
     }
 
-    /// The starts that have ended since the last call. Each pod has one.
+    /// Takes the pod startups that have ended since the last call. Each pod is reported only once.
     pub fn take_startups(&self) -> Vec<PodStartup> {
         std::mem::take(&mut self.0.shared.lock().cache.starts)
     }

@@ -17,7 +17,7 @@ use crate::Template;
 use crate::clock::Clock;
 use crate::sample::{LastError, RequestFailure, Sample, Samples, json_call, last_resource_version, open_stream};
 
-/// The minimum duration of a watch. Jitter adds up to as much again, as in client-go.
+/// The minimum duration of a watch. As in client-go, jitter can make a watch last up to twice as long.
 const WATCH_SECONDS: u64 = 300;
 const OPEN_TIMEOUT: Duration = Duration::from_secs(60);
 /// The first back-off. It doubles, with jitter, as in client-go, so that hollow nodes reconnect like real ones.
@@ -26,14 +26,14 @@ const PAUSE_MAX: Duration = Duration::from_secs(30);
 /// A watch that ends sooner than this is followed by a back-off.
 const LIFETIME_MIN: Duration = Duration::from_secs(1);
 
-/// The first back-off of an agent's watch that has worked.
+/// An agent's first back-off after a working watch is interrupted.
 const AGENT_PAUSE_FIRST: Duration = Duration::from_millis(200);
 /// The longest back-off of an agent's pod watch while no server is available.
 const AGENT_PODS_PAUSE_MAX: Duration = Duration::from_secs(2);
-/// An agent opens its pod watch first, and its other watches after a pause. They wait at most this long, as in
-/// knarr.agent.connections.
+/// An agent opens its pod watch first, and its other watches after a pause. The other watches wait at most this long,
+/// as in knarr.agent.connections.
 const AGENT_TURN_WAIT_MAX: Duration = Duration::from_secs(30);
-/// The pause before an agent's other watches is at most this factor times the time that its pod watch took to open.
+/// The pause before an agent's other watches is at most this multiple of the time that opening the pod watch took.
 const AGENT_TURN_FACTOR: u32 = 20;
 /// The pause before an agent's other watches is at most one second per this many nodes in the cluster.
 const AGENT_NODES_PER_SECOND: f64 = 300.0;
@@ -108,7 +108,7 @@ pub struct Watch {
     pub path: Arc<Template>,
     pub number: u32,
     pub stats: Arc<WatchStats>,
-    /// When the watch is due, if a sample is to be recorded each time it is opened.
+    /// When the watch is due to open. If set, a sample is recorded each time the watch is opened.
     pub due: Option<Instant>,
     /// The revision after which the watch starts; 0 starts with the existing objects.
     pub from: u64,
@@ -159,7 +159,7 @@ impl Watch {
             if revision == 0 {
                 listener.on_reset();
             }
-            // Subscribe first, because the node may move while the watch is being opened.
+            // Subscribe first, because the node may switch servers while the watch is being opened.
             let mut moved = pin!(self.wait_for_server_switch());
             let asked = Instant::now();
             match Box::pin(self.open(revision, due.take().unwrap_or(asked))).await {
@@ -265,7 +265,7 @@ fn pause_after(took: Duration, nodes: usize) -> Duration {
     (took * AGENT_TURN_FACTOR).min(by_size).min(AGENT_TURN_WAIT_MAX).mul_f64(random_below(1000) as f64 / 1000.0)
 }
 
-/// Ends the pause of an agent's other watches, as a new pod does.
+/// Lets an agent's other watches open at once. A real agent ends their pause when it gets a new pod.
 pub(crate) fn end_pause(turn: &watch::Sender<Option<Instant>>) {
     let now = Instant::now();
     turn.send_if_modified(|turn| turn.as_mut().filter(|turn| **turn > now).map(|turn| *turn = now).is_some());

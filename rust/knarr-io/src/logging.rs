@@ -4,8 +4,8 @@
 //! 2026-11-23T20:24:18.042Z INFO knarr.core.raft leader elected member=1 leader=2 node=b term=3
 //! ```
 //!
-//! Writing a line waits for no lock, so it is safe on any thread and after a fork. The one exception is the first
-//! symbol outside ASCII, for which a pattern is compiled.
+//! Writing a line waits for no lock, so it is safe on any thread and after a fork. There is one exception: the first
+//! non-ASCII symbol triggers the one-time compilation of a regular expression.
 
 use std::fmt::Debug;
 use std::os::fd::RawFd;
@@ -186,7 +186,7 @@ mod tests {
         tracing::subscriber::with_default(Logger { fd: file.as_raw_fd(), dropped: 0.into() }, log);
     }
 
-    /// Returns the logged lines without their times, whose form it checks.
+    /// Returns the logged lines without their timestamps, and checks the format of each timestamp.
     fn capture(log: impl FnOnce()) -> Vec<String> {
         let (reader, writer) = pipe().unwrap();
         log_to(&writer, log);

@@ -202,7 +202,7 @@ fn a_purge_leaves_no_compacted_value_in_any_file() {
     let dir = Dir::new("purge");
     let holders = || {
         let files = std::fs::read_dir(&dir.0).unwrap().map(|entry| entry.unwrap().path());
-        // A temporary file may be renamed meanwhile.
+        // Ignore read errors: a temporary file may have been renamed since the directory was listed.
         let holds =
             |file: &PathBuf| std::fs::read(file).is_ok_and(|bytes| bytes.windows(OLD.len()).any(|at| at == OLD));
         files.filter(holds).count()

@@ -19,7 +19,7 @@ struct Group {
     dir: PathBuf,
     addresses: Vec<SocketAddr>,
     stores: Vec<Option<Arc<LocalStore>>>,
-    /// The addresses that the owner names.
+    /// The address overrides that members get at startup, by member name.
     moved: BTreeMap<String, String>,
 }
 
@@ -213,7 +213,7 @@ async fn a_member_of_a_large_store_returns_without_a_snapshot_and_serves_once_it
     until("it counts as gone", || writer.members().1.iter().any(|member| !member.is_active)).await;
     let mut last = writer.revision(SPACE);
     for key in (0..80).cycle().take(200) {
-        last = write(key).await; // 20 MB: more than is kept in any case
+        last = write(key).await; // 20 MB in total: more than the minimum that the log always keeps
     }
     group.open(away, None);
     let back = group.stores[away].clone().unwrap();
@@ -221,7 +221,7 @@ async fn a_member_of_a_large_store_returns_without_a_snapshot_and_serves_once_it
         back.standing_after(Standing { serves: false, ..back.standing() }).await;
     }
     assert_eq!(back.revision(SPACE), last);
-    // Check that it caught up from log entries. A snapshot from another member would have left its log empty.
+    // Check that the member caught up from log entries. Receiving a snapshot would have left its log empty.
     until("the entries are in its log", || back.stats().log_bytes > 16 << 20 || back.stats().snapshots > 0).await;
 }
 
@@ -242,8 +242,8 @@ async fn members_are_removed_for_ever_and_without_a_majority_nothing_is_served()
     // Two members are left; one alone is not a majority.
     group.stores[(leader + 2) % 3].take().unwrap().close();
     until("it knows that nobody leads", || !other.standing().serves).await;
-    // The closed member may have handed over the lead to this one, which gives it up after a second. A write during
-    // that second may still succeed.
+    // The closed member may have handed over leadership to the remaining member, which steps down after a second. A
+    // write during that second may still enter the log, so its outcome is unknown.
     let unlucky = other.txn(put(SPACE, "a", "2")).await;
     assert!(matches!(unlucky, Err(StoreError::NoLeader | StoreError::OutcomeUnknown)), "{unlucky:?}");
     assert_eq!(other.txn(put(SPACE, "a", "2")).await, Err(StoreError::NoLeader));
@@ -293,7 +293,7 @@ async fn members_are_upgraded_one_by_one_and_go_back_until_the_upgrade_is_finish
         let opened = LocalStore::open(group.dir.join(at.to_string()), Options { level, ..group.options(at, None) });
         opened.map(|store| group.stores[at] = Some(store))
     };
-    // Two of three members are newer. They write nothing yet that the third would not understand, so they can be
+    // Two of three members run a newer release. They still write only what the third member understands, so they can be
     // downgraded.
     open(&mut group, 0, level + 1).unwrap();
     open(&mut group, 1, level + 1).unwrap();

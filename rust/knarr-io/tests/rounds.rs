@@ -39,7 +39,7 @@ fn open(dir: &Path, id: u64) -> Replica<()> {
     Replica::open(Arc::new(disk), options, Box::new(SeededRng::new(id))).unwrap()
 }
 
-/// The first replica leads.
+/// A group of three replicas, of which the first is the leader.
 struct Three {
     dir: PathBuf,
     replicas: Vec<Replica<()>>,

@@ -99,7 +99,7 @@ impl Master {
         self.create("pods", "default", &format!(r#"{{"metadata":{{"name":"{name}"}},"spec":{spec}}}"#)).await;
     }
 
-    /// Whether the pod has a node before the time is over.
+    /// Whether the pod gets a node before the timeout `within`.
     async fn binds(&self, name: &str, within: Duration) -> bool {
         let end = Instant::now() + within;
         while Instant::now() < end {

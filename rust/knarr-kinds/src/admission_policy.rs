@@ -223,7 +223,7 @@ fn check_validation_rule(one: &Value, environment: &Environment, path: &Path<'_>
     }
 }
 
-/// Validates an audit annotation, whose key is prefixed with the name `policy`.
+/// Validates an audit annotation. `policy` is the policy's name, which is the prefix of the annotation's full key.
 fn validate_audit_annotation(
     one: &Value,
     policy: &str,

@@ -16,7 +16,8 @@ use crate::limits::shares::{Pool, PoolPermit};
 const QUEUED_MAX: usize = 2_000;
 /// Maximum bytes that one user writes at once. The store writes in order, so large writes delay other users.
 const WRITE_BYTES_MAX: u32 = 2 << 20;
-/// Writes up to this size, such as Lease updates, bypass [`WRITE_BYTES_MAX`]. The request limit bounds them.
+/// Writes up to this size, such as Lease updates, bypass [`WRITE_BYTES_MAX`]. They still count against the user's limit
+/// of concurrent requests.
 const SMALL_WRITE_BYTES: usize = 4 << 10;
 /// The CPU time that a user's requests may spend on the I/O threads before they yield.
 const SLICE_NANOSECONDS: u64 = 1_000_000;
@@ -82,7 +83,8 @@ impl UserLimiter {
         }
     }
 
-    /// Counts a request and its body. Errors: 429 if the user has too many, and none of them ends within `wait`.
+    /// Counts a request and its body against the user's limits. Errors: 429 if a limit is reached, and none of the
+    /// user's requests ends within `wait`.
     pub async fn begin_request(
         &self,
         body_bytes: usize,
@@ -163,7 +165,7 @@ mod tests {
 
     use super::*;
 
-    /// The runtime has one thread, and the other work becomes ready last.
+    /// The runtime has one thread. An unrelated task is queued behind 20 requests of one user, and waits for only one.
     #[tokio::test]
     async fn other_work_does_not_wait_for_all_requests_of_a_user() {
         let (account, done) = (Arc::new(UserLimiter::new(&FlowLimits::default())), Arc::new(AtomicUsize::new(0)));

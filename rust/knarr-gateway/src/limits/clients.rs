@@ -1,4 +1,4 @@
-//! What one client may use: connections, watches and other streams, and requests per second.
+//! Per-client limits on connections, on watches and other streams, and on requests per second.
 //!
 //! A client is a user on one host or, with a pod's token, in one pod. So the pods of a DaemonSet each have their own
 //! limits, although they are one user. Resources that users compete for are limited per user ([`UserLimiter`]).
@@ -25,14 +25,14 @@ use crate::limits::shares::{prune_if_full, tenant_key};
 use crate::query::Query;
 
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
-/// Selectors stay in memory, so this many bytes of them count as one additional watch.
+/// A watch keeps its selectors in memory, so this many bytes of selector text count as one additional watch.
 const SELECTOR_BYTES_PER_WATCH: usize = 256;
 /// A user gets the limits of this many clients, plus an allowance for each Node.
 const CLIENTS_PER_USER: usize = 2;
 const CONNECTIONS_PER_NODE: usize = 32;
 /// Additional streams for each Node: enough to follow the logs of all its containers.
 const STREAMS_PER_NODE: usize = 200;
-/// A user's limit of proxied streams is the stream limit divided by this, since their buffers are larger.
+/// Proxied streams have larger buffers, so a user's limit for them is the stream limit divided by this number.
 const PROXIED_DIVISOR: usize = 10;
 const NODES_COUNTED_EVERY: Duration = Duration::from_secs(1);
 
@@ -97,7 +97,7 @@ pub fn is_control_plane(user: &User) -> bool {
 pub fn watch_weight(query: &Query<'_>) -> u32 {
     let selectors = ["labelSelector", "fieldSelector", "changedFields"].map(|name| query.get(name).unwrap_or_default());
     let weight = |text: &str| text.matches(',').count() + text.len() / SELECTOR_BYTES_PER_WATCH;
-    // Namespaces are found by a binary search, so only their memory counts.
+    // The list of namespaces is cheap to match (a binary search), so only its size in memory adds to the weight.
     let namespaces = query.get("namespaces").map_or(0, |text| text.len() / SELECTOR_BYTES_PER_WATCH);
     u32::try_from(1 + namespaces + selectors.map(weight).iter().sum::<usize>()).unwrap_or(u32::MAX)
 }
@@ -161,7 +161,8 @@ impl ClientLimiter {
         Ok(())
     }
 
-    /// Counts connections and streams. A stream to a node or pod is both, because the server opens a connection for it.
+    /// Counts connections and streams. A stream to a node or pod also counts as a connection, because the server opens
+    /// a connection for each such stream.
     /// Errors: 429 if the client or its user has too many.
     pub fn acquire_usage(
         &self,
@@ -209,7 +210,7 @@ impl ClientLimiter {
         [connections, streams + nodes * STREAMS_PER_NODE, proxied + nodes * STREAMS_PER_NODE]
     }
 
-    /// Returns 429 unless RBAC allows the user everything. The check is slow, so it runs only at a limit.
+    /// Returns 429 unless RBAC allows the user everything. The check is slow, so it runs only once a limit is exceeded.
     fn reject_unless_admin(&self, user: &User, limit: std::fmt::Arguments<'_>) -> Result<(), Status> {
         let target =
             Target::Resource { group: "*", resource: "*", subresource: "", namespace: "", name: "", node_name: None };

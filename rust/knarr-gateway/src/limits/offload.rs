@@ -1,9 +1,9 @@
 //! Runs expensive requests outside the I/O threads.
 //!
-//! Nothing interrupts a future while it computes. On an I/O thread it would delay all other connections, and its own
-//! timeout. Here each poll runs on a thread of the blocking pool, which the kernel preempts. A request holds no thread
-//! while it waits for the store or a webhook, and after its timeout it is not polled again. Rules and schemas that
-//! are still computing then are interrupted.
+//! The runtime cannot preempt a future. On an I/O thread, a long computation would delay all other connections, and
+//! even the request's own timeout. So each poll runs on a thread of the blocking pool, and the kernel preempts these
+//! threads. A request holds no thread while it waits for the store or a webhook. When a request times out, it is not
+//! polled again, and any running evaluation of a rule or schema is interrupted.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -69,7 +69,7 @@ impl OffloadPool {
                 Ok((Poll::Ready(result), _)) => return result,
                 Ok((Poll::Pending, unfinished)) => work = unfinished,
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                // The runtime is shutting down, and drops this task too.
+                // The runtime is shutting down, so wait until it drops this task too.
                 Err(_) => return std::future::pending().await,
             }
             wakeup.0.notified().await;
@@ -81,7 +81,8 @@ impl OffloadPool {
         let offload = self.clone();
         Arc::new(move |job| {
             let (offload, user) = (offload.clone(), user.clone());
-            // Use a separate task: a watch is not polled while its client stalls, and must not hold a thread then.
+            // Run the job in a separate task. A watch is not polled while its client stalls, so the watch itself must
+            // not hold a thread of the pool.
             let mut task = JoinSet::new();
             task.spawn(async move { offload.run(&user.name, async { job() }).await });
             Box::pin(async move { task.join_next().await?.ok() })
@@ -125,8 +126,8 @@ pub fn is_expensive(machinery: &Machinery, info: &RequestInfo<'_>, request: &Req
         Verb::Get => object_bytes > INLINE_BYTES_MAX,
         Verb::List | Verb::Watch => {
             let narrow = info.selected_name().is_some() || info.selected_node().is_some();
-            // A narrow list counts as cheap only for nodes and administrators, because a tenant can create many large
-            // objects even for a single node.
+            // A list that selects one name or one node counts as cheap only for nodes and administrators. A tenant can
+            // make such a list expensive, by creating many large objects for a single node.
             let is_system = |group: &String| group == "system:nodes" || group == knarr_authz::MASTERS;
             !(narrow && request.user.groups.iter().any(is_system))
         }

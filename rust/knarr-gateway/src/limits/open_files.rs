@@ -14,7 +14,8 @@ pub fn files_max() -> usize {
     usize::try_from(limit.rlim_cur).unwrap_or(usize::MAX)
 }
 
-/// The number of connections to accept. The other files are for the store, webhooks and streams to nodes.
+/// The number of connections to accept. The remaining file descriptors are left for the store, webhooks and streams to
+/// nodes.
 pub fn connection_capacity() -> usize {
     let files = files_max();
     (files - files / 6).saturating_sub(32).clamp(1, CONNECTIONS_MAX)

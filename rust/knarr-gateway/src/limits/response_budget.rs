@@ -1,8 +1,8 @@
-//! Limits the memory of large responses that clients have not read yet, and how long they may take.
+//! Limits the memory of large responses that clients have not read yet, and the time that clients get to read them.
 //!
 //! Without this, a client could request large lists, read none of them, and keep each in memory as long as its
 //! connection lasts. So these responses share a budget, of which one user gets a quarter. If a client has not read its
-//! response when the request's time is over, the response is dropped and the stream breaks off.
+//! response when the request times out, the response is dropped and the stream is aborted.
 
 use std::time::Duration;
 
@@ -36,8 +36,8 @@ impl ResponseBudget {
         Self { budget: FairSharePool::new(units_max, units_max / SHARES), units_max, wait, limit }
     }
 
-    /// Charges a response to the budget until it is read. If no budget frees up in time, returns 429 instead, or 504
-    /// for a write, which the client must not retry.
+    /// Charges a response to the budget until the client has read it. Returns 429 instead if no budget frees up in
+    /// time. A write gets 504, because it has already been processed and the client must not retry it.
     pub async fn charge_response(&self, user: &str, mutating: bool, reply: Reply) -> Reply {
         let Some(units) = self.units_needed(&reply) else { return reply };
         match Box::pin(self.budget.reserve_unless_stalled(user, units, self.wait)).await {
@@ -49,7 +49,8 @@ impl ResponseBudget {
         }
     }
 
-    /// Like `charge_response`, for a read. Instead of waiting in memory, the response is dropped and rebuilt when there is space.
+    /// Like `charge_response`, for a read. If the budget is full, the response does not wait in memory. It is dropped,
+    /// and built again when there is space.
     pub async fn build_within_budget<F: Future<Output = Reply>>(&self, user: &str, build: impl Fn() -> F) -> Reply {
         let reply = build().await;
         let Some(units) = self.units_needed(&reply) else { return reply };

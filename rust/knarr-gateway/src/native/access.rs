@@ -52,11 +52,11 @@ fn review_local_subject(gateway: &Gateway, request: &ColdRequest, review: &mut V
 }
 
 fn invalid_field_error(field: &str, message: &str) -> Status {
-    // Kubernetes' message contains no kind here, because its decoded object no longer has it.
+    // Leave the kind empty, as in Kubernetes' message. Kubernetes clears the kind when it decodes the object.
     Status::invalid(GROUP, "", "", vec![Cause::invalid_value(field, message)])
 }
 
-/// The attributes of a path, printed like Go's struct.
+/// Formats a review's non-resource attributes for an error message, with the field names of the Go struct.
 fn format_path_attributes(path: &Value) -> String {
     let go = value!({ "Path": (path.str_at(&["path"])), "Verb": (path.str_at(&["verb"])) });
     format!("Invalid value: {go}")
@@ -127,8 +127,8 @@ fn fill_decision(gateway: &Gateway, user: &User, review: &mut Value) -> Result<(
     Ok(())
 }
 
-/// The node to which a review's field selector limits the request. A selector only narrows a request, so an invalid one
-/// can be ignored.
+/// Returns the node name that a review's field selector requires. An invalid selector is ignored. That is safe, because
+/// a selector only narrows a request.
 fn selected_node(selector: &Value) -> Option<String> {
     const FIELD: &str = "spec.nodeName";
     let requirements = selector.get("requirements").and_then(Value::as_list).unwrap_or_default();

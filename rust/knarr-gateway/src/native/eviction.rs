@@ -25,7 +25,7 @@ pub const PATH: &str = "/api/v1/namespaces/{namespace}/pods/{name}/eviction";
 const EVICTION: ObjectType = ObjectType { api_version: "policy/v1", older: &["policy/v1beta1"], kind: "Eviction" };
 const STATUS: ObjectType = ObjectType { api_version: "v1", older: &[], kind: "Status" };
 
-/// Number of retries if others change the pod or its budget meanwhile.
+/// Maximum number of attempts if concurrent writes keep changing the pod or its budget.
 const ATTEMPTS_MAX: usize = 20;
 /// The longest pause after a conflict over a budget.
 const PAUSE_MS_MAX: u64 = 500;
@@ -52,7 +52,7 @@ impl ColdHandler for Evictions {
     }
 }
 
-/// Builds a `Caller` that attributes the writes to the evicting user in the history, although the server makes them.
+/// Builds the `Caller` for an eviction's writes. The server makes the writes, but the history shows the evicting user.
 fn caller_of(request: &ColdRequest) -> Caller {
     let header = |wanted: &str| request.headers.iter().find(|(name, _)| name == wanted).map_or("", |(_, value)| value);
     let on_behalf_of = Some(Arc::new((Arc::clone(&request.user), header("user-agent").into())));
@@ -178,7 +178,7 @@ fn denial_reason(budget: &Value) -> String {
     }
 }
 
-/// Sets the condition of a budget whose last disruption was just taken.
+/// Sets a budget's DisruptionAllowed condition to False, after its last allowed disruption was used.
 fn mark_exhausted(budget: &mut Value, now: &str) {
     let since = find_condition(budget, ALLOWED, "False").map_or(now, |known| known.str_at(&["lastTransitionTime"]));
     let own = value!({
@@ -254,7 +254,7 @@ impl NamespaceClient<'_> {
         Ok(knarr_value::json::parse(&answer).map_err(Status::internal)?.value)
     }
 
-    /// The budget that selects the pod. Errors: there are several.
+    /// The budget that selects the pod. Errors: more than one budget selects the pod.
     fn budget_of(&self, pod: &Value) -> Result<Option<Arc<Value>>, Status> {
         let none = Value::default();
         let labels = pod.path(&["metadata", "labels"]).unwrap_or(&none);

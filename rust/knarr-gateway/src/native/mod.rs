@@ -91,7 +91,8 @@ fn reject_table(request: &ColdRequest) -> Result<(), Status> {
     Ok(())
 }
 
-/// Parses `dryRun`. An unknown value is a 422, because its sender does not expect the request to take effect.
+/// Parses `dryRun`. An unknown value is rejected with 422 instead of being ignored, because the client does not expect
+/// the request to take effect.
 fn is_dry_run(request: &ColdRequest) -> Result<bool, Status> {
     let values = || request.query.iter().filter(|(name, _)| name == "dryRun").map(|(_, value)| value.as_str());
     if values().all(|value| value == "All") {
@@ -142,7 +143,7 @@ impl ObjectType {
                 let unknown = protobuf::unwrap(&request.body).map_err(bad_request)?;
                 let types = gateway.machinery.types();
                 let id = self.find_type(gateway)?;
-                // Skip decoding if the kind is wrong. The check below rejects it by name.
+                // Skip decoding if the kind is wrong. The check below then returns an error that names the kind.
                 let own = unknown.kind == self.kind;
                 let decoded = if own { protobuf::decode(types, id, unknown.raw) } else { Ok(value!({})) };
                 let mut value = decoded.map_err(bad_request)?;
@@ -178,8 +179,8 @@ impl ObjectType {
         Ok(value)
     }
 
-    /// Rejects fields of the wrong type, and turns a null in a list or map into an empty value. Ignoring either could,
-    /// for example, give a token the default audience.
+    /// Rejects fields of the wrong type, and turns a null in a list or map into an empty value. If such values were
+    /// skipped instead, a token could get the default audience, for example.
     fn canonicalize(&self, gateway: &Gateway, value: Value) -> Result<Value, Status> {
         let (kind, version) = (self.kind, self.api_version.rsplit('/').next().unwrap_or_default());
         let id = self.find_type(gateway)?;

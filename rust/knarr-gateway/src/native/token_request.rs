@@ -24,8 +24,8 @@ pub const ROUTES: &[Route] = &[(
 
 const SECONDS_MIN: i64 = 600;
 const SECONDS_MAX: i64 = 1 << 32;
-/// The requested lifetime in the projected volume of every pod. Such a token stays valid for a year, for old clients
-/// that read it only once.
+/// The token lifetime that every pod's projected volume requests. Such a token actually stays valid for a year, because
+/// old clients read their token only once.
 const PROJECTED_SECONDS: i64 = 3607;
 const EXTENDED_SECONDS: i64 = 365 * 24 * 3600;
 /// Kinds that a token can be bound to, and their plurals.
@@ -120,7 +120,7 @@ fn check_name(wanted: &Value, name: &str) -> Result<(), Status> {
 fn reject_attestations(wanted: &Value) -> Result<(), Status> {
     let Some(given) = wanted.path(&["spec", "attestations"]).filter(|given| !given.is_empty()) else { return Ok(()) };
     if wanted.str_at(&["spec", "boundObjectRef", "kind"]).ends_with("WebhookConfiguration") {
-        return Ok(()); // The reference itself is rejected later.
+        return Ok(()); // A later check rejects the `boundObjectRef` itself.
     }
     let message =
         format!("Invalid value: {given}: attestations may only be specified with a webhook bound object reference");
@@ -137,7 +137,8 @@ fn check_expiration_seconds(seconds: i64) -> Result<(), Status> {
     Err(invalid_request_error("", "spec.expirationSeconds", message))
 }
 
-/// Adds the claims about the object that a token is bound to. It must exist, and a pod must run as this account.
+/// Adds the claims about the object that a token is bound to. The object must exist. If it is a pod, it must run as
+/// `account`.
 fn add_bound_claims(
     gateway: &Gateway,
     namespace: &str,

@@ -19,13 +19,14 @@ use crate::runtime_session::REPLY_TIMEOUT;
 use crate::wire::splice::{CLIENT_SILENCE_MAX, READ_BYTES, close_backend, write_and_flush};
 use crate::wire::upgrade::{self, Socket};
 
-/// client-go gives up when it has read no pong for a minute, and the responses to its pings queue behind megabytes of
-/// output. So it gets a pong after this much output.
+/// An unsolicited pong is sent after this much output. client-go gives up if it reads no pong for a minute, and the
+/// replies to its pings can be queued behind megabytes of output.
 const PONG_INTERVAL_BYTES: usize = 64 << 10;
 /// Maximum number of events that are buffered until the kubelet has replied to all streams. Some ports may send output
 /// before then.
 const EARLY_EVENTS_MAX: usize = 256;
-/// Maximum output that is discarded while the kubelet passes on the last input of a client that has left.
+/// After a client has left, the relay waits for the kubelet to deliver the remaining input. Meanwhile the relay
+/// discards at most this much output.
 const DISCARDED_BYTES_MAX: usize = 1 << 20;
 
 /// Maps between SPDY streams and WebSocket channels, for exec or for port-forward.
@@ -38,8 +39,8 @@ pub trait Channels {
     fn last(&self) -> Option<ServerChannelMessage> {
         None
     }
-    /// Whether to close the streams and wait for their end after the client has closed. Otherwise the runtime may see
-    /// the connection end first, and drop its queued input.
+    /// Whether the relay closes the streams when the client leaves, and waits for the kubelet to close them too.
+    /// Without this wait, the container runtime may see the connection end first, and drop its queued input.
     fn finishes_input(&self) -> bool {
         false
     }
@@ -52,7 +53,7 @@ pub fn to_message(output: ServerChannelMessage) -> Message {
     }
 }
 
-/// Transfers data until the kubelet has closed all of `writing`, or one side has disconnected.
+/// Transfers data until the kubelet has closed all streams in `writing`, or one side has disconnected.
 ///
 /// session: the kubelet's session, with its streams opened. greeting: the first message to the client.
 pub async fn relay(
@@ -107,7 +108,7 @@ pub async fn relay(
     let mut backend = from_kubelet.unsplit(to_kubelet);
     let end_backend = async {
         if has_client_closed && channels.finishes_input() {
-            // After a timeout, the connection ends anyway.
+            // Ignore a timeout: the connection is closed below in either case.
             let _ = timeout(CLIENT_SILENCE_MAX, relay.finish_input(&mut backend)).await;
         }
         close_backend(backend).await;
@@ -116,8 +117,8 @@ pub async fn relay(
 }
 
 /// Opens the session's streams, and returns the events up to the kubelet's last reply. None if the kubelet has
-/// disconnected. This continues even if the client leaves, because a runtime blocks for ever on a reply that it
-/// cannot send.
+/// disconnected. The replies are read even if the client leaves, because a container runtime blocks forever if it
+/// cannot send a reply.
 async fn open_streams(backend: &mut TokioIo<Upgraded>, session: &mut Session) -> Option<Vec<Event>> {
     let stream_count = session.open_stream_count();
     write_and_flush(backend, &session.take_output()).await.ok()?;
@@ -149,7 +150,8 @@ impl<C: Channels> Relay<'_, C> {
         session.take_output()
     }
 
-    /// Sends `events` and all later output to the client, until `writing` is closed or the kubelet has disconnected.
+    /// Sends `events` and all later output to the client, until the kubelet has closed all streams in `writing` or has
+    /// disconnected.
     async fn copy_output(
         &self,
         mut events: Vec<Event>,
@@ -195,7 +197,7 @@ impl<C: Channels> Relay<'_, C> {
         }
     }
 
-    /// None if `writing` is closed, or the kubelet has disconnected.
+    /// Reads the kubelet's next events. None if the kubelet has closed all streams in `writing`, or has disconnected.
     async fn read_events(&self, kubelet: &mut (impl AsyncRead + Unpin), buffer: &mut BytesMut) -> Option<Vec<Event>> {
         if self.writing.lock().is_empty() {
             return None;

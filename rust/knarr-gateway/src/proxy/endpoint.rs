@@ -73,7 +73,7 @@ pub async fn proxy_to_pod(
         address: &address,
         path: target.query.append_to(&format!("/{}{slash}", info.rest)),
         host: client_host.to_owned(),
-        // We cannot verify a pod's certificate; clients that need this have to encrypt end to end.
+        // We cannot verify a pod's certificate. A client that needs to verify it must encrypt end to end.
         tls: name.https.then(tls::insecure_config).transpose().map_err(Status::internal)?,
         unreachable: |why| Status::unavailable(format!("error trying to reach service: {why}")),
     };
@@ -88,8 +88,8 @@ pub async fn proxy_to_pod(
     Ok(reply)
 }
 
-/// Serves nodes/proxy. Only the kubelet's port gets our client certificate. That port may be on loopback, because the
-/// kubelet must present a certificate of the cluster. Any other port is treated like a pod's.
+/// Serves nodes/proxy. We send our client certificate only to the kubelet's port. A loopback address is safe for that
+/// port, because the kubelet must present a certificate of the cluster. Any other port is treated like a pod's port.
 pub async fn proxy_to_node(
     gateway: &Gateway,
     target: Target<'_>,

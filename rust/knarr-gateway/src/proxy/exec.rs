@@ -87,7 +87,7 @@ fn kubelet_query(streams: RequestedStreams, command: &[String]) -> String {
     kubelet::encode_query(&flags.chain(arguments).collect::<Vec<_>>())
 }
 
-/// Reports the kubelet's refusal like an exit code, as Kubernetes does.
+/// Sends the kubelet's refusal on the error channel, which also carries exit codes. Kubernetes does the same.
 async fn report_refusal(socket: Socket, protocol: Protocol, status: &Status) {
     let (mut to_client, from_client) = socket.split();
     let failure = encode_failure(protocol, &format!("Internal error occurred: {}", status.message));
@@ -106,7 +106,8 @@ fn encode_failure(protocol: Protocol, message: &str) -> ServerChannelMessage {
 struct ExecStreams {
     protocol: Protocol,
     streams: Vec<(u8, StreamId)>,
-    /// The kubelet always uses v4. For older clients, its Status is collected and converted to plain text.
+    /// Collects the kubelet's Status, to convert it to plain text for a client older than v4. The kubelet itself always
+    /// uses v4.
     status_bytes: Mutex<BytesMut>,
     has_status: AtomicBool,
 }

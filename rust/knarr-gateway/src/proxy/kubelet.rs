@@ -32,8 +32,8 @@ pub struct KubeletClient {
     pub tls: Arc<ClientConfig>,
 }
 
-/// Sends one request on a separate connection, with TLS if `tls` is given. Errors: the reason, similar to Go's
-/// messages.
+/// Sends one request on a separate connection, with TLS if `tls` is given. Errors: a message that gives the reason,
+/// worded like Go's.
 pub async fn dial_and_send(
     to: &Address,
     tls: Option<Arc<ClientConfig>>,

@@ -9,8 +9,8 @@ use knarr_value::Value;
 const KUBELET_PORT: i64 = 10_250;
 /// Types of node addresses in the order in which they are tried: those that work without DNS first.
 const ADDRESS_TYPES: [&str; 3] = ["InternalIP", "ExternalIP", "Hostname"];
-/// The addresses that the node itself uses. They come first, because a cloud controller may list another link's
-/// address.
+/// The annotation with the addresses that the node itself uses. It takes precedence over `status.addresses`, where a
+/// cloud controller may list the address of another network interface.
 const PROVIDED_ADDRESSES: &str = "alpha.kubernetes.io/provided-node-ip";
 
 /// The host and port of a kubelet, pod or other backend.
@@ -35,7 +35,8 @@ pub struct Endpoint<'v> {
     pub target: Option<&'v Value>,
 }
 
-/// Picks an endpoint of a webhook's or aggregated API's Service. Any address is allowed: administrators set these.
+/// Picks an endpoint of the Service behind a webhook or an aggregated API. Any address is allowed, because
+/// administrators configure these Services.
 pub fn service_endpoint(machinery: &Machinery, namespace: &str, name: &str, port: u16) -> Result<Address, String> {
     let service = machinery.read("", "services", namespace, name);
     let service = service.ok_or_else(|| format!("service {name:?} not found"))?;

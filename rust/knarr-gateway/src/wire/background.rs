@@ -29,7 +29,7 @@ pub struct Background {
 }
 
 impl Background {
-    /// None for an ordinary request. Errors: 400 for an unknown value.
+    /// Parses the parameter `background`. None if the query lacks it. Errors: 400 for an unknown value.
     pub(crate) fn parse(query: &Query<'_>, store: &Arc<dyn Store>) -> Result<Option<Box<Self>>, Status> {
         let unless_leading = match query.get("background") {
             None => return Ok(None),
@@ -44,7 +44,7 @@ impl Background {
         self.unless_leading.as_ref().is_none_or(|store| !store.standing().leads)
     }
 
-    /// Waits if the query continues a list.
+    /// Pauses before each page of a list except the first.
     pub(crate) async fn wait_for_page(&self, query: &Query<'_>) {
         if query.get("continue").is_some() && self.applies() {
             let objects = query.get("limit").and_then(|limit| limit.parse().ok()).unwrap_or(0);

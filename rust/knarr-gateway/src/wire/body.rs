@@ -29,8 +29,8 @@ const JOINED_BYTES_MAX: usize = 64 << 10;
 /// Maximum frame size. HTTP/2 buffers a whole frame, however large, while the client is not reading.
 const FRAME_BYTES_MAX: usize = 128 << 10;
 
-/// Takes the next frame. Frames of a large body are copies, because a slice in HTTP/2's buffer would keep the whole
-/// body in memory after it has stopped counting as unread.
+/// Takes the next frame. The frames of a large body are copies, not slices. A slice that waits in HTTP/2's buffer would
+/// keep the whole body in memory, even after the body is no longer charged to the response budget.
 fn take_frame(bytes: &mut Bytes) -> Bytes {
     if bytes.len() <= FRAME_BYTES_MAX {
         return std::mem::take(bytes);
@@ -42,7 +42,7 @@ fn take_frame(bytes: &mut Bytes) -> Bytes {
     frame
 }
 
-/// The body of a response. Keep it small, because every idle stream has one.
+/// The body of a response. Keep this type small, because every idle stream holds a value of it.
 pub enum ReplyBody {
     Empty,
     One(Bytes),
@@ -191,7 +191,7 @@ impl Body for ReplyBody {
     }
 }
 
-/// A body and its reservation in the budget for unread responses, which is released once the buffered data is sent.
+/// A body and its reservation in the response budget. The reservation is released once the buffered data is sent.
 struct ReservedBody {
     body: ReplyBody,
     reservation: Option<Reservation>,
@@ -218,7 +218,7 @@ impl BudgetedBody {
         Self { reserved, timer: timer.abort_handle() }
     }
 
-    /// The result of polling the body. Errors: it was not read in time.
+    /// Calls `poll` on the wrapped body. Errors: the client did not read the body in time.
     pub fn poll<T>(
         &self,
         cx: &mut Context<'_>,
@@ -252,8 +252,8 @@ pub struct WatchMetrics {
     pub frames: AtomicU64,
 }
 
-/// A watch's frames, which are shared with all other watchers of the same encoding. Under load, several are joined into
-/// one write.
+/// The body of a watch. Its frames are shared with all other watchers that use the same encoding. Under load, several
+/// frames are joined into one write.
 pub struct WatchBody {
     watcher: Watcher,
     /// A frame that was taken from the watcher, but did not fit into the last write.

@@ -23,7 +23,8 @@ thread_local! {
     static DATE: RefCell<(u64, HeaderValue)> = const { RefCell::new((u64::MAX, HeaderValue::from_static(""))) };
 }
 
-/// Marks a value that differs in every response as sensitive, which keeps it out of HTTP/2's header table.
+/// Marks a header value as sensitive, to keep it out of HTTP/2's header table. Use this for values that differ in every
+/// response.
 pub fn never_indexed(mut value: HeaderValue) -> HeaderValue {
     value.set_sensitive(true);
     value
@@ -101,7 +102,7 @@ pub(crate) fn warning_values(warnings: &[String]) -> impl Iterator<Item = String
     })
 }
 
-/// Marks a response to a request that the server ended to protect itself.
+/// A marker on a response. It says that the server terminated the request to protect itself.
 #[derive(Clone, Copy)]
 struct Terminated;
 

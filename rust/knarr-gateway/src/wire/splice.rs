@@ -1,7 +1,7 @@
 //! Copies bytes between two upgraded connections, and ends connections without losing data.
 //!
-//! A closed socket that receives a byte resets its connection, and the kernel discards all that it has not sent yet.
-//! Peers send pings at any time. So a socket is closed only after its peer has closed, or has been silent for long.
+//! If a closed socket receives a byte, the kernel resets the connection and discards all unsent data. Peers may send
+//! pings at any time. So a socket is closed only after its peer has closed, or has been silent for a long time.
 
 use std::time::Duration;
 
@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout};
 
 /// Bytes that are read at once.
 pub const READ_BYTES: usize = 64 << 10;
-/// How long a client may be silent while it reads the last output. A client that pings may take any time.
+/// How long a client may be silent while it reads the last output. A client that keeps sending pings never times out.
 pub const CLIENT_SILENCE_MAX: Duration = Duration::from_secs(300);
 /// How long a backend may be silent after its client has finished. Without this limit, a silent command would keep the
 /// session open for ever.
@@ -26,14 +26,14 @@ pub async fn write_and_flush(to: &mut (impl AsyncWrite + Unpin), bytes: &[u8]) -
     to.flush().await
 }
 
-/// Ends a client's connection once it has read everything.
+/// Ends a client's connection once the client has read all output.
 pub async fn close_client(mut client: impl AsyncRead + AsyncWrite + Unpin) {
     // Ignore errors: the client may have disconnected.
     let _ = timeout(CLIENT_SILENCE_MAX, client.shutdown()).await;
     discard_input(&mut client, CLIENT_SILENCE_MAX).await;
 }
 
-/// Ends the connection to a backend whose client has left, and gives it time to read the last input.
+/// Ends the connection to a backend after the client has left. The backend gets time to read the last input.
 pub async fn close_backend(mut backend: impl AsyncRead + AsyncWrite + Unpin) {
     // Ignore errors: the backend may have disconnected.
     let _ = timeout(CLIENT_SILENCE_MAX, backend.shutdown()).await;
@@ -61,7 +61,8 @@ async fn copy_both_ways(
     let (client_ended, backend_ended) = (Notify::new(), Notify::new());
     let input = async {
         if copy(&mut from_client, &mut to_backend, &backend_ended, CLIENT_SILENCE_MAX).await.is_err() {
-            // The backend reads no more, but its output may still be on the way to the client.
+            // The backend has stopped reading. Keep the client's socket open and discard its input, because the
+            // backend's output may still be on the way to the client.
             discard_input(&mut from_client, CLIENT_SILENCE_MAX).await;
         }
         client_ended.notify_one();

@@ -87,7 +87,8 @@ impl Drop for Upload {
     }
 }
 
-/// Discards the rest of a body. A client that is still writing when the connection closes does not see the response.
+/// Reads and discards the rest of a body. If the connection closed while the client was still writing, the client would
+/// miss the response.
 async fn drain(mut body: Incoming) {
     let discard = async {
         let mut left = DRAINED_BYTES_MAX;

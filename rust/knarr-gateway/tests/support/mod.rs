@@ -157,7 +157,7 @@ pub fn kinds() -> Vec<Vec<u8>> {
     ]
 }
 
-/// A gateway that serves.
+/// A running gateway.
 pub struct World {
     pub pki: Pki,
     pub gateway: Arc<Gateway>,
@@ -311,7 +311,7 @@ impl Client {
         request.body(Full::new(Bytes::copy_from_slice(body.as_bytes()))).expect("a request")
     }
 
-    /// One request on a connection of its own: code and body.
+    /// Sends one request on a new connection. Returns the response's code and body.
     pub async fn ask(&self, method: &str, path: &str, headers: &[(&str, &str)], body: &str) -> (u16, String) {
         let response = self.response(method, path, headers, body).await;
         let code = response.status().as_u16();

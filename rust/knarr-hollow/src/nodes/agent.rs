@@ -13,10 +13,11 @@ use crate::watch::random_below;
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// Renewals replace at most this many probes in a row, as in an agent's forwarder.
 const REPLACED_PROBES_MAX: u32 = 5;
-/// If probes are rare, each is delayed by this much, so that a renewal with the same interval comes first.
+/// If the probe interval is long, each probe is delayed by this much. A Lease renewal with the same interval then comes
+/// first, and replaces the probe.
 const PROBE_DELAY: Duration = Duration::from_secs(1);
 
-/// Runs until it is aborted. It pauses while the node has failed.
+/// Sends the node's probes and Lease renewals until the task is aborted. Both pause while the node is down.
 pub async fn run(fleet: Arc<Fleet>, node: Arc<Node>) {
     let renewed = Notify::new();
     tokio::join!(keep_probing(&fleet, &node, &renewed), keep_renewing(&fleet, &node, &renewed));
@@ -33,7 +34,7 @@ async fn keep_probing(fleet: &Fleet, node: &Node, renewed: &Notify) {
     }
 }
 
-/// Waits until the next probe is due. If probes are rare, each Lease renewal restarts the wait.
+/// Waits until the next probe is due. If the probe interval is long, each Lease renewal restarts the wait.
 async fn wait_for_next_probe(interval: Duration, renewed: &Notify) {
     if interval <= USUAL_RENEWAL {
         return sleep(interval).await;
@@ -63,7 +64,8 @@ async fn keep_renewing(fleet: &Arc<Fleet>, node: &Arc<Node>, renewed: &Notify) {
     }
 }
 
-/// Spreads nodes over a long interval, after they have all renewed at nearly the same time.
+/// Returns a random pause before the next renewal, for use after a failure or a change of the interval. All nodes may
+/// just have renewed at nearly the same time, so this spreads them over a long interval.
 fn first_pause(interval: Duration) -> Duration {
     let shortest = interval.min(USUAL_RENEWAL);
     shortest + random_part(interval.saturating_sub(shortest))

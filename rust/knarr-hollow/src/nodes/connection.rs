@@ -12,7 +12,7 @@ use super::TIMEOUT;
 use crate::sample::json_call;
 use crate::watch::random_below;
 
-/// A master that takes longer to say that it is ready gets no nodes back, as with an agent's forwarder.
+/// A node returns to its first master only if that master reports ready within this time, as in an agent's forwarder.
 const FAILBACK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The header of /readyz in which a master announces the seconds between two renewals of a Lease.
@@ -53,7 +53,7 @@ impl Connection {
         }
     }
 
-    /// The connection for watches, and for all requests except the Lease's renewals.
+    /// The connection for watches, and for all requests except Lease renewals and probes.
     pub fn requests(&self) -> &Client {
         self.sibling.as_ref().unwrap_or(&self.client)
     }
@@ -77,7 +77,8 @@ impl Connection {
         self.follow_handover();
     }
 
-    /// Probes the master whenever the pod watch has opened. An agent's forwarder does so when a master has failed.
+    /// Probes the master each time the pod watch opens. This imitates an agent's forwarder, which sends a probe after a
+    /// master has failed.
     pub async fn probe_after_moves(self, mut pods: watch::Receiver<Option<Instant>>) {
         while pods.changed().await.is_ok() {
             if pods.borrow_and_update().is_some() {

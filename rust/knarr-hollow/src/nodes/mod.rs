@@ -2,8 +2,8 @@
 //!
 //! A node needs a few hundred bytes, plus its watches. One task renews the Leases of all kubelets. It visits every
 //! node once per interval, so that the renewals are spread evenly whatever the number of nodes. A node that imitates
-//! knarr's agent renews its Lease in a task of its own. Each node has its own connections as long as there are enough;
-//! further nodes share them.
+//! knarr's agent renews its Lease in a task of its own. Up to a configured number of nodes get their own connections.
+//! Further nodes share those connections.
 
 mod agent;
 mod connection;
@@ -36,7 +36,7 @@ const TICK_INTERVAL: Duration = Duration::from_millis(10);
 const REPORT_INTERVAL: Duration = Duration::from_secs(300);
 const TIMEOUT: Duration = Duration::from_secs(30);
 const USUAL_RENEWAL: Duration = Duration::from_secs(10);
-/// The duration of a Lease, in renewals (the kubelet has 40 s and 10 s).
+/// The duration of a Lease, in renewal intervals. The kubelet's Lease lasts 40 s, and is renewed every 10 s.
 const RENEWALS_PER_LEASE_DURATION: f64 = 4.0;
 const STRATEGIC_MERGE_PATCH: HeaderValue = HeaderValue::from_static("application/strategic-merge-patch+json");
 
@@ -45,7 +45,8 @@ pub struct NodeOptions {
     pub name: Template,
     /// The labels of each node's Lease, as a JSON object.
     pub labels: String,
-    /// The interval of Lease renewals. With None it is 10 s, unless the nodes are agents and their master announces one.
+    /// The interval of Lease renewals. If None, agents use the interval that their master announces, and the fallback
+    /// is 10 s.
     pub renewal: Option<Duration>,
     /// The time from a pod's binding until it is Ready.
     pub pod_start: Duration,
@@ -73,7 +74,7 @@ pub(crate) struct Node {
     connection: Connection,
     /// The revision of the node's Lease; 0 if the Lease must be read again.
     revision: AtomicU64,
-    /// When the renewal that is in progress was due.
+    /// The due time of the Lease renewal in progress, if there is one.
     renewing_since: Mutex<Option<Instant>>,
     /// The interval that the Lease states.
     interval: Mutex<Duration>,
@@ -352,7 +353,7 @@ impl Fleet {
                 for (node, part) in self.advance_cursor(cursor, passed.as_secs_f64() / round.as_secs_f64()) {
                     let fleet = self.clone();
                     if which == 0 {
-                        // A node is due at the first regular tick after its turn.
+                        // The renewal counts as due at the first regular tick after the cursor reached the node.
                         let due = last + passed.min(round.mul_f64(part) + TICK_INTERVAL);
                         tokio::spawn(fleet.renew_lease(node, due));
                     } else {

@@ -6,7 +6,8 @@
 //!      any of them, deletionTimestamp set --> Failed, if a Job waits for its end --> removed
 //! ```
 //!
-//! For each pod it keeps only a hash of the uid and the last step. A foreign pod never starts, but can be deleted.
+//! Only a hash of the uid and the last step are kept for each pod. A pod that does not belong to the load test never
+//! starts, but can be deleted.
 //! In a load test, a pod becomes Ready only once its readiness gates are open.
 
 use std::borrow::Cow;
@@ -165,7 +166,7 @@ enum PodStage {
 pub struct HollowKubelet {
     fleet: Arc<Fleet>,
     node: Arc<Node>,
-    /// The time at which an agent's other watches may open.
+    /// Set if the node imitates an agent. Holds the time at which the node may open its watches of other kinds.
     turn: Option<watch::Sender<Option<Instant>>>,
     stages: Vec<(u64, PodStage)>,
     /// An incomplete line.
@@ -192,7 +193,8 @@ impl HollowKubelet {
             return;
         }
         if plan.own_pods.is_none() {
-            pod.spec.readiness_gates.clear(); // A test cluster lacks the controllers that would open them.
+            // Ignore readiness gates, because a test cluster lacks the controllers that would set their conditions.
+            pod.spec.readiness_gates.clear();
         }
         let Some((stage, wait, work)) = next_step(&pod, plan.pod_start, || self.fleet.next_pod_address()) else {
             return;
@@ -246,7 +248,7 @@ fn hash(text: &str) -> u64 {
     FixedState::default().hash_one(text)
 }
 
-/// A write that is due later. It is built when it is sent, because it contains the time.
+/// A pod write that is due later. The request is built only when it is sent, because it contains the current time.
 enum PodWrite {
     Delete { path: String, uid: String },
     Report { path: String, uid: String, containers: Vec<[String; 2]>, address: u32, exit: Option<i32>, is_gated: bool },

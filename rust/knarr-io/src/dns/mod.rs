@@ -1,5 +1,5 @@
-//! Sockets for cluster DNS: UDP and TCP queries are answered by [`knarr_dns`], and all others are forwarded to upstream
-//! servers.
+//! The UDP and TCP sockets of cluster DNS. [`knarr_dns`] answers queries for the cluster's names. All other queries are
+//! forwarded to upstream servers.
 
 mod shares;
 
@@ -29,7 +29,7 @@ const QUEUED_MAX: usize = 4096;
 const FORWARDED_MAX: usize = 1536;
 /// How many TCP connections may be open at the same time.
 const TCP_CONNECTIONS_MAX: usize = 768;
-/// After an answer that takes longer than this, the task yields to the socket and to other tenants.
+/// If an answer takes longer than this, its task yields, so that the socket is read and other tenants are served.
 const SLOW_ANSWER_THRESHOLD: Duration = Duration::from_micros(200);
 /// The size of the UDP receive buffer. The kernel grants at most `net.core.rmem_max`.
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
@@ -44,7 +44,7 @@ struct Shared {
     index: RwLock<Index>,
     zone: String,
     upstreams: RwLock<Upstreams<SocketAddr>>,
-    /// By stub domain; "" for the default servers.
+    /// The outcomes of forwarded queries, by stub domain; "" for the default servers.
     outcomes: Mutex<HashMap<String, Outcomes>>,
     rotation: AtomicU32,
     answered: AtomicU64,

@@ -21,7 +21,7 @@ pub(super) struct Client {
 #[derive(Default)]
 pub(super) struct Clients {
     pods: HashMap<IpAddr, Arc<Tenant>>,
-    /// The tenant of all unknown addresses. They share it, because a pod with NET_RAW can spoof any number of them.
+    /// All unknown addresses share this one tenant, because a pod with NET_RAW can spoof any number of addresses.
     others: Arc<Tenant>,
 }
 
@@ -39,8 +39,8 @@ impl Clients {
     }
 }
 
-/// A pool that grants a slot only if `free > held by the client + held by its tenant`. So a client gets at most a
-/// third, and a tenant half, of the slots that others leave free.
+/// A pool that grants a slot only if `free > held by the client + held by its tenant`. So a client gets at most a third
+/// of the slots that others leave free, and a tenant gets at most half.
 #[derive(Clone)]
 pub(super) struct SlotPool(Arc<Mutex<SlotCounts>>);
 

@@ -1,7 +1,8 @@
 //! The current addresses of members that have moved.
 //!
-//! A new address has to be committed like any change, but for that the members must first reach each other. So a
-//! member is called back at the address from which it called, and the store's owner can pass addresses at startup.
+//! A new address has to be committed like any change, but the members must reach each other before they can commit. So
+//! the committed address can be overridden in two ways. A member announces its address when it connects, and addresses
+//! can be configured at startup (`Options::addresses`).
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,9 @@ use knarr_raft::{Change, Member, Membership};
 
 struct AddressOverride {
     address: String,
-    /// The committed address that the owner overrode; None if the member announced the new one itself. An override may
-    /// be mistyped, so it is never committed, and it ends when the committed address changes.
+    /// If `address` was configured at startup, this is the committed address that it overrides. None if the member
+    /// announced `address` itself. A configured address may be mistyped, so it is never committed. It is dropped when
+    /// the committed address changes.
     replaces: Option<String>,
 }
 
@@ -20,7 +22,7 @@ struct AddressOverride {
 pub(crate) struct AddressOverrides(BTreeMap<MemberId, AddressOverride>);
 
 impl AddressOverrides {
-    /// Creates overrides from `given`, which maps members' names to the addresses that the owner configured.
+    /// Creates overrides from `given`, which maps members' names to the addresses configured at startup.
     pub fn new(membership: &Membership, given: &BTreeMap<String, String>) -> Self {
         let moved = |member: &Member| {
             let address = given.get(&member.name).filter(|address| **address != member.address)?.clone();

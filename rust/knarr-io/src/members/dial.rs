@@ -21,7 +21,7 @@ use super::{TransportContext, TransportEvent};
 const DIAL_TIMEOUT: Duration = Duration::from_secs(2);
 const RECONNECT_PAUSE_MIN: Duration = Duration::from_millis(20);
 const RECONNECT_PAUSE_MAX: Duration = Duration::from_millis(500);
-/// The number of consecutive failures after which an outage is logged. They take at least 2 s.
+/// An outage is logged after this many consecutive failures, that is, after at least 2 s.
 const OUTAGE_FAILURES: u64 = 8;
 /// Bytes of a snapshot file per message.
 const PIECE_BYTES: usize = 1 << 20;

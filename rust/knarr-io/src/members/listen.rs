@@ -20,7 +20,7 @@ use super::{TransportContext, TransportEvent};
 
 /// The timeout for a caller to identify itself.
 const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
-/// The delay after a failed accept (too many open files), so that others can close some.
+/// The delay after a failed accept (too many open files), which gives other tasks time to close files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 /// The number of open connections from each member, and the address that it gave.
@@ -59,8 +59,8 @@ async fn serve(context: Arc<TransportContext>, open: OpenConnections, stream: Tc
     }
 }
 
-/// Registers a connection. Returns false if the member is already connected from another address, because it was cloned
-/// or has just moved.
+/// Registers a connection. Returns false if the member is already connected from another address. That happens if the
+/// member was cloned or has just moved.
 fn register_connection(open: &OpenConnections, from: MemberId, address: &str) -> bool {
     let mut open = open.lock();
     let (count, known) = open.entry(from).or_default();

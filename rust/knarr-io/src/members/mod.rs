@@ -6,11 +6,12 @@
 //! ```
 //!
 //! The Raft thread runs these connections itself, in its [`EventLoop`], so a message is never handed to another thread.
-//! The loop does not run during a sync, so their tasks are `unconstrained`: at each turn they move all that is waiting.
+//! The loop does not run during a disk sync. So the connections' tasks are exempt from tokio's cooperative scheduling
+//! (`unconstrained`), and transfer all pending data each time they run.
 //!
 //! Delivery is not guaranteed: a route drops messages while it is full or disconnected, and Raft sends them again.
-//! Snapshots use separate connections, so that heartbeats do not wait behind them. They are sent by a separate thread,
-//! which does not wait for the leader's syncs. proto/members.proto defines the frames.
+//! Snapshots use separate connections, so that heartbeats do not wait behind them. A separate thread sends the
+//! snapshots, so they do not wait for the leader's syncs. proto/members.proto defines the frames.
 
 mod addresses;
 mod dial;
@@ -62,14 +63,14 @@ fn configure_socket(stream: &tokio::net::TcpStream) -> std::io::Result<()> {
 pub struct Options {
     /// The name of the member's node.
     pub name: String,
-    /// The address at which it listens and the others reach it.
+    /// The address at which this member listens, and at which the other members reach it.
     pub address: SocketAddr,
     /// The certificates of the cluster's members; None: no encryption, for a trusted network.
     pub tls: Option<TlsFiles>,
     /// The legacy certificate and CA, for peers that have no current certificate yet. They are used only while the
     /// certificate's file exists.
     pub legacy_tls: Option<TlsFiles>,
-    /// The member's identity, as given by a member of the group that it joins; None creates a new group.
+    /// The identity that an existing group has assigned to this joining member. None creates a new group.
     pub invitation: Option<Identity>,
     /// Where other members are now, by name. Needed only if most members have new addresses at once.
     pub addresses: BTreeMap<String, String>,
@@ -221,7 +222,7 @@ impl Net for Transport {
             let sending = dial::send_snapshot(self.context.clone(), to, route.address.clone(), message, file, failed);
             self.snapshot_sender.spawn(sending);
         } else {
-            (self.context.inbox)(TransportEvent::SnapshotSent(to, false)); // otherwise Raft would wait for it forever
+            (self.context.inbox)(TransportEvent::SnapshotSent(to, false)); // otherwise Raft would wait forever
         }
     }
 

@@ -1,5 +1,6 @@
-//! Mutual TLS between members. The certificate files are read for each connection, so renewed certificates apply at
-//! once; connections are rare. A connection ends when a CA that was trusted at its start is taken out of the file.
+//! Mutual TLS between members. The certificate files are read for each new connection, so renewed certificates apply at
+//! once. That is cheap, because new connections are rare. Removing a CA from the CA file ends all connections that
+//! trusted that CA when they were opened.
 //!
 //! A member may have a second, legacy certificate from another CA, for peers that have no current one yet. The legacy
 //! certificate and its CA are used only while the certificate's file exists. Deleting the file also closes the
@@ -21,7 +22,8 @@ use super::frame::Stream;
 
 /// The organization in a member's certificate; certificates of nodes and users never have it.
 const MEMBER_ORGANIZATION: &str = "knarr:masters";
-/// A caller offers this protocol (ALPN) to ask for the current certificate. Members of feature level 4 offer none.
+/// A caller offers this ALPN protocol to ask for the current certificate instead of the legacy one. Members of feature
+/// level 4 offer no protocol.
 const CURRENT_PROTOCOL: &[u8] = b"knarr-raft";
 /// How often a connection that was made with a legacy certificate checks that the file still exists.
 const LEGACY_CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -172,7 +174,7 @@ impl Credentials {
         self.legacy.as_ref().filter(|files| files.certificate.exists())
     }
 
-    /// Connects to `address`. If the peer has only a legacy certificate, it connects a second time.
+    /// Connects to `address`. If the peer has only a legacy certificate, retries with our own legacy certificate.
     pub async fn connect(&self, address: &str) -> std::io::Result<Connection> {
         let stream = connect_tcp(address).await?;
         let Some(current) = &self.current else {

@@ -158,8 +158,8 @@ impl ChangeFeed {
         self.kinds.iter().find(|(_, kind)| key.starts_with(&kind.prefix))
     }
 
-    /// Whether a pod belongs to another scheduler and has no node yet, so that it uses no resources. Decided from the
-    /// header alone, so that such a pod causes no parsing and no wake-up.
+    /// Whether a pod belongs to another scheduler and has no node yet. Such a pod uses no resources and can be ignored.
+    /// The check reads only the record's header, so the pod is not parsed and does not wake the scheduler.
     fn awaits_other_scheduler(&self, record: &Record) -> bool {
         stored::decode(&record.value).is_ok_and(|pod| {
             pod.field("spec.nodeName").is_none_or(str::is_empty)
@@ -206,7 +206,7 @@ impl Cluster for LocalCluster {
             run_in_parallel(jobs.len(), &|number| {
                 let (records, pods) = &jobs[number];
                 let parsed = records.iter().filter_map(|(key, held)| {
-                    // Read each record only now, so that its copy is parsed while it is in the processor's cache.
+                    // Reading a record copies it. Do that just before parsing, so that the copy is in the CPU cache.
                     let record = held.read();
                     if self.feed.awaits_other_scheduler(&record) {
                         return None;
@@ -281,7 +281,7 @@ impl LocalCluster {
                 page.push((key.clone(), held.clone()));
                 page.len() < LOAD_PAGE_OBJECTS
             });
-            // Retry, because a read fails only if a compaction overtakes it. Giving up would lose the other objects.
+            // A read fails only if its revision is compacted meanwhile. Retry, or the remaining objects would be lost.
             if read.is_err() {
                 continue;
             }

@@ -5,8 +5,8 @@
 //! ```
 //!
 //! A [`Cluster`] is the API server in the same process (`local.rs`) or any other one, over HTTP (the crate
-//! `knarr-remote`). It keeps only the newest change of each object until the thread takes it, so the number of objects
-//! limits the queue. The thread sleeps while there is nothing to schedule.
+//! `knarr-remote`). A cluster queues only the newest change of each object, so its queue never has more entries than
+//! there are objects. The thread sleeps while there is nothing to schedule.
 //!
 //! A scheduler that does not lead follows all changes, so that it can take over at once.
 
@@ -54,11 +54,12 @@ pub trait Cluster: Send + Sync {
     /// Calls `each` for every existing object, pods last. `take` continues from there.
     fn load(&self, each: ObjectHandler<'_>);
 
-    /// Delivers the pods that `load` has left out, because this cluster can parse them faster itself.
+    /// Delivers pods that are already parsed. An implementation that can parse pods faster than the caller delivers
+    /// them here, and leaves them out of `load`.
     fn load_parsed_pods(&self, _each: &mut dyn FnMut(Pod)) {}
 
-    /// Passes on the changes since the last call. Waits for up to `limit` if there are none, or until the scheduler may
-    /// have begun to lead.
+    /// Calls `each` for the changes since the last call. If there are none, waits for up to `limit`. The wait also ends
+    /// if the scheduler may have become the leader.
     fn take(&self, limit: Duration, each: ObjectHandler<'_>);
 
     /// Makes current and later calls of `load` and `take` return promptly.
@@ -289,10 +290,10 @@ impl SchedulerDriver {
                 &message,
             );
         } else if reservations.is_empty() {
-            return; // the wait is too short for a nomination
+            return; // the pod will be bound soon, so a nomination is not worth a write
         }
-        // Wait for this write, so that it cannot overtake the binding. The pod is bound even if it fails. A gang's
-        // members are not nominated, because a gang that has to wait again must hold no nodes.
+        // Wait for the nomination, so that it cannot arrive after the binding. If the nomination fails, the pod is
+        // still bound. A gang's members are not nominated, because a gang that has to wait again must hold no nodes.
         if self.scheduler.is_binding_alone(&assignment) {
             let nomination = status_patch(namespace, name, uid, value!({"nominatedNodeName": node}));
             self.runtime.block_on(self.cluster.write(term, nomination)).ok();

@@ -1,4 +1,4 @@
-//! Reads stored pods for the scheduler, and parses the text that several of them share only once.
+//! Reads stored pods for the scheduler. Replicas share most of their JSON (the template), which is parsed only once.
 //!
 //! ```text
 //!   {"metadata":{name, uid, ..., labels, annotations, owners, managedFields},"spec":{... nodeName ...},"status":{...}}
@@ -97,8 +97,8 @@ fn parse_whole(record: &[u8]) -> Option<Pod> {
     Some(Pod::from_object(&stored::to_value_without_managed_fields(record, "").ok()?))
 }
 
-/// Returns the metadata between creationTimestamp and managedFields, the spec and the status. The last two begin with
-/// the brace that closes the part before them.
+/// Returns three parts of a pod's JSON: the metadata (between creationTimestamp and managedFields), the spec and the
+/// status. The spec and the status each begin with the closing brace of the preceding part.
 fn split_json(record: StoredRef<'_>) -> Option<[&[u8]; 3]> {
     let (_, text) = split_string(record.json_after_hole().strip_prefix(FIRST_GENERATION)?)?;
     let (metadata, text) = text.split_at(SPEC.find(text)?);
@@ -128,7 +128,7 @@ fn template_text(namespace: &str, metadata: &[u8], spec: &[u8], is_bound: bool, 
     Some(text)
 }
 
-/// Splits a text that begins inside a string at the closing quote. None if the string has escapes.
+/// Splits `text` at the next closing quote. `text` must begin inside a JSON string. None if the string has escapes.
 fn split_string(text: &[u8]) -> Option<(&[u8], &[u8])> {
     let (string, rest) = text.split_at(memchr::memchr2(b'"', b'\\', text)?);
     Some((string, rest.strip_prefix(b"\"")?))

@@ -21,8 +21,8 @@ const RESTORE_FILE: &str = "saved.tmp";
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl LocalStore {
-    /// Saves everything that was acknowledged before this call to a new file with mode 0600. Blocks until it is written
-    /// and synced, while writers continue.
+    /// Writes a snapshot to a new file with mode 0600. The snapshot contains every write that was acknowledged before
+    /// this call. Blocks until the file is synced, but does not block the store's writers.
     ///
     /// Errors: the file exists, or a disk error.
     pub fn save(&self, to: &Path) -> std::io::Result<()> {
@@ -40,11 +40,10 @@ impl LocalStore {
         copy_to_new_file(File::open(self.dir.join(newest))?, to)
     }
 
-    /// Creates the first member of a new group in `dir`, which must be empty or missing, from a file that
-    /// [`LocalStore::save`] wrote. Returns the group's id. `skipped` is passed to [`Machine::skip_revisions`] unless it
-    /// is 0.
+    /// Creates the first member of a new group from a file that [`LocalStore::save`] wrote. `dir` must be empty or
+    /// missing. Returns the group's id. `skipped` is passed to [`Machine::skip_revisions`] unless it is 0.
     ///
-    /// Errors: [`OpenError`]; a damaged file is refused with the offset.
+    /// Errors: [`OpenError`]. For a damaged file, the error gives the offset of the damage.
     pub fn restore(dir: &Path, saved: &Path, name: &str, address: &str, skipped: u64) -> Result<u64, OpenError> {
         let failed = |source: knarr_replica::OpenError| OpenError::Data { dir: dir.to_owned(), source };
         let disk_failed = |error: DiskError| failed(knarr_replica::OpenError::Log(error.into()));

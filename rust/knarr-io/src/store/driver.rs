@@ -31,8 +31,8 @@ const ADDRESS_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Once this many deferrable commands are queued, they are written without further delay.
 const DEFERRABLE_MAX: usize = 32;
-/// The limit of deferrable writes in a group, where each entry costs a sync and messages on every member. Two such
-/// batches fit into the seats that flow control gives to nodes.
+/// Like `DEFERRABLE_MAX`, for a group of several members. It is higher, because each entry costs a sync and messages on
+/// every member. Flow control gives nodes enough seats for two batches of this size.
 const GROUP_DEFERRABLE_MAX: usize = 128;
 
 /// A command on its way to the log.
@@ -166,7 +166,7 @@ pub(crate) struct RaftDriver {
     pub replica: Replica<Reply>,
     /// The connections to other members; None for a standalone store.
     pub members: Option<Transport>,
-    /// Where this thread waits. It also runs the connections.
+    /// The event loop in which this thread waits. The loop also runs the connections to other members.
     pub events: Arc<EventLoop>,
     pub tasks: std::sync::mpsc::Sender<MaintenanceTask>,
     /// When the last tick was due.
@@ -252,7 +252,7 @@ impl RaftDriver {
         }
     }
 
-    /// Sends due tasks to the maintenance thread, which outlives the Raft thread.
+    /// Sends due tasks to the maintenance thread. Sending cannot fail, because that thread outlives the Raft thread.
     fn dispatch_maintenance_tasks(&mut self, wants_snapshot: bool) {
         let store_limits = *self.shared.store_limits.lock();
         let is_full = |space| self.shared.machine.usage(space).history_bytes > store_limits.history_bytes_max;

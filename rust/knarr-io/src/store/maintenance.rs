@@ -17,7 +17,7 @@ use crate::store::driver::{MaintenanceTask, Proposal, Shared, log_and_abort};
 const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
 /// The pause between two early compactions, so that the first one can be applied.
 const COMPACTION_PAUSE: Duration = Duration::from_millis(20);
-/// A compaction is a write to the log. A compaction that would remove fewer revisions than this waits for more.
+/// A compaction is postponed if it would remove fewer revisions than this, because each compaction costs a log write.
 const COMPACTION_REVISIONS_MIN: u64 = 1_000;
 /// A small compaction is postponed by at most the history's duration divided by this: one minute by default.
 const COMPACTIONS_PER_HISTORY: u32 = 5;
@@ -158,8 +158,8 @@ impl Maintenance {
         self.prepare_spare_segment();
     }
 
-    /// Packs all history, and proposes to compact its older half if that is not enough. Any member may do this, because
-    /// the leader's history may be smaller, or its limit larger.
+    /// Packs all history. If the history is still too large, proposes to compact its older half. Followers do this too,
+    /// because the leader may have a smaller history or a higher limit, and would then not compact.
     fn shrink_history(&self) {
         let (machine, bytes_max) = (&self.shared.machine, self.shared.store_limits.lock().history_bytes_max);
         let revisions = || KeySpace::ALL.map(|space| machine.revision(space));
@@ -173,8 +173,8 @@ impl Maintenance {
         }
         std::thread::sleep(COMPACTION_PAUSE);
         self.shared.history_full.store(false, Ordering::SeqCst);
-        // Wake the Raft thread to check the history's size again; it would not do so while idle. Writes that came
-        // meanwhile could not ask for this task, because it was running.
+        // Writes could not request this task while it was running, so the history may be too large again. Wake the Raft
+        // thread to check the size, because an idle Raft thread would not check.
         let may_be_full = due.iter().any(Option::is_some) || revisions() != checked;
         self.shared.enqueue(|queue| queue.recheck_history |= may_be_full);
     }

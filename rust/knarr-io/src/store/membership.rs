@@ -61,8 +61,8 @@ impl LocalStore {
         self.shared.enqueue(|queue| queue.step_down = true);
     }
 
-    /// Adds a member, which does not vote until it has caught up. Returns what its host needs to open its store. If a
-    /// member with the same name and address was added before but never connected, returns the same again.
+    /// Adds a member, which does not vote until it has caught up. Returns the identity that the new member needs to
+    /// open its store. If a member with this name and address exists but does not vote yet, returns its identity again.
     ///
     /// Errors: [`MembershipError`]; [`MembershipError::Store`] if the outcome is unknown.
     pub async fn add_member(&self, name: &str, address: &str) -> Result<Identity, MembershipError> {
@@ -97,8 +97,8 @@ impl LocalStore {
         removed.await.map(|_| ())
     }
 
-    /// Proposes the change that `wanted` returns, until it returns a member id instead. Repeating is necessary, because
-    /// Raft drops a change while another is in progress.
+    /// Repeatedly calls `wanted` and proposes the change that it returns. `wanted` ends the loop by returning a member
+    /// id instead. The loop is needed because Raft drops a change while another change is in progress.
     async fn change_membership(
         &self,
         wanted: impl Fn(&Membership) -> Result<Result<Change, MemberId>, MembershipError>,

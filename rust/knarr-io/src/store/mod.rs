@@ -249,9 +249,9 @@ impl LocalStore {
         self.shared.machine.level()
     }
 
-    /// Raises the feature level to the highest that all members support. Does nothing while one is not connected.
+    /// Raises the feature level to the highest that all members support. Does nothing while any member is disconnected.
     pub async fn finish_upgrade(&self) -> Result<(), StoreError> {
-        self.barrier().await?; // The membership may be stale.
+        self.barrier().await?; // Catch up first, because the local membership may be stale.
         let supported = knarr_replica::supported_level(&self.members().1);
         if let Some(level) = supported.filter(|level| *level > self.level()) {
             self.submit(&Command::Level { level }, false).await?;
@@ -265,8 +265,8 @@ impl LocalStore {
         self.shared.machine.digest()
     }
 
-    /// Recomputes the digest from the index. It differs if memory is damaged. This blocks writers, so use it only for
-    /// rare audits.
+    /// Recomputes the digest from the index. The result differs from [`Self::digest`] if memory is damaged. The call
+    /// blocks writers, so use it only for rare audits.
     #[must_use]
     pub fn recompute_digest(&self) -> u64 {
         self.shared.machine.recompute_digest()
@@ -385,8 +385,8 @@ fn start_transport(
     Transport::start(context, member.address, addresses, events).map_err(failed)
 }
 
-/// Queues the proposal, or returns false if too many are uncommitted. A closed store drops the proposal, which notifies
-/// its writer.
+/// Queues the proposal, or returns false if too many proposals are uncommitted. If the store is closed, the proposal is
+/// dropped. That closes its reply channel, so the writer is notified.
 fn try_enqueue(shared: &Shared, proposal: &mut Option<Proposal>) -> bool {
     let mut queue = shared.queue.lock();
     if queue.closed {

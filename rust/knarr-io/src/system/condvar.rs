@@ -1,5 +1,5 @@
-//! A [`Condvar`] for long waits that is safe across a fork. parking_lot keeps its waiters in a process-wide table. A
-//! forked child inherits that table without the threads, and its locks then hang.
+//! A fork-safe [`Condvar`] for long waits. parking_lot's own is not fork-safe, because it keeps its waiters in a
+//! process-wide table. A forked child inherits that table without the waiting threads, so the child's locks hang.
 
 use std::sync::PoisonError;
 use std::time::Duration;

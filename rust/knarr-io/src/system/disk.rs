@@ -21,7 +21,7 @@ const ZERO_FILL_BYTES: usize = 64 << 10;
 const FSYNC_BOUNDS: [f64; 17] = exponential_bounds(0.000_125);
 static FSYNCS: LazyLock<Histogram> = LazyLock::new(|| Histogram::new(&FSYNC_BOUNDS));
 
-/// Appends how long this process has waited for syncs of log segments, in Prometheus' text format.
+/// Appends the histogram of the log segments' sync durations to `out`, in Prometheus' text format.
 pub fn write_fsync_metrics(out: &mut String) {
     let name = "knarr_store_fsync_duration_seconds";
     write_header(out, name, "histogram", "Time to sync the log.");

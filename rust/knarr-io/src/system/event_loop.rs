@@ -1,6 +1,7 @@
 //! An event loop without a thread of its own, for a thread that also does blocking work.
 //!
-//! Its tasks run only while that thread calls it. So a packet wakes the thread that acts on it, and no other.
+//! The loop's tasks run only while that thread drives the loop. So an incoming packet wakes only the thread that
+//! handles the packet.
 
 use std::pin::{Pin, pin};
 use std::time::{Duration, Instant};

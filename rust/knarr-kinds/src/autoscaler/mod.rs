@@ -54,7 +54,8 @@ fn validate_metric_spec(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Checks that the scale target has an API group. A ReplicationController and an already stored value need none.
+/// Checks that the scale target has an API group. A ReplicationController is exempt. So is an update that keeps the
+/// target's apiVersion and kind.
 fn validate_scale_target(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (reference, path) = (scope.get("scaleTargetRef"), scope.path.field("scaleTargetRef"));
     let field = |name: &str, of: &Value| of.str_at(&[name]).to_owned();

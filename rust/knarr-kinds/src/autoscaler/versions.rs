@@ -117,7 +117,8 @@ const SOURCES: [MetricSource; 5] = [
     ),
 ];
 
-/// Normalizes a v1 object by a round trip through v2. Annotations for fields that an update may not change are kept.
+/// Normalizes a v1 object by a round trip through v2. The annotations that hold status fields are copied from `old`,
+/// because an update may not change the status.
 pub fn normalize_via_v2(hpa: &mut Value, old: Option<&Value>) {
     normalize_keeping_annotations(hpa, old, [CURRENT, CONDITIONS]);
 }
@@ -306,7 +307,8 @@ fn metric_to_v2(metric: &Value, status: bool) -> Option<Value> {
         }
         if !status {
             out.set_path(&["target", "type"], target_type(name, &out));
-            // v1 always has an object's targetValue. Next to an average, zero means that it is not set.
+            // In v1, an object metric always has a targetValue. If the metric also has an averageValue, a zero
+            // targetValue means "not set".
             if name == "object"
                 && out.str_at(&["target", "type"]) == "AverageValue"
                 && out.str_at(&["target", "value"]) == "0"

@@ -1,5 +1,5 @@
 //! certificates.k8s.io: CertificateSigningRequest, ClusterTrustBundle and PodCertificateRequest. The checks that need
-//! the authorizer are in the gateway, and those that need a clock or verify a signature are hooks.
+//! the authorizer are in the gateway. Checks that need a clock or verify a signature are implemented as hooks.
 
 mod key_pair;
 pub mod pem;

@@ -20,7 +20,7 @@ pub fn blocks(text: &str) -> impl Iterator<Item = Block<'_>> {
     parts.clone().zip(parts.skip(1)).filter_map(|(before, after)| parse_block(before, after))
 }
 
-/// Parses the block that ends between `before` and `after`.
+/// Parses one block. `before` and `after` are the texts on either side of the block's `-----END ` marker.
 fn parse_block<'a>(before: &'a str, after: &'a str) -> Option<Block<'a>> {
     let (skipped, block) = before.rsplit_once(BEGIN)?;
     let label = leading_label(block)?;

@@ -141,7 +141,7 @@ pub fn validate_spec_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     errors.push(FieldError::invalid(scope.path.text(), shown, "field is immutable"));
 }
 
-/// A status has at most one condition, which is its outcome.
+/// Checks that a status has at most one condition. That condition is the outcome: Issued, Denied or Failed.
 pub fn validate_conditions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut has_outcome = false;
     for (index, condition) in list(scope.value, "conditions").iter().enumerate() {
@@ -170,7 +170,7 @@ pub fn state_cell(row: &Row<'_>) -> Value {
     outcome(row.object).unwrap_or("Pending").into()
 }
 
-/// Checks that a status with valid conditions changes only once, from empty to its outcome.
+/// Checks that the status changes only once, from empty to its outcome. Assumes that the conditions are valid.
 pub fn validate_status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let (status, old) = (scope.get("status"), scope.old.unwrap_or(&NULL));
     let has_only_conditions = status.entries().all(|(field, value)| field == "conditions" || value.is_empty());
@@ -190,8 +190,8 @@ pub fn validate_status(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     errors.push(invalid_without_value("status", detail));
 }
 
-/// Validates the certificate chain and the times. An error that ends the checks is returned. Other errors are added to
-/// `errors`.
+/// Validates the certificate chain and the times. Most errors are added to `errors`. A fatal error is returned instead,
+/// and the remaining checks are skipped.
 fn check_issued(spec: &Value, status: &Value, errors: &mut Vec<FieldError>) -> Result<(), FieldError> {
     let chain = text(status, "certificateChain");
     if chain.len() > CHAIN_BYTES_MAX {

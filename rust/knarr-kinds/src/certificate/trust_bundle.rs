@@ -8,7 +8,7 @@ use knarr_schema::{FieldError, formats};
 
 use super::pem::{self, Block, CERTIFICATE};
 
-/// The bundles of the signer `example.com/a` are named `example.com:a:NAME`. Returns the problems of a name.
+/// Returns the errors in a bundle's name. The bundles of the signer `example.com/a` must be named `example.com:a:NAME`.
 pub fn validate_trust_bundle_name(signer: &str, name: &str) -> Vec<String> {
     if signer.is_empty() && name.contains(':') {
         return vec!["ClusterTrustBundle without signer name must not have \":\" in its name".to_owned()];

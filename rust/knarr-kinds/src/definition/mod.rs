@@ -208,7 +208,7 @@ fn dns_label_error(value: &str) -> Option<String> {
     (!errors.is_empty()).then(|| errors.join(","))
 }
 
-/// Delays the removal of a CRD with a finalizer until all of its custom objects are gone.
+/// Uses a finalizer to delay a CRD's removal until all of its custom objects are gone.
 struct DefinitionBehavior;
 
 impl Behavior for DefinitionBehavior {

@@ -1,7 +1,8 @@
 //! The parts of a definition's spec: names, versions, subresources, columns, selectable fields.
 //!
-//! Kubernetes moves what is the same in all versions to the top of the spec before it validates, so its errors name
-//! `spec.validation` or `spec.subresources`, which users do not see. knarr names the same fields.
+//! If a field is the same in all versions, Kubernetes moves it to the top of the spec before validation. So Kubernetes'
+//! errors name `spec.validation` or `spec.subresources`, although users never see these fields. knarr's errors name the
+//! same fields.
 
 use std::collections::{BTreeMap, BTreeSet};
 
