@@ -77,7 +77,7 @@ fn validate_common_fields(scope: &Scope<'_>, names: &EventFieldNames, errors: &m
     }
 }
 
-/// Checks an Event of events.k8s.io/v1: new Events must follow its rules, and only the series may change later.
+/// Checks an Event of events.k8s.io/v1. A new Event must follow that API's rules. An update may change only the series.
 fn validate_events_v1_event(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_common_fields(scope, &EVENTS, errors);
     let unset = |field: &str, path: &str, errors: &mut Vec<FieldError>| {

@@ -93,8 +93,8 @@ fn validate_verbs(rule: &Value, at: &Path<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Checks that a list has names or only `*`, and returns whether its items need no further checks. `missing` is the
-/// error detail for an empty list.
+/// Checks that a list with `*` has no other items. Returns true if the list is empty or has `*`, in which case its
+/// items need no further checks. `missing` is the error detail for an empty list.
 fn validate_wildcard_list(
     rule: &Value,
     at: &Path<'_>,

@@ -1,5 +1,5 @@
-//! LimitRange: its validation, and the admission plugin LimitRanger. The plugin sets its defaults on containers without
-//! requests or limits, and refuses containers, pods and claims outside of its limits.
+//! LimitRange: its validation, and the admission plugin LimitRanger. The plugin gives a LimitRange's defaults to
+//! containers without requests or limits. It refuses containers, pods and claims that are outside the range.
 
 use std::collections::BTreeSet;
 

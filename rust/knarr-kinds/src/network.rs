@@ -34,7 +34,7 @@ impl Family {
     }
 }
 
-/// A network, identified by its first address. Networks sort by that address, and the larger one comes first.
+/// A network, identified by its first address. Networks sort by that address. In a tie, the larger network comes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Network {
     pub family: Family,
@@ -107,7 +107,7 @@ impl fmt::Display for Network {
     }
 }
 
-/// The settings of kinds name only IPv4 networks. IPv6 networks come from objects of the API.
+/// Accepts only IPv4, because the kinds' settings contain only IPv4 networks. IPv6 networks come from API objects.
 impl<'de> Deserialize<'de> for Network {
     fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
         let text = String::deserialize(from)?;

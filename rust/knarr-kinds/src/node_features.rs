@@ -1,8 +1,8 @@
 //! NodeDeclaredFeatureValidator: a pod may not use a feature that its node lacks.
 //!
 //! Kubernetes checks only resizes, because a kubelet itself rejects a pod that needs a missing feature. An old knarr
-//! agent would instead run such a pod incorrectly. So on its node, new pods and ephemeral containers are checked too.
-//! Bindings are checked by the Pod kind's `Behavior`.
+//! agent would instead run such a pod incorrectly. So on a node with an old agent, new pods and ephemeral containers
+//! are checked too. Bindings are checked by the Pod kind's `Behavior`.
 
 use knarr_pod::{NodeFeatures, has_old_agent};
 use knarr_schema::Natives;

@@ -1,5 +1,5 @@
-//! PriorityClass: the admission plugin Priority. A pod gets the number of its class, or that of the default class if it
-//! names none. There is at most one default class, and the system's own classes cannot be deleted.
+//! PriorityClass: the admission plugin Priority. A pod gets the priority value of its class. A pod that names no class
+//! gets the value of the default class. There is at most one default class, and the built-in classes cannot be deleted.
 
 use knarr_schema::Natives;
 use knarr_schema::admission::{

@@ -141,7 +141,7 @@ fn add_scheduling_constraints(class: &Value, pod: &mut Value) -> Result<(), Stri
     Ok(())
 }
 
-/// Removes tolerations that others cover. Of equal ones, the first is kept.
+/// Removes each toleration that another toleration covers. If several are equal, the first is kept.
 fn merge_tolerations(all: Vec<Value>) -> Vec<Value> {
     fn key_and_value(one: &Value) -> (&str, &str) {
         (text(one, "key"), if text(one, "operator") == "Exists" { "" } else { text(one, "value") })

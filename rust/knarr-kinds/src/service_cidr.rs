@@ -68,8 +68,8 @@ impl Behavior for ServiceCidrBehavior {
     }
 
     fn release(&self, cluster: &dyn Cluster, object: &Value) -> AllocationChanges {
-        // Include the wanted keys, because a copy of the cluster has no keys yet and calls `release` to learn which
-        // keys to create.
+        // Include the wanted keys, even if they are not reserved. The code that copies a cluster calls `release` to
+        // learn which keys to create, and the copy has no keys yet.
         let release = &reserved_range_keys(cluster, metadata::name(object)) | &wanted_range_keys(object);
         AllocationChanges { release, ..AllocationChanges::default() }
     }

@@ -107,8 +107,8 @@ fn warn_about_claim_template(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     warn_about_fractions(scope.get("spec"), spec, errors);
 }
 
-/// Adds a volume for each claim template to the pod template, as the controller will. It replaces a volume with the
-/// same name.
+/// Adds a volume for each claim template to the pod template, as the controller will. The new volume replaces any
+/// volume with the same name.
 fn add_claim_volumes(spec: &mut Value, _old: Option<&Value>) {
     let names: Vec<String> =
         list(spec, "volumeClaimTemplates").iter().map(|claim| claim.str_at(&["metadata", "name"]).to_owned()).collect();

@@ -52,7 +52,7 @@ pub fn validate_driver_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Validates a VolumeAttachment's driver name. Kubernetes words these errors differently from those of other drivers.
+/// Validates a VolumeAttachment's driver name. Kubernetes words these errors differently than for other driver names.
 fn validate_attacher_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.as_str().unwrap_or("");
     check_format(formats::validate_caseless_long_name, name, scope.path, errors);

@@ -227,7 +227,7 @@ fn validate_claim_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if had_none && annotation(old, CLASS_ANNOTATION).is_none_or(|class| class == given) {
         may_change(&["storageClassName"]);
     }
-    // The annotation may be removed when the field replaces it.
+    // The class annotation may be removed if the same update moves its value to `storageClassName`.
     let [class, stored] = [scope.value, old].map(|claim| annotation(claim, CLASS_ANNOTATION));
     let has_field = scope.value.path(&["spec", "storageClassName"]).is_some();
     let is_replaced = had_none && has_field && stored == Some(given) && class.is_none();

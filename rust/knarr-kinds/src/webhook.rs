@@ -106,7 +106,8 @@ fn validate_resource_patterns(rule: &Value, path: &Path<'_>, errors: &mut Vec<Fi
         errors.push(FieldError::required(path.text(), ""));
     }
     let (mut with_any_subresource, mut of_any_resource) = (BTreeSet::new(), BTreeSet::new());
-    // As in Kubernetes, only the last resource without a subresource counts.
+    // Whether the last pattern without a subresource names a specific resource. As in Kubernetes, the check against `*`
+    // ignores the earlier patterns.
     let mut names_resource = false;
     for (index, one) in given.iter().enumerate() {
         let place = || path.index(index).text();

@@ -1,5 +1,5 @@
-//! Goal: a kind stores nothing that cannot be read again, and an error stays small whatever the request is. Method: inputs
-//! of the kind that tests/fuzz looks for, on compiled kinds.
+//! Goal: a kind stores nothing that cannot be read again, and an error stays small whatever the request is. Method:
+//! compiled kinds get the sort of input that tests/fuzz searches for.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 

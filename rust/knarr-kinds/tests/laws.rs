@@ -115,7 +115,7 @@ proptest! {
         let kind = &KINDS[key];
         let mut object = object.clone();
         graft(&mut object, &steps, value);
-        // Undecoded values of any shape: the validation of stored objects must never panic either.
+        // Pass values of any shape without decoding them, because validation must not panic on stored objects either.
         kind.validate_create(&object);
         kind.validate_create(&other);
         kind.validate_update(&object, &other, Subresource::None);
@@ -135,7 +135,7 @@ proptest! {
         let once = text(&value);
         kind.apply_defaults(&mut value);
         prop_assert_eq!(text(&value), once.clone());
-        // Defaults are inserted in the table's order, so decoding changes nothing.
+        // Defaults are inserted in the field order of the type table, so decoding does not reorder them.
         prop_assert_eq!(text(&kind.decode(value).unwrap().value), once);
     }
 }

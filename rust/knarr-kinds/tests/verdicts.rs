@@ -181,8 +181,8 @@ fn check(case: &serde_json::Value, kind: &CompiledKind, got: Result<Value, Verdi
     }
 }
 
-/// Adjusts `expected` for what the tested steps do not set: the name and addresses that the machinery allocates later,
-/// and the taint that TaintNodesByCondition puts on every new node until it is ready. That plugin does not run here.
+/// Adjusts `expected` for the values that the tested steps do not set. The machinery allocates the name and addresses
+/// later. A new node's not-ready taint comes from the plugin TaintNodesByCondition, which does not run here.
 fn allocated(expected: &mut Value, got: &Value) {
     if !expected.str_at(&["metadata", "generateName"]).is_empty() {
         expected.set_path(&["metadata", "name"], got.str_at(&["metadata", "name"]).to_string());
@@ -280,9 +280,9 @@ fn judge_updates(which: &str, subresource: &Subresource) {
                 }
                 errors.is_empty() && same_object(&new, case)
             }
-            // Compare only the first line of each message, without the object. Kubernetes ends its error about a pod's
-            // spec with a dump of Go structs, and prints an object as its internal struct, whose fields have other
-            // names.
+            // Compare only the first line of each message, because Kubernetes ends its error about a pod's spec with a
+            // dump of Go structs. Also leave out the printed object, because Kubernetes prints its internal struct,
+            // which has different field names.
             Some(_) => {
                 let cut = |all: Vec<(String, String, String)>| -> Vec<_> {
                     all.into_iter()

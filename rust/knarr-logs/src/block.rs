@@ -4,8 +4,9 @@
 //! header | zstd(texts, each with a newline) | zstd(a flag byte a line, then time differences as varints) | u32 length
 //! ```
 //!
-//! A search runs its pattern over all texts at once, and decodes the times only if it matches. The length at the end
-//! leads from the end of a segment to its last header, which describes the whole segment. Numbers are little-endian.
+//! A search runs its pattern over all texts at once, and decodes the times only if the pattern matches. The trailing
+//! length lets a reader find a segment's last header from the end of the file. That header describes the whole segment.
+//! Numbers are little-endian.
 
 use std::io;
 use std::ops::Range;
@@ -21,7 +22,8 @@ pub(crate) const HEADER_BYTES: usize = 102;
 pub(crate) const TRAILER_BYTES: usize = 4;
 /// Upper bound for sizes in a header. Valid blocks are far smaller: one chunk, plus at most one long line per stream.
 const PART_BYTES_MAX: u32 = 16 << 20;
-/// Higher line numbers are corrupt and could overflow sums. A million lines a second take nine years to get here.
+/// The highest valid line number. A higher number is treated as corrupt, because it could overflow sums. At a million
+/// lines a second, a log takes nine years to reach this limit.
 pub(crate) const LINE_NUMBER_MAX: u64 = 1 << 48;
 const ZSTD_LEVEL: i32 = 1;
 const STDERR: u8 = 1;

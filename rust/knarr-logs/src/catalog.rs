@@ -40,7 +40,8 @@ impl Catalog {
     }
 
     /// Chooses the segments to remove to get within both limits, starting with the largest namespace. To free bytes, it
-    /// takes the oldest segment of that namespace's largest pod. To lower the count, it takes the namespace's oldest.
+    /// takes the oldest segment of that namespace's largest pod. To lower the count, it takes the namespace's oldest
+    /// segment.
     pub fn segments_to_evict(&self, max_bytes: u64, max_segments: usize) -> Vec<Segment> {
         let beyond = |used: u64, limit: u64| if used > limit { used - limit + limit / SLACK_PARTS } else { 0 };
         let too_many = beyond(self.segments.len() as u64, max_segments as u64) as usize;

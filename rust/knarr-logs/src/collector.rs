@@ -153,7 +153,7 @@ impl Collector {
         paths.take_while(|path| path.starts_with(prefix)).cloned().collect()
     }
 
-    /// Moves a log's long unfinished lines to disk, at the end of its turn.
+    /// Moves a log's long unfinished lines from memory to disk. Call it at the end of the log's turn.
     pub fn spill(&mut self, path: &Path) {
         if let Some(log) = self.followed.get_mut(path) {
             log.tail.spill(&self.output.directory);
@@ -239,7 +239,8 @@ impl Collector {
         let writers = self.followed.values_mut().filter_map(|log| log.writer.as_mut());
         let mut writers: HashMap<_, _> = writers.map(|writer| (writer.segment.id.log, writer)).collect();
         for segment in segments {
-            // Start a new segment before removing the last: without its cursor, the files would be collected again.
+            // Start a new segment before removing a log's last one. The last segment holds the cursor, and without a
+            // cursor the log's files would be collected again.
             if let Some(writer) = writers.get_mut(&segment.id.log).filter(|writer| writer.segment.id == segment.id) {
                 if let Err(error) = writer.start_next_segment(directory, writer.preamble.source.clone()) {
                     result = Err(error);

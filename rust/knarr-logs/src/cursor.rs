@@ -9,7 +9,8 @@ pub(crate) struct Position {
     pub offset: u64,
 }
 
-/// How far stdout and stderr are stored. A stream with an unfinished line stays at the start of that line.
+/// The file positions up to which stdout and stderr are stored. If a stream has an unfinished line, its position stays
+/// at the start of that line.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Cursor {
     pub positions: [Position; 2],

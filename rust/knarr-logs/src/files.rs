@@ -51,8 +51,8 @@ impl LogFile {
     }
 }
 
-/// Computes a Docker log file's id from its inode and whole first record, since Docker writes the time last. The inode
-/// is needed because the parts of a long line can have the same text and time.
+/// Computes a Docker log file's id from its inode and its first record. The whole record is used because Docker writes
+/// the time at the end. The inode is needed because the parts of a long line can have the same text and time.
 fn docker_id(file: &File, inode: u64) -> io::Result<Option<u32>> {
     let mut record = Vec::new();
     for len in [4 << 10, DOCKER_RECORD_BYTES_MAX] {
@@ -68,8 +68,8 @@ fn docker_id(file: &File, inode: u64) -> io::Result<Option<u32>> {
 
 /// Opens the current and rotated files of a log, and returns those with records, oldest first.
 ///
-/// Opens the newest file first. A concurrent rotation renames files in the same direction, so a file may be seen twice,
-/// but is never missed.
+/// Opens the files from newest to oldest. A concurrent rotation also moves each file from a newer name to an older one,
+/// so a file may be seen twice, but is never missed.
 pub(crate) fn open_log_files(path: &Path) -> io::Result<Vec<LogFile>> {
     let path = fs::read_link(path).map_or_else(|_| path.to_owned(), |target| path.with_file_name("").join(target));
     let mut files = Vec::from_iter(LogFile::open(&path)?);

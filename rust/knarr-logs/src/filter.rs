@@ -89,8 +89,8 @@ impl Filter {
         Ok(Filter { grep, conditions, since: query.since, until: query.until, sources: Some((query, selector)) })
     }
 
-    /// Whether the source matches. A summary without details matches if the full source could. Do not hold a lock while
-    /// calling this, because a large selector makes it slow.
+    /// Whether the source matches. For a summary that omits owners and labels, only the names are checked. Do not hold
+    /// a lock during this call, because a large selector makes the call slow.
     pub(crate) fn selects(&self, source: &Source) -> bool {
         let has_details = |(query, selector): &(Query, LabelSelector)| {
             (query.workload.is_empty() || source.owners.contains(&query.workload)) && selector.matches(&source.labels)
@@ -130,7 +130,7 @@ impl Filter {
         true
     }
 
-    /// Skips lines without a match, and examines the next one. Returns how many bytes that may have read.
+    /// Skips lines without a match, and examines the next line. Returns an upper bound on the bytes read.
     fn advance(&self, texts: &[u8], scan: &mut Scan, step_bytes: usize) -> usize {
         let (mut is_match, mut bytes) = (false, 0);
         if scan.escape <= scan.start {

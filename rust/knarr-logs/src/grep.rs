@@ -31,7 +31,7 @@ pub(crate) struct Grep {
     pub step_bytes: usize,
     /// Whether the pattern can run over many lines at once with the same result.
     pub can_scan_blocks: bool,
-    /// Lines are matched without their color codes, unless the pattern asks for those.
+    /// Lines are matched without their color codes, unless the pattern contains the escape character.
     pub ignores_colors: bool,
 }
 

@@ -17,7 +17,7 @@ pub struct Labels(Arc<LabelData>);
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
 struct LabelData {
     text: Box<str>,
-    /// Where each key begins, where its value begins, and where that ends.
+    /// Three offsets for each label: the start of the key, the start of the value, and the end of the value.
     offsets: Box<[[u32; 3]]>,
 }
 

@@ -6,8 +6,8 @@
 //!          Docker    lines                       by time   or a receiver's format
 //! ```
 //!
-//! Each container has a *log*: a series of segments whose lines are numbered from 0. Every block ends with the
-//! position in the runtime's file up to which it has the lines. So one append stores both, and after a crash the
+//! Each container has a *log*: a series of segments whose lines are numbered from 0. Every block records how far
+//! the runtime's file has been read. So one append stores both the lines and that position, and after a crash the
 //! collector continues without a gap or a duplicate. Start reading at [`Store`].
 
 mod backlog;

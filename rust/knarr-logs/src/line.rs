@@ -59,7 +59,8 @@ pub struct Source {
     pub labels: Labels,
     /// The name of the knarr process; empty for a container.
     pub component: String,
-    /// Set in a summary that omits image, owners and labels, which are then only on disk. Never set for a line.
+    /// True in a summary that omits image, owners and labels, which are then only on disk. The source that is passed
+    /// with a line is always complete.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub lacks_details: bool,
 }

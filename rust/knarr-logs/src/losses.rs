@@ -19,7 +19,7 @@ const LOSSES_MAX: usize = 256;
 pub enum Reason {
     /// The lines exceeded the retention time. Counted, but not reported in searches.
     Expired,
-    /// Cut at the length limit. Only counted, because the line itself is marked.
+    /// Cut at the length limit. Counted, but not reported in searches, because the line itself is marked as truncated.
     Truncated,
     /// Removed to stay within the size limit.
     Retention,

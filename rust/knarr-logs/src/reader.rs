@@ -22,7 +22,8 @@ use crate::store::Store;
 pub(crate) const READ_TIME_MAX: Duration = Duration::from_millis(30);
 /// The time limit for reading a receiver's batch, which is usually full long before.
 const BATCH_TIME_MAX: Duration = Duration::from_secs(10);
-/// The memory that a round's logs share for buffered lines. A block that exceeds its log's share is rescanned later.
+/// The memory for buffered lines, divided among the logs of a round. If a block's matching lines exceed the log's
+/// share, the block is scanned again later.
 const BUFFERED_BYTES_MAX: usize = 8 << 20;
 const SHARE_BYTES_MIN: usize = 8 << 10;
 
@@ -185,7 +186,7 @@ impl Reader {
             if let Some(number) = part.open.as_mut().and_then(|open| open.emit_line(sink)) {
                 self.positions.0.insert(part.log, number + 1);
             } else {
-                // A paused scan keeps its time in the heap, so it is resumed next.
+                // If the scan pauses, the log returns to the heap with the same time, so the scan is resumed next.
                 let share = (BUFFERED_BYTES_MAX / (round.open + 1)).max(SHARE_BYTES_MIN);
                 match part.open {
                     None => part.open_segment(&self.store, &self.filter, sink),
@@ -246,7 +247,8 @@ impl Reader {
                 if segment.end_line > part.end_line {
                     if known.is_some() && segment.first_line > part.end_line {
                         if !part.segments.is_empty() {
-                            // Stop before the gap, which this round may never reach. The next round reports it.
+                            // Lines are missing before this segment. End the log's round before the gap, because the
+                            // reader may never get that far. The next round reports the gap.
                             continue;
                         }
                         gaps.push(loss_notice(segment, Reason::Retention, segment.first_line - part.end_line));

@@ -70,7 +70,7 @@ impl Search {
     }
 
     /// Searches for a short time and returns `(records, is_idle)`, or None after the end record. The records may be
-    /// empty. `is_idle` means that a following search is waiting for new lines.
+    /// empty. `is_idle` means that a search with `follow` is waiting for new lines.
     pub fn read(&mut self) -> Option<(Vec<u8>, bool)> {
         self.read_until(Instant::now() + READ_TIME_MAX)
     }
@@ -203,11 +203,11 @@ pub(crate) struct SearchOutput {
     node: String,
     /// The number of lines left before the limit.
     left: u64,
-    /// The query's `since`. A tail raises the filter's copy temporarily.
+    /// The query's original `since`. It is kept here because a search with `tail` temporarily raises `Filter::since`.
     since: Option<i64>,
     /// The time at which the tail begins, and how many lines with that time to skip.
     skipped: (Option<i64>, usize),
-    /// The encoded fields of each source, by its address. Holding the `Arc` keeps the address from being reused.
+    /// The encoded fields of each source, by memory address. Holding the `Arc` keeps the address from being reused.
     sources: HashMap<usize, (Arc<Source>, Vec<u8>)>,
     second: (i64, String),
 }

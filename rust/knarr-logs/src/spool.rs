@@ -11,7 +11,7 @@ const MEMORY_BYTES_MAX: usize = 16 << 10;
 
 #[derive(Default)]
 pub(crate) struct Spool {
-    /// Holds the first `file_bytes` of the text. After a crash it is removed, and the runtime's file is reread.
+    /// Holds the first `file_bytes` of the text. After a crash, this file is removed and the runtime's file is reread.
     file: Option<PathBuf>,
     file_bytes: usize,
     rest: Vec<u8>,

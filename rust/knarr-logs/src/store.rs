@@ -54,7 +54,7 @@ pub struct Store {
     /// The retention time in nanoseconds.
     pub(crate) max_age: i64,
     pub(crate) catalog: Arc<Mutex<Catalog>>,
-    /// Shares the labels of the segments that readers have open.
+    /// Deduplicates the labels of the segments that readers have open.
     pub(crate) labels: Mutex<Interner>,
     /// The collector and the directory's lock file. None after `close`.
     collector: Mutex<Option<(Collector, File)>>,
@@ -99,7 +99,8 @@ impl Store {
         self.collector.lock().take().map_or(Ok(()), |(mut collector, _lock)| collector.save_losses())
     }
 
-    /// Follows the file at `path`, which need not exist yet. A repeated call changes the source of later lines.
+    /// Follows the file at `path`, which need not exist yet. Calling it again for the same path sets the `Source` of
+    /// the lines that are stored from then on.
     pub fn track(&self, path: &Path, format: Format, source: Source, running: bool) -> io::Result<()> {
         let phase = if running { ContainerPhase::Running } else { ContainerPhase::Exited };
         self.with_collector(|collector| collector.track(path, format, source, phase))?

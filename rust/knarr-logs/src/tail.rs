@@ -22,7 +22,8 @@ const CHUNK_BYTES: usize = 512 << 10;
 const RECORD_HEAD_BYTES: usize = 256;
 /// How long a rotated file must be unchanged before reading moves on, because containerd flushes it late.
 const QUIET_NANOS: i64 = 2 * NANOS_PER_SECOND;
-/// A modification time further in the future means that the clock was set back, so the file counts as quiet.
+/// If a file's modification time is more than this far in the future, the clock was set back. Reading then moves on
+/// without waiting for `QUIET_NANOS`.
 const CLOCK_STEP_NANOS: i64 = 60 * NANOS_PER_SECOND;
 
 struct PartialLine {
@@ -65,7 +66,7 @@ pub(crate) enum ReadMode {
     Final,
 }
 
-/// The result of one read, beside its lines.
+/// What one read reports in addition to the lines.
 #[derive(Default)]
 pub(crate) struct ReadOutcome {
     /// There is more to read right now.

@@ -18,7 +18,7 @@ use crate::segment::{Preamble, Segment, SegmentId};
 /// Blocks with fewer bytes of text than this are merged with their neighbours, up to `MERGED_BYTES`.
 const SMALL_BYTES: usize = 128 << 10;
 const MERGED_BYTES: usize = 384 << 10;
-/// The line limit of a merged block. Every line costs a search memory and time, however short it is.
+/// The line limit of a merged block. A search needs memory and time for each line, even a very short one.
 const MERGED_LINES: u64 = 16_384;
 /// Compact a segment once it has this many new small blocks and they make up a quarter of its size. Each byte is then
 /// copied only a few times.

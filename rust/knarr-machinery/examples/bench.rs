@@ -25,7 +25,7 @@ fn pod(n: usize) -> String {
     )
 }
 
-/// A world with the built-in kinds as they are declared, with all their admission plugins.
+/// Creates a test server with the built-in kinds as they are declared, and all their admission plugins.
 fn built_in() -> World {
     let world = World::new();
     let kinds = include_bytes!("../../knarr-kinds/testdata/kinds.json");

@@ -6,7 +6,7 @@
 //! ```
 //!
 //! Numbers are little-endian. Each text has a length byte, and is cut to fit. A later release may append fields.
-//! Release 0.5 ends with `kind`.
+//! Records written by release 0.5 end after `kind`.
 
 use bytes::Bytes;
 use knarr_base::WallTime;
@@ -27,7 +27,7 @@ const TEXT_BYTES_MAX: usize = 255;
 pub enum Class {
     /// Somebody has asked for this change.
     Edit = 0,
-    /// A part of the cluster has reacted to something.
+    /// A component of the cluster, such as a controller, made this change automatically.
     #[default]
     Controller = 1,
     Status = 2,
@@ -38,7 +38,7 @@ pub enum Class {
 pub struct Author<'a> {
     pub class: Class,
     pub time: WallTime,
-    /// A number that is the same in all writes of one command.
+    /// The id of the history entry. All writes of one command have the same id.
     pub entry: u64,
     pub user: &'a str,
     /// The User-Agent.
@@ -48,12 +48,12 @@ pub struct Author<'a> {
     pub subresource: &'a str,
     /// The written object's kind, which must be known even after its definition is deleted.
     pub kind: &'a str,
-    /// The uid of the deleted object that a creation brings back.
+    /// The uid of the deleted object, if this write is a create that restores it.
     pub recreates: &'a str,
 }
 
 impl<'a> Author<'a> {
-    /// Sets the entry from a hash. The entry is shown as ten hexadecimal digits.
+    /// Sets `entry` to the top 40 bits of a hash, because the history shows the id as ten hexadecimal digits.
     #[must_use]
     pub fn with_entry(self, hash: u64) -> Self {
         Self { entry: hash >> 24, ..self }

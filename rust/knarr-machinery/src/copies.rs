@@ -1,4 +1,5 @@
-//! Copies of a cluster's objects: reads of the past, and a store that is filled from another cluster's lists.
+//! Copies of a cluster's objects. This module answers reads from the records of a past revision, and fills a store with
+//! objects that were listed in another cluster.
 
 use std::sync::Arc;
 

@@ -84,8 +84,8 @@ fn released_usage_of(
     )
 }
 
-/// Initializes counters from the existing objects. Does nothing if a concurrent write has initialized one of them, or if
-/// the object that reports them has changed.
+/// Initializes counters from the existing objects. Does nothing if a concurrent write has initialized one of the
+/// counters, or if the object that reports them (the ResourceQuota) has changed.
 async fn initialize_counters(
     machinery: &Machinery,
     reporter: &KindEntry,

@@ -54,7 +54,8 @@ impl Machinery {
         })
     }
 
-    /// The verbs are boxed, so that a request does not allocate and copy the state of the largest one.
+    /// Passes a request to its verb. Each verb's future is boxed, so that a request does not have to allocate and copy
+    /// as much state as the largest verb needs.
     async fn route(&self, request: &Request) -> Result<Response, Status> {
         let compiled = &request.kind.compiled;
         if compiled.virtual_kind {

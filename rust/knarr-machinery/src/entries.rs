@@ -1,4 +1,4 @@
-//! Groups writes into the entries of the history, and picks the keys of their authors.
+//! Groups writes into the entries of the history, and picks the store key for each write's author record.
 
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
 use std::time::Duration;
@@ -30,7 +30,7 @@ impl Burst {
     }
 }
 
-/// The state that the machinery needs to write authors.
+/// The state that the machinery needs to record the author of each write.
 pub(crate) struct Authors {
     pub is_on: AtomicBool,
     keys: Vec<Bytes>,
@@ -76,8 +76,8 @@ impl Authors {
     }
 }
 
-/// Hashes a user and a session with SHA-256. The client chooses its session, so it must not be able to find one that
-/// collides with another user's entry.
+/// Hashes a user and a session id. The hash is SHA-256 because the client chooses the session id, and must not be able
+/// to find an id that collides with another user's entry.
 fn session_hash(user: &str, session: &str) -> u64 {
     let mut context = digest::Context::new(&digest::SHA256);
     for part in [&(user.len() as u64).to_le_bytes()[..], user.as_bytes(), session.as_bytes()] {

@@ -1,5 +1,5 @@
-//! Deletes objects that have outlived their kind's lifetime, such as Events after an hour. When Events near their size
-//! limit, the oldest in the largest namespaces are deleted early.
+//! Deletes objects that have outlived their kind's lifetime, such as Events after an hour. When the total size of
+//! Events approaches its limit, the oldest Events in the largest namespaces are deleted early.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -57,7 +57,8 @@ async fn remove_written_before(
         let deletions = expired
             .map(|(key, record)| Box::pin(machinery.commit(key, record.mod_revision, None, reads, ExtraOps::default())))
             .collect();
-        // Ignore failures: an object written meanwhile starts a new lifetime, and others are retried in a minute.
+        // Ignore failed deletions. If the object was written meanwhile, it starts a new lifetime. Otherwise the
+        // deletion is retried in a minute.
         crate::write::commit::join_all(deletions).await;
         if !page.more {
             return;

@@ -1,5 +1,5 @@
-//! Interfaces to the host: hooks, webhooks and authorization. [`Hooks`] runs, in batches, the rules that a kind's
-//! declaration cannot express.
+//! Interfaces to the host: hooks, webhooks and authorization. [`Hooks`] runs the rules that a kind's declaration cannot
+//! express. Hook calls are made in batches.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -42,7 +42,7 @@ pub struct HookCall {
     pub dry_run: bool,
 }
 
-/// The result of a hook. Steps that prepare or mutate return an object, those that validate return errors; any may
+/// The result of a hook. A prepare or mutate step returns an object. A validate step returns errors. Any step may
 /// return warnings.
 #[derive(Clone, Debug, Default)]
 pub struct HookResult {

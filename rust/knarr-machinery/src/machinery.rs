@@ -175,7 +175,7 @@ impl Machinery {
     /// Registers a kind with the hub, builds its index from the stored objects, and returns its entry.
     fn register_kind(&self, compiled: Arc<CompiledKind>, registry: &Registry) -> Arc<KindEntry> {
         let prefix = KindEntry::prefix_of(&compiled);
-        // Watchers are looked up by these fields. All other selectable fields are compared one by one.
+        // The hub indexes watchers by these fields. Selectors on other fields are checked for each watcher in turn.
         let indexed: Vec<Str> = compiled
             .selectable_names()
             .filter(|name| !name.starts_with("metadata."))
@@ -272,7 +272,7 @@ impl Machinery {
     }
 
     /// Catches up with all writes acknowledged before this call, and returns whether any is newer than `seen`. If so,
-    /// the caller must decide again. Always false in a single-member cluster.
+    /// the caller must redo its work on the newer state. Always false in a single-member cluster.
     ///
     /// Errors: 503 if there is no leader.
     pub async fn is_stale_since(&self, seen: Revision) -> Result<bool, Status> {
@@ -372,7 +372,7 @@ impl Machinery {
         self.renewals.count.load(Ordering::Relaxed)
     }
 
-    /// The number of pods that were created from the template of an earlier one.
+    /// The number of pods that the fast path created from the cached result of an earlier create.
     pub fn fast_create_count(&self) -> u64 {
         self.replicas.count.load(Ordering::Relaxed)
     }

@@ -44,7 +44,7 @@ pub(crate) struct Quota {
     pub overdrafts: Mutex<BTreeMap<Vec<u8>, usize>>,
 }
 
-/// The bytes that a write in progress may add. They count until this is dropped.
+/// A guard for the bytes that an in-flight write may add. The bytes count against the quota until the guard is dropped.
 pub(crate) struct PendingBytes<'a>(&'a AtomicUsize, usize);
 
 impl<'a> PendingBytes<'a> {
@@ -81,7 +81,7 @@ impl Quota {
     /// Updates and returns the usage at which the reserve begins.
     pub fn update_reserve_floor(&self, usage: &QuotaUsage) -> usize {
         let known = self.floor.load(Ordering::Relaxed);
-        // Raise the floor if usage exceeds the whole reserve, as after writes by a member without a quota.
+        // Raise the floor if usage is beyond the whole reserve. A member without a quota can write that much.
         let outgrown = usage.used > known.saturating_add(5 * reserve_step_bytes(usage.quota));
         let floor = if outgrown { usage.used } else { known.min(usage.used) }.max(usage.quota);
         if floor != known {

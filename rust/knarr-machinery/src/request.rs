@@ -80,8 +80,8 @@ pub struct Preconditions {
     pub resource_version: Option<Str>,
 }
 
-/// Query parameters (and, for a delete, the DeleteOptions in the body) with Kubernetes' names. Values stay as the
-/// client sent them if the machinery reports errors about them.
+/// Query parameters (and, for a delete, the DeleteOptions in the body) with Kubernetes' names. A value that the
+/// machinery validates is kept unparsed, so that an error can quote it as the client sent it.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Options {
     /// `dryRun`: every given value; only `All` is valid.
@@ -116,11 +116,11 @@ pub struct Options {
     pub pretty: bool,
     /// `includeObject` of a Table: None, Metadata (default) or Object.
     pub include_object: Str,
-    /// The Raft term of the leader that decided on this write, which fails in any other term. Set by a header, never by
-    /// the query.
+    /// The Raft term of the leader that decided on this write. The write fails in any other term. Set by a header,
+    /// never by the query.
     pub term: Option<Term>,
-    /// The write is a step of a request that webhooks and policies have already admitted, such as an eviction. They are
-    /// not asked again. Only the server sets this.
+    /// Whether to skip webhooks and policies, because the write is a step of a request that they have already admitted,
+    /// such as an eviction. Only the server sets this.
     pub reviewed: bool,
     /// Identifies the connection, so that its watches get their bookmarks in the same second
     /// ([`knarr_watch::WatchSpec::turn`]).
@@ -307,7 +307,7 @@ pub struct Request {
     pub options: Options,
 }
 
-/// The response. A `Watch` is a stream that the hub ends itself after `timeout`, so that callers need no timer.
+/// The response. A `Watch` is a stream. The hub ends the stream after `timeout`, so that callers need no timer.
 pub enum Response {
     Whole { code: u16, content_type: &'static str, chunks: Vec<Bytes>, warnings: Vec<String>, retry_after: u32 },
     Watch { content_type: &'static str, watcher: Watcher, timeout: Duration, warnings: Vec<String> },

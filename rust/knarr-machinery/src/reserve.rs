@@ -1,7 +1,7 @@
 //! Which writes a full store still accepts.
 //!
 //! The quota counts live records except Events. Deleting, marking for deletion and writes that add no bytes always
-//! pass. Others may use a reserve above the quota, each [`Priority`] up to its own level:
+//! pass. Other writes may use a reserve above the quota. A write's [`Priority`] decides how much of it:
 //!
 //! ```text
 //!   0                      quota       +1             +2          +3          +4 steps, each a 16th of the quota
@@ -12,9 +12,9 @@
 //! store shrinks. Events get an extra quarter of the quota. None of this is replicated: each member checks the writes
 //! that it proposes.
 //!
-//! Before the store is full, a namespace may use at most a multiple of the free space. A single namespace thus gets
-//! eight ninths of the quota, and the largest namespace is refused first. The bytes needed to mark its objects for
-//! deletion do not count as free.
+//! Before the store is full, a namespace's size is limited to `SHARE_FACTOR` times the free space. So a single
+//! namespace can fill eight ninths of the quota, and the largest namespace is refused first. The free space excludes
+//! the bytes needed to mark that namespace's objects for deletion.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -46,7 +46,8 @@ const COMPONENT_PREFIXES: [&[u8]; 4] = [
     b"coordination.k8s.io/leases/kube-node-lease/",
     b"coordination.k8s.io/leases/kube-system/",
 ];
-/// Controllers' ServiceAccounts. They count as cleanup, because a controller needs its account to delete.
+/// The key prefix of the controllers' ServiceAccounts. Creating such an account has the priority `Cleanup`, because a
+/// controller cannot delete anything without its account.
 const CONTROLLER_ACCOUNT_PREFIX: &[u8] = b"core/serviceaccounts/kube-system/";
 /// A namespace's size limit, as a multiple of the free space. Doubled for updates and Events, quadrupled for cleanup.
 const SHARE_FACTOR: usize = 8;
@@ -88,7 +89,7 @@ enum Priority {
     Update,
     /// New Nodes, and the Leases of nodes and controllers.
     Components,
-    /// Scaling down, and changes of objects that are being deleted, of Nodes and of Leases.
+    /// Scaling down, changes of Nodes and Leases, and changes of objects that are being deleted.
     Cleanup,
     /// The server's own writes, and the credentials of hosts.
     Masters,
@@ -154,10 +155,12 @@ fn scales_down(old: &[u8], new: &[u8]) -> bool {
 }
 
 impl Machinery {
-    /// Sets the quota in bytes, and the size of watch rings with it. The store needs [`StoreLimits::for_quota`].
+    /// Sets the quota in bytes, and derives the size of the watch rings from it. The store's own limits must be set
+    /// separately, from [`StoreLimits::for_quota`].
     pub fn set_quota(&self, bytes: usize) {
         self.quota.bytes.store(bytes, Ordering::Relaxed);
-        // Place the floor so that a restart grants no new reserve for updates, but leaves room for cleanup.
+        // The floor is the usage at which the reserve begins. Put it one step below the current usage, so that a
+        // restart grants no new reserve for updates, but leaves room for cleanup.
         let (used, step) = (self.quota_usage().used, reserve_step_bytes(bytes));
         let floor = if used > bytes.saturating_add(4 * step) { used } else { used.saturating_sub(step) };
         self.quota.floor.store(floor.max(bytes), Ordering::Relaxed);
@@ -320,8 +323,9 @@ impl Machinery {
         )))
     }
 
-    /// When Events near their limit, returns for each namespace the revision up to which to delete its Events. The
-    /// cutoffs trim the largest namespaces to equal size, and the total to three quarters of the limit.
+    /// Maps namespaces to the revision up to which their Events should be deleted. The map is empty unless Events are
+    /// close to their size limit. The cutoffs trim the largest namespaces to equal size, and the total to three
+    /// quarters of the limit.
     pub(crate) fn event_eviction_cutoffs(&self) -> BTreeMap<Bytes, Revision> {
         let (usage, mut surplus, mut events) = (self.quota_usage(), BTreeMap::new(), Vec::new());
         let mut note = |key: &Bytes, record: &Arc<Record>| {

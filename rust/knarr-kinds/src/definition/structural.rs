@@ -1,5 +1,5 @@
 //! Checks that a schema is structural: every field has one type, declared outside `allOf`, `anyOf`, `oneOf` and `not`.
-//! These may only constrain declared fields.
+//! These four combinators may only constrain fields that are already declared.
 //!
 //! Source: apiextensions-apiserver `pkg/apiserver/schema/{validation,complete}.go`.
 

@@ -11,7 +11,7 @@ use super::structural::{properties, subschema};
 use super::versions;
 use crate::{list, text};
 
-/// Reports each warning once, unless it also applied before the update.
+/// Reports each distinct warning about the schemas. An update omits the warnings that the old definition already had.
 pub fn warn_about_schemas(scope: &Scope<'_>, warnings: &mut Vec<FieldError>) {
     let known = scope.old.map(warnings_of).unwrap_or_default();
     warnings.extend(warnings_of(scope.value).difference(&known).map(|text| FieldError::forbidden("<nil>", text)));

@@ -1,5 +1,5 @@
-//! The plugin DeviceAdminAccess: only namespaces with the admin-access label may request devices that others use. In
-//! Kubernetes this is a part of validation, so the refusal is a 422.
+//! The plugin DeviceAdminAccess. Admin access reaches devices that other claims use, so a claim may request it only in
+//! a namespace with the admin-access label. Kubernetes makes this check during validation, so the refusal is a 422.
 
 use knarr_schema::FieldError;
 use knarr_schema::admission::{AdmissionRequest, Denial, ObjectQuery, Operation, Pass, Plugin, Reads, find_object};
@@ -17,9 +17,10 @@ fn first_with_flag(items: &[Value], path: &[&str]) -> Option<usize> {
     items.iter().position(|item| item.path(path).and_then(Value::as_bool) == Some(true))
 }
 
-/// The field that asks for admin access, if the write creates, allocates or reserves such a claim. Updates are checked
-/// too, because the namespace's label may have been removed since the claim was stored, and earlier releases did not
-/// check the label. Releasing a claim needs no label.
+/// The path of the field that asks for admin access. None unless the write creates, allocates or reserves the claim.
+///
+/// Updates are checked too, because the namespace's label may have been removed since the claim was stored, and earlier
+/// releases did not check the label. Releasing a claim needs no label.
 fn requesting_field(request: &AdmissionRequest<'_>, object: &Value) -> Option<String> {
     let grants = |old| request.operation == Operation::Update && grants_access(object, old);
     if !request.creates_object() && !request.old.is_some_and(grants) {

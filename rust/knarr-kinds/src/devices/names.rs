@@ -23,7 +23,7 @@ pub fn validate_attribute_name(given: &AttributeNameOptions, scope: &Scope<'_>, 
     let (name, path) = (scope.value.as_str().unwrap_or(""), || scope.path.text());
     let (domain, id) = name.split_once('/').map_or((None, name), |(domain, id)| (Some(domain), id));
     if id.contains('/') {
-        return; // Kubernetes checks no name with several slashes.
+        return; // Kubernetes does not validate a name that has several slashes.
     }
     let (domain_noun, id_noun) = if given.full { ("prefix", "name") } else { ("the domain", "the name") };
     match (domain, given.full) {
@@ -88,7 +88,7 @@ pub fn validate_pool_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Like [`validate_pool_name`], with the messages for an allocation.
+/// Like [`validate_pool_name`], but with the error messages for a pool name in an allocation.
 pub fn validate_allocated_pool_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let name = scope.value.as_str().unwrap_or("");
     for (index, part) in pool_segments(scope, errors).into_iter().enumerate() {

@@ -1,5 +1,5 @@
-//! The `requestPolicy` of a device's capacity: which amounts of it a claim may get. As in Kubernetes, duplicates and
-//! multiples of a step are decided on amounts that are rounded up to integers.
+//! Validates the `requestPolicy` of a device's capacity, which says what amounts a claim may get. As in Kubernetes,
+//! amounts are rounded up to integers before the checks for duplicates and for multiples of a step.
 
 use knarr_schema::FieldError;
 use knarr_schema::path::Path;

@@ -21,7 +21,7 @@ pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut valid: BTreeSet<&str> = stored.map(|(_, source)| source).collect();
     let mut work = 0;
     for (path, source) in expressions(scope.value, &scope.path.text()) {
-        // A declared rule checks the length.
+        // Skip an empty or overlong expression, because a rule in the kind's declaration reports it.
         if !(1..=SOURCE_BYTES_MAX).contains(&source.len()) || valid.contains(source) {
             continue;
         }

@@ -10,7 +10,7 @@ use crate::{format_as_go_struct, list, text};
 
 const VALUE_MAX: usize = 64;
 const DEVICES_MAX: usize = 128;
-/// The limit if any device has taints or consumes counters.
+/// The maximum number of devices in a slice if any of them has taints or consumes counters.
 const ADVANCED_DEVICES_MAX: usize = 64;
 const ATTRIBUTES_MAX: usize = 32;
 
@@ -87,7 +87,7 @@ fn in_braces(names: &[&str]) -> String {
     format!("{{{}}}", names.join(", "))
 }
 
-/// Returns the fields that select nodes, and reports those that are empty or false.
+/// Returns the names of the node selection fields that are set. A field that is "" or false is reported as an error.
 fn node_selection_fields(scope: &Scope<'_>, empty_name: &str, errors: &mut Vec<FieldError>) -> Vec<&'static str> {
     let mut set = Vec::new();
     for quoted in ["`nodeName`", "`nodeSelector`", "`allNodes`", "`perDeviceNodeSelection`"] {

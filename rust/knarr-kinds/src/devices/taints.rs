@@ -10,8 +10,8 @@ use crate::{list_at_mut, text};
 pub struct TaintTimes;
 
 impl Behavior for TaintTimes {
-    /// Sets a missing `timeAdded` to the current time. Also resets it if an update changes a rule's effect but not its
-    /// time.
+    /// Sets `timeAdded` to the current time if it is missing, or if an update changes a DeviceTaintRule's effect and
+    /// leaves `timeAdded` unchanged.
     fn mutate(&self, _: &dyn Cluster, new: &mut Value, old: Option<&Value>, _: &str, now: WallTime) {
         let stamp = |taint: &mut Value, old: Option<&Value>| {
             let is_outdated = old.is_some_and(|old| {

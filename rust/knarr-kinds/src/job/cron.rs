@@ -25,8 +25,8 @@ pub struct CronFields {
     pub days: u64,
     pub months: u64,
     pub weekdays: u64,
-    /// Whether both day of month and day of week must match. Otherwise one of them is enough; this is cron's rule if
-    /// both are restricted.
+    /// Whether both day of month and day of week must match. False if the schedule restricts both fields: in cron, a
+    /// match of either field is then enough.
     pub both_days: bool,
 }
 
@@ -63,8 +63,8 @@ pub fn is_time_zone(name: &str) -> bool {
 }
 
 impl Schedule {
-    /// Parses a schedule. A leading time zone (`TZ=UTC 0 5 * * *`) is parsed and ignored: a CronJob has a field for it,
-    /// and other rules reject a schedule with one.
+    /// Parses a schedule. A leading time zone (`TZ=UTC 0 5 * * *`) is parsed and ignored, because a CronJob has the
+    /// field `timeZone`. Other rules reject a schedule that includes a time zone.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut text = text;
         if text.is_empty() {

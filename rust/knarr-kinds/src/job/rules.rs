@@ -24,7 +24,7 @@ const STATUSES: [&str; 3] = ["False", "True", "Unknown"];
 
 type Errors = Vec<FieldError>;
 
-/// The error text for a missing value of an enumeration, with a list in Go's format.
+/// The error text for an enum field that is not set. It lists the valid values in Go's format.
 fn valid_values_message(values: &[&str]) -> String {
     let quoted: Vec<_> = values.iter().map(|value| quote(value)).collect();
     format!("valid values: [{}]", quoted.join(" "))
@@ -53,7 +53,7 @@ const GO_STRUCT_FIELDS: &[(&str, &[&str])] = &[
 const FAILURE_RULE: &[&str] = &["action", "onExitCodes", "onPodConditions"];
 const SUCCESS_RULE: &[&str] = &["succeededIndexes", "succeededCount"];
 
-/// Formats a value for errors like Go's internal struct, with Go's names and every field.
+/// Formats a value for an error message as Go prints the internal struct: with Go's names and every field.
 pub(super) fn to_go_struct(value: &Value, parent_field: &str) -> Value {
     match value {
         Value::List(items) => items.iter().map(|item| to_go_struct(item, parent_field)).collect(),
@@ -102,7 +102,7 @@ fn without_scheduling_directives(template: &Value) -> Value {
     rest
 }
 
-/// Checks an update of a pod template: only fields that affect scheduling, labels and annotations may change.
+/// Checks an update of a pod template: only labels, annotations and the fields that affect scheduling may change.
 pub fn validate_only_scheduling_changed(scope: &Scope<'_>, errors: &mut Errors) {
     let [new, old] = [scope.value, scope.old.unwrap_or(&NULL)].map(without_scheduling_directives);
     if !semantic_eq(&new, &old) {
@@ -118,8 +118,8 @@ fn is_suspended_without_pods(job: &Value) -> bool {
         && status.get("active").is_none_or(Value::is_zero)
 }
 
-/// Checks an update of a Job's template, with the Job as `$$`. Its metadata, scheduling directives and container
-/// resources may change while the Job is suspended.
+/// Checks an update of a Job's template. The template's metadata, scheduling directives and container resources may
+/// change while the Job is suspended. The rule's parent frame (`$$`) must be the Job.
 pub fn validate_template_update(scope: &Scope<'_>, errors: &mut Errors) {
     let old = scope.old.unwrap_or(&NULL);
     if semantic_eq(scope.value, old) {

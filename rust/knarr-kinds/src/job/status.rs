@@ -262,7 +262,7 @@ fn validate_progress_not_reverted(update: &StatusUpdate<'_>, errors: &mut Vec<Fi
     if update.counter_value("failed") < before("failed") {
         errors.push(update.invalid_counter_error("failed", "cannot decrease the failed counter"));
     }
-    // An indexed Job whose parallelism equals its completions can be scaled down.
+    // An indexed Job whose parallelism equals its completions can be scaled down, so `succeeded` may decrease.
     let elastic = text(update.spec, "completionMode") == "Indexed"
         && update.spec.get("completions").unwrap_or(&NULL) == update.spec.get("parallelism").unwrap_or(&NULL);
     if !elastic && update.counter_value("succeeded") < before("succeeded") {

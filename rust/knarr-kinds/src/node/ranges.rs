@@ -14,8 +14,8 @@
 //! added networks are in an annotation of the namespace kube-system, where the agents read them too. IPv6 networks have
 //! their own annotation, because release 0.4 would drop them when it rewrites the IPv4 annotation.
 //!
-//! A Node that has its IPv4 range gets an IPv6 range after it, once its agent reports that it can use one. That is the
-//! only change of assigned ranges, and no client may make it.
+//! Once a Node's agent reports IPv6 support, the server appends an IPv6 range to the Node's IPv4 range. Assigned ranges
+//! change in no other way, and a client may not append the range itself.
 
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::net::IpAddr;
@@ -58,8 +58,8 @@ pub struct PodCidrAllocator {
 struct RangePicker {
     /// The index of the range to try next.
     next_index: AtomicU64,
-    /// The ranges recently offered to Nodes. Each entry packs 32 bits of a hash of the uid and the network, and the
-    /// range's index. It is allocated at the first offer.
+    /// The ranges recently offered to Nodes. An entry's high 32 bits are a hash of the Node's uid and the network. Its
+    /// low 32 bits are the range's index. The vector is allocated at the first offer.
     offered: OnceLock<Vec<AtomicU64>>,
 }
 
@@ -103,7 +103,7 @@ fn full_address(range: Network) -> String {
     }
 }
 
-/// The prefix that the full addresses of all ranges within this range share.
+/// The text with which [`full_address`] starts for every range inside this range.
 fn shared_start(range: Network) -> String {
     let (address, prefix) = (full_address(range), usize::from(range.prefix));
     match range.family {
@@ -113,7 +113,7 @@ fn shared_start(range: Network) -> String {
     }
 }
 
-/// Whether a Node holds an overlapping range. Ranges from an earlier setting can be larger or smaller.
+/// Whether any Node holds a range that overlaps `range`. Ranges assigned under an earlier setting can differ in size.
 fn is_taken(range: Network, cluster: &dyn Cluster) -> bool {
     let is_held = |prefix| cluster.holder(&allocation_key(Network::new(range.address(0), prefix))).is_some();
     (0..=range.prefix).rev().any(is_held) || {
@@ -134,7 +134,7 @@ fn pod_cidrs(node: &Value) -> Vec<&str> {
 }
 
 /// Makes `podCIDR` the first of `podCIDRs`, if a write changes either. If they disagree, `podCIDR` wins, as in
-/// Kubernetes. Otherwise the range that is reserved could differ from the one that a reader uses.
+/// Kubernetes. Without this step, the reserved range could differ from the range that a reader uses.
 pub fn sync_pod_cidrs(node: &mut Value, old: Option<&Value>) {
     let unchanged = |field: &str| node.path(&["spec", field]) == old.and_then(|old| old.path(&["spec", field]));
     if unchanged("podCIDR") && unchanged("podCIDRs") {
@@ -173,8 +173,8 @@ fn appends_ipv6(old: &[&str], new: &[&str]) -> bool {
 }
 
 impl PodNetworks {
-    /// Reads a family's networks: the configured one, and the added ones that hold at least one range. Agents accept
-    /// the same ones (`knarr.network.pod_routes.pod_ranges`).
+    /// Reads a family's networks: the configured network, and each added network that is large enough for one Node's
+    /// range. Agents accept the same networks (`knarr.network.pod_routes.pod_ranges`).
     fn read(cluster: &dyn Cluster, family: Family, (configured, ipv4_size): (Network, u8)) -> Self {
         let namespace = cluster.object("namespaces", "kube-system");
         let annotation = |key| namespace.as_ref().map_or("", |found| found.str_at(&["metadata", "annotations", key]));
@@ -240,7 +240,7 @@ impl Behavior for PodCidrAllocator {
         if appends_ipv6(&held, &written) {
             return Err(Refusal::Invalid(vec![FieldError::forbidden("spec.podCIDRs", UNCHANGEABLE)]));
         }
-        // Validation rejects any other change later.
+        // Allocate nothing if the write changes assigned ranges, because validation rejects that write later.
         let Some(configured) = self.ranges.filter(|_| held.is_empty() || held == written) else {
             return Ok(AllocationChanges::default());
         };
@@ -271,7 +271,8 @@ impl Behavior for PodCidrAllocator {
 
     fn release(&self, cluster: &dyn Cluster, node: &Value) -> AllocationChanges {
         let keys = pod_cidrs(node).into_iter().filter_map(Network::parse).map(allocation_key);
-        // Release only keys that this Node holds: if it predates reservations, another Node may hold its range.
+        // Release only the keys that this Node holds. If the Node was created before ranges were reserved, another Node
+        // may hold the key of the same range.
         let own = keys.filter(|key| cluster.holder(key).as_deref() == Some(metadata::name(node)));
         AllocationChanges { release: own.collect(), ..AllocationChanges::default() }
     }
@@ -279,8 +280,8 @@ impl Behavior for PodCidrAllocator {
 
 impl RangePicker {
     /// Picks the next free range round-robin, so that a released range is not reused at once and concurrent Nodes try
-    /// different ones. If the Node has just lost a race for a range, another master is at the same position, so the
-    /// search starts at a random range.
+    /// different ones. If the Node has just lost a race for a range, another master is trying the same ranges in the
+    /// same order, so the search starts at a random range.
     fn next_free_range(&self, cluster: &dyn Cluster, all: Network, size: u8, uid: &str) -> Option<Network> {
         let count = all.subnet_count(size);
         let at = |index: u64| all.subnet(size, index % count);

@@ -116,7 +116,7 @@ pub fn validate_resize_policy(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// A SecurityContext, printed like Go's internal struct: with Go's field names, and null if not set.
+/// Formats a SecurityContext like Go's internal struct: with Go's field names, and with null for each unset field.
 fn format_security_context(context: &Value) -> Value {
     let fields = [
         ("Capabilities", "capabilities"),

@@ -124,8 +124,8 @@ pub fn complete_pod_level_resources(pod: &mut Value) {
     }
 }
 
-/// Adds a missing pod-level limit for each resource that has a pod-level request and a limit in every container. The
-/// new limit is the sum of the containers' limits, or the request if that is larger.
+/// Adds missing pod-level limits. A resource gets one if the pod requests it at the pod level and every container
+/// limits it. The new limit is the sum of the containers' limits, or the pod-level request if that is larger.
 fn add_pod_level_limits(pod: &mut Value) {
     let spec = pod.get("spec").unwrap_or(&NULL);
     let mut limits = spec.path(&["resources", "limits"]).and_then(Value::as_map).cloned().unwrap_or_default();
@@ -186,8 +186,8 @@ fn default_host_network_ports(container: &mut Value) {
     }
 }
 
-/// Copies the containers' huge pages to the pod-level resources of a new pod. This is not a default, because a stored
-/// pod's spec must not change.
+/// Copies the containers' huge pages to the pod-level resources of a new pod. This step is separate from
+/// defaulting, because defaults also apply to stored pods, whose spec must not change.
 pub fn set_pod_level_huge_pages(pod: &mut Value, _old: Option<&Value>) {
     let Some(resources) = pod.path(&["spec", "resources"]).filter(|resources| !resources.is_empty()) else { return };
     let is_given = |name: &str| ["requests", "limits"].iter().any(|which| resources.path(&[which, name]).is_some());

@@ -82,7 +82,8 @@ fn claim_names<'v>(containers: &Containers<'v>, extended: &'v Value) -> ClaimNam
         let claims = container.list_at(&["resources", "claims"]).iter();
         names.extend(claims.map(|claim| (*name, join(text(claim, "name"), text(claim, "request")))));
     }
-    // Another rule rejects an invalid name. It could be very long, so do not copy it for each mapping.
+    // Stop at an invalid claim name, which another rule rejects. Such a name could be very long, and the loop below
+    // would copy it for each mapping.
     let claim = text(extended, "resourceClaimName");
     if !formats::validate_dns1123_subdomain(claim).is_empty() {
         return names;

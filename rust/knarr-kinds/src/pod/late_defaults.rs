@@ -1,5 +1,5 @@
-//! The defaults of a PodSpec that earlier releases did not set. They look at the stored object, so that they do not
-//! change a spec that was stored without them.
+//! The defaults of a PodSpec that earlier releases did not set. Each default checks the stored object first, so
+//! that an update does not change a spec that was stored without that default.
 
 use knarr_value::Value;
 
@@ -16,14 +16,15 @@ const POD_SPEC_PATHS: [&[&str]; 4] = [
 /// Sets the late defaults in a Pod or a pod template.
 pub fn apply(object: &mut Value, old: Option<&Value>) {
     let Some(place) = POD_SPEC_PATHS.into_iter().find(|place| object.path(place).is_some()) else { return };
-    // Leave owned templates unchanged, because a controller finds its objects by comparing them with its own template.
+    // Leave the template of an owned object unchanged. A controller finds its objects by comparing their templates with
+    // the owner's template, so the two must stay equal.
     if place.contains(&"template") && object.path(&["metadata", "ownerReferences"]).is_some() {
         return;
     }
     let Some(spec) = object.path_mut(place) else { return };
     let old = old.and_then(|old| old.path(place));
     super::defaults::default_env_file_refs(spec, old);
-    // Copy the name to its deprecated alias, unless an update changes neither.
+    // Copy `serviceAccountName` to its deprecated alias `serviceAccount`, unless an update changes neither field.
     let unchanged = old.is_some_and(|old| FIELDS.iter().all(|field| old.get(field) == spec.get(field)));
     if let Some(name) = spec.get(FIELDS[0]).filter(|name| !unchanged && spec.get(FIELDS[1]) != Some(name)).cloned() {
         spec.set_path(&FIELDS[1..], name);

@@ -35,7 +35,8 @@ impl Behavior for PodBehavior {
         }
     }
 
-    /// Refuses a binding to an old agent that lacks a feature. The Node is parsed only if the pod needs one.
+    /// Refuses a binding if the node runs an old agent that lacks a feature which the pod needs. The Node is parsed
+    /// only if the pod needs any feature.
     fn validate_parent(&self, cluster: &dyn Cluster, pod: &Value) -> Result<(), Refusal> {
         let required = pod.get("spec").map(NodeFeatures::required_to_run).unwrap_or_default();
         if required.is_empty() {
@@ -57,8 +58,8 @@ impl Behavior for PodBehavior {
         Some(if seconds < 0 { 1 } else { seconds })
     }
 
-    /// Binds a pod: sets its node, the Binding's labels and annotations, and PodScheduled, and clears its nominated
-    /// node (BindingREST.setPodNodeAndMetadata). Its managedFields do not change.
+    /// Binds a pod: sets its node and PodScheduled, copies the Binding's labels and annotations to it, and clears its
+    /// nominated node (BindingREST.setPodNodeAndMetadata). The pod's managedFields do not change.
     fn create_subresource(
         &self,
         subresource: &str,
@@ -135,7 +136,7 @@ fn validate_binding(binding: &Value) -> Result<(), Refusal> {
     }
 }
 
-/// Checks that a Binding's annotations change the pod only as an update could.
+/// Checks the pod's annotations after a Binding's were merged in, by the same rules as for an update of the pod.
 fn validate_merged_annotations(pod: &Value, before: &Value) -> Result<(), Refusal> {
     let parent = Path::ROOT.field("metadata");
     let path = parent.field("annotations");

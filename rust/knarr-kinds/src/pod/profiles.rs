@@ -45,7 +45,7 @@ pub fn container_apparmor_override(
     (profile.is_none() || profile.as_ref() != find_profile(spec, APPARMOR_FIELD)).then_some((key, profile))
 }
 
-/// Gives the containers of a new Pod the AppArmor profiles of its annotations, because nodes read only the fields.
+/// Copies the AppArmor profiles from a new Pod's annotations to its containers' fields. Nodes read only the fields.
 pub fn apparmor_from_annotations(pod: &mut Value, _old: Option<&Value>) {
     let (Some(annotations), Some(spec)) = (pod.path(&["metadata", "annotations"]), pod.get("spec")) else { return };
     let is_valid = |profile: &Value| {

@@ -17,8 +17,8 @@ const RESIZABLE_LISTS: [&str; 2] = ["initContainers", "containers"];
 const RESOURCE_LISTS: [&str; 2] = ["requests", "limits"];
 const RESIZABLE: [&str; 2] = ["cpu", "memory"];
 
-/// Reverts all changes of a resize request except to resources and resize policies. Added, removed or renamed
-/// containers are kept, so that validation rejects them.
+/// Keeps a resize request's changes to resources and resize policies, and reverts its other changes. Adding, removing
+/// or renaming a container is not reverted, so that validation rejects the request.
 pub fn prepare_resize(pod: &mut Value, old: Option<&Value>) {
     let Some(old) = old else { return };
     let was = old.get("spec").unwrap_or(&NULL);
@@ -124,7 +124,7 @@ fn unsupported_reason(pod: &Value, old: &Value) -> Option<&'static str> {
     (old.str_at(&["os", "name"]) == "windows").then_some("windows pods cannot be resized")
 }
 
-/// Checks that the list of containers is unchanged. Returns false if they cannot be compared further.
+/// Checks that the list of containers is unchanged. Returns false if the old and new lists cannot be compared further.
 fn validate_containers_unchanged(path: &Path<'_>, new: &Value, old: &Value, errors: &mut Vec<FieldError>) -> bool {
     let before = errors.len();
     for field in ["containers", "initContainers"] {

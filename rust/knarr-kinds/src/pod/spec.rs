@@ -67,7 +67,8 @@ pub fn validate_toleration_operator(scope: &Scope<'_>, errors: &mut Vec<FieldErr
     errors.push(FieldError::invalid(scope.path.text(), operator, detail));
 }
 
-/// Rejects the operators Lt and Gt, whose feature gate is off. Kubernetes' error lists them as supported.
+/// Rejects the operators Lt and Gt, whose feature gate is off. As in Kubernetes, the error still lists them as
+/// supported.
 pub fn reject_comparison_operator(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     errors.push(FieldError::not_supported(scope.path.text(), scope.value.clone(), &["Equal", "Exists", "Lt", "Gt"]));
 }

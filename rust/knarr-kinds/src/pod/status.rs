@@ -30,7 +30,8 @@ pub fn initialize_status(pod: &mut Value, _old: Option<&Value>) {
     }
 }
 
-/// Prepares a status update: keeps an omitted QoS class and generations, and syncs the pod IPs.
+/// Prepares a status update. Restores the QoS class and the observed generations if the update omits them, and syncs
+/// the pod IPs.
 pub fn prepare_update(pod: &mut Value, old: Option<&Value>) {
     let class = old.map_or("", |old| old.str_at(&["status", "qosClass"])).to_string();
     let missing = pod.str_at(&["status", "qosClass"]).is_empty();

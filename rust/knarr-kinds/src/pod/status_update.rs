@@ -58,7 +58,8 @@ pub fn validate_status_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_addresses(now, was, "hostIPs", "hostIP", &path, errors);
 }
 
-/// Requires each new claim status to match a claim in the spec, because the node may read every claim listed there.
+/// Requires each new claim status to match a claim in the spec, because a node is allowed to read every claim that the
+/// pod's status lists.
 fn validate_claim_statuses(now: &Value, was: &Value, spec: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     const FIELD: &str = "resourceClaimStatuses";
     let (declared, stored) =

@@ -1,5 +1,5 @@
-//! Rules for updates of a pod: only images, deadlines, additional tolerations and removed scheduling gates may change
-//! in its spec.
+//! Rules for updates of a pod's spec. An update may only change images and deadlines, add tolerations, and remove
+//! scheduling gates.
 
 use std::collections::BTreeSet;
 

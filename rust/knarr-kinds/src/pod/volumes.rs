@@ -11,13 +11,13 @@ use knarr_value::Value;
 use super::references::{ReferenceOptions, validate_field_ref, validate_resource_field_ref};
 use crate::{index_by_field, list, text};
 
-/// How many earlier errors are searched to find the invalid volumes, which are validated before the containers. The
-/// search is bounded because it is repeated for each container.
+/// The maximum number of earlier errors to search for invalid volumes. Volumes are validated before containers, so
+/// their errors are already in the list. The search is bounded because it is repeated for each container.
 const ERRORS_SEARCHED_MAX: usize = 32;
-/// Longer error paths, which hold huge map keys, are not searched.
+/// The search for invalid volumes skips errors with a longer path than this. Such paths contain huge map keys.
 const PATH_SEARCHED_BYTES_MAX: usize = 256;
 
-/// The pod's volumes that the mounts or devices refer to, by name. As in Kubernetes, an invalid one counts as missing.
+/// Maps names to the pod's volumes that the mounts or devices use. As in Kubernetes, invalid volumes count as missing.
 fn referenced_volumes<'a>(scope: &Scope<'a>, errors: &[FieldError]) -> BTreeMap<&'a str, &'a Value> {
     let Some(spec) = scope.frame.parent else { return BTreeMap::new() };
     let names = scope.value.items().iter().map(|mount| text(mount, "name"));

@@ -127,7 +127,8 @@ pub fn collect_pod_warnings(scope: &Scope<'_>, warnings: &mut Warnings) {
         if annotations.get(&key).is_some() && !has_seccomp_profile(container) {
             warn(annotations_path.key(&key).text(), SECCOMP, warnings);
         }
-        // Skip the warning if a template also sets the field. In a pod, the field was copied from the annotation.
+        // Skip the AppArmor warning if a template also sets the `appArmorProfile` field. In a Pod, a set field proves
+        // nothing, because the server has copied the annotation to it.
         let given = scope.value.get("status").is_none()
             && profiles::find_profile(container, profiles::APPARMOR_FIELD).is_some();
         if let Some((key, _)) = profiles::container_apparmor_override(annotations, spec, container).filter(|_| !given) {

@@ -6,7 +6,7 @@
 //! pod-security.kubernetes.io/warn: restricted             warns whoever creates such pods or templates
 //! pod-security.kubernetes.io/audit: restricted            notes violations in the audit event
 //! ```
-//! The cluster's [`Defaults`] replace each label that is missing. [`Exemptions`] are not checked at all.
+//! A missing label takes its value from the cluster's [`Defaults`]. Pods that match the [`Exemptions`] are not checked.
 
 mod audit;
 mod checks;
@@ -131,7 +131,8 @@ fn is_stricter(new: LevelVersion, old: LevelVersion) -> bool {
 
 impl Plugin for PodSecurity {
     fn reads(&self, pass: Pass, request: &AdmissionRequest<'_>, object: &Value, reads: &mut Vec<ObjectQuery>) {
-        // Read the namespace even for unchecked pod updates: their audit event says whether it is privileged.
+        // Read the namespace even if a pod update needs no check, because the update's audit event says whether the
+        // namespace is privileged.
         let is_annotated = pass == Pass::Warn && request.resource == "pods" && request.subresource != "status";
         if !matches!(pass, Pass::Validate | Pass::Warn) || !(is_annotated || needs_check(request, object)) {
             return;

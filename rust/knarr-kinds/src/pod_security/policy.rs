@@ -45,7 +45,8 @@ pub struct Policy {
     pub warn: LevelVersion,
 }
 
-/// The policy of a namespace without labels. Its settings use the label keys without their prefix.
+/// The policy of a namespace without labels. In the plugin's settings, the keys are the label keys without their
+/// prefix.
 #[derive(Default, Deserialize)]
 #[serde(try_from = "BTreeMap<String, String>")]
 pub struct Defaults(pub Policy);

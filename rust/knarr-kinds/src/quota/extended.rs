@@ -1,6 +1,8 @@
-//! What ResourceClaims use of the quotas for extended resources. A device of the class `gpu` counts as
-//! `requests.deviceclass.resource.kubernetes.io/gpu`, and as a request for the class's `extendedResourceName`. The claim
-//! that the scheduler creates for a pod's extended resources counts only what the pod has not been charged for.
+//! Charges ResourceClaims to the quotas for extended resources. A device of the class `gpu` counts as
+//! `requests.deviceclass.resource.kubernetes.io/gpu`, and as a request for the class's `extendedResourceName`.
+//!
+//! The scheduler creates a claim for a pod's extended resources. The pod has already been charged for its requests, so
+//! that claim is charged only for the amount beyond them.
 //!
 //! Source: kubernetes `pkg/quota/v1/evaluator/core/resource_claims.go`.
 
@@ -22,7 +24,7 @@ pub fn is_extended(resource: &str) -> bool {
     resource.starts_with("requests.") && resource.contains('/') && !is_limit_of_class(resource)
 }
 
-/// The reference to the pod, if a claim says that it was created for that pod's extended resources.
+/// A claim's owner reference to its pod. None unless the claim is annotated as created for extended resources.
 pub fn owner(claim: &Value) -> Option<&Value> {
     if claim.str_at(&["metadata", "annotations", ANNOTATION]) != "true" {
         return None;
@@ -32,19 +34,21 @@ pub fn owner(claim: &Value) -> Option<&Value> {
     (text(controller, "apiVersion") == "v1" && text(controller, "kind") == "Pod").then_some(controller)
 }
 
-/// Lists what [`add_usage`] needs. A recount corrects the result if a class or the pod changes.
+/// Lists the objects that [`add_usage`] needs to read. If a class or the pod changes, a recount corrects the usage.
 pub fn reads(request: &AdmissionRequest<'_>, claim: &Value, reads: &mut Vec<ObjectQuery>) {
     reads.extend(devices_by_class(claim).keys().map(|class| ObjectQuery::new(GROUP, CLASSES, "", class).unguarded()));
     let Some(owner) = owner(claim) else { return };
     reads.push(ObjectQuery::new("", "pods", request.namespace, text(owner, "name")).unguarded());
-    // Skip listing all claims for the scheduler: it creates thousands of claims, but never two for one pod.
+    // List the namespace's claims to see whether the pod already has one. Skip this for requests from the scheduler,
+    // which creates thousands of claims, but never two for one pod.
     if is_new(request) && request.user.name != "system:kube-scheduler" {
         reads.push(ObjectQuery::new(GROUP, CLAIMS, request.namespace, ""));
     }
 }
 
 pub fn add_usage(request: &AdmissionRequest<'_>, claim: &Value, reads: Reads<'_>, usage: &mut Usage) {
-    // The pod may be gone, so it is unknown what the stored claim was charged. The next recount corrects the charge.
+    // Report no usage for the stored version of a pod's claim. Its charge depended on the pod, which may be gone. The
+    // next recount corrects the counter.
     if owner(claim).is_some() && request.old.is_some_and(|old| std::ptr::eq(old, claim)) {
         return;
     }
@@ -64,7 +68,7 @@ pub fn add_usage(request: &AdmissionRequest<'_>, claim: &Value, reads: Reads<'_>
     }
 }
 
-/// Whether a client creates the claim. A recount has no user.
+/// Whether the request is a client's creation of the claim. A recount also looks like a creation, but has no user.
 fn is_new(request: &AdmissionRequest<'_>) -> bool {
     request.creates_object() && !request.user.name.is_empty()
 }

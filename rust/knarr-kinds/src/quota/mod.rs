@@ -1,13 +1,13 @@
-//! ResourceQuota: its validation, and the admission plugin of the same name. Each limited resource has a counter, to
-//! which every write adds what it uses. The quota's status shows the counters.
+//! ResourceQuota: its validation, and the admission plugin of the same name. Each limited resource has a counter, and
+//! every write adds its usage to that counter. The quota's status shows the counters.
 //!
 //! ```text
 //! quota/NAMESPACE/UID/pods            the number of pods that the quota applies to
 //! quota/NAMESPACE/UID/requests.cpu    in thousandths; everything else in units
 //! ```
 //!
-//! An extended resource has a second counter for ResourceClaims, whose name ends in `#claims`. The limit applies to
-//! the sum. That counter depends on classes and pods too, so the leader recounts it.
+//! An extended resource has a second counter, for ResourceClaims. Its name ends in `#claims`. The limit applies to the
+//! sum of the two counters. The second counter also depends on DeviceClasses and pods, so the leader recounts it.
 
 mod extended;
 mod usage;
@@ -59,7 +59,7 @@ fn validate_amounts(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Warns if a ResourceQuota allows more requests of a resource than limits.
+/// Warns if a ResourceQuota's `requests.NAME` is greater than its `limits.NAME` for the same resource.
 fn warn_about_requests_above_limits(scope: &Scope<'_>, warnings: &mut Vec<FieldError>) {
     let find = |name: String| Some((crate::parse_quantity(scope.value.path(&["spec", "hard", &name])?)?, name));
     for resource in ["cpu", "memory", "ephemeral-storage"] {

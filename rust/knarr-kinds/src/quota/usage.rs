@@ -249,8 +249,8 @@ fn has_cross_namespace_affinity(spec: &Value) -> bool {
     })
 }
 
-/// Lists the containers that omit a CPU or memory value which the quota limits: `limits.cpu for: a,b; memory for: b`. A
-/// pod with pod-level resources may omit them.
+/// Lists the containers that omit a CPU or memory value which the quota limits: `limits.cpu for: a,b; memory for: b`.
+/// Containers may omit these values if the pod has pod-level resources.
 pub fn describe_missing_resources<'q>(pod: &Value, bounded: impl Iterator<Item = &'q str>) -> String {
     let spec = pod.get("spec").unwrap_or(&NULL);
     if ["requests", "limits"].iter().any(|which| resource_quantities(spec, which).next().is_some()) {

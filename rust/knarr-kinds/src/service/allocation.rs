@@ -9,10 +9,10 @@
 //! Addresses come from the cluster's own range first, then from the ServiceCIDRs (`service_cidr.rs`). The transaction
 //! that writes the Service checks that the chosen values are still free.
 //!
-//! A namespace's share also holds for concurrent writes. Each of the three pools has a counter, such as
-//! `issued/clusterips`, that grows with each allocation. A write fails and is decided again if its counter has meanwhile
-//! grown by more than the namespace had left. Only this difference matters, so the counters never decrease and need no
-//! initial value.
+//! A namespace may hold only a share of each of the three pools, even when writes are concurrent. To enforce this, each
+//! pool has a counter, such as `issued/clusterips`, that grows with each allocation. A write reads the counter first.
+//! If the counter then grows by more than the namespace's remaining share, the write fails and is retried. Only the
+//! growth matters, so the counters never decrease and need no initial value.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
@@ -37,7 +37,8 @@ const SHARE_MIN: usize = 16;
 const SAMPLED_RANGE_SIZE_MIN: usize = 1 << 15;
 /// The position of the pods' nameserver in the cluster's own range.
 const DNS_OFFSET: u128 = 10;
-/// Only this many addresses of a range are assigned automatically and counted. A Service may request any other.
+/// Only this many addresses of a range are assigned automatically and counted. A Service may still request any
+/// other address of the range explicitly.
 const RANGE_SIZE_MAX: u64 = 1 << 48;
 const PORT_PREFIX: &str = "nodeports/";
 const PORT_TAKEN_MESSAGE: &str = "provided port is already allocated";
@@ -208,7 +209,8 @@ impl Allocation<'_> {
             if added == 0 || namespace == "kube-system" {
                 continue;
             }
-            // Read the counter before the keys, so that no allocation is missing from both.
+            // Read the counter before the keys. A concurrent allocation then shows either in the keys or as growth of
+            // the counter.
             let counter = format!("issued/{}", prefix.trim_end_matches('/'));
             let issued: i64 = self.cluster.holder(&counter).and_then(|text| text.parse().ok()).unwrap_or(0);
             let remaining = self.remaining_share(namespace, family, added);
@@ -232,8 +234,8 @@ impl Allocation<'_> {
         count(&self.claims.take).saturating_sub(count(&self.claims.release))
     }
 
-    /// How many more addresses of `family` the namespace may take, or node ports if `family` is None. Returns a lower
-    /// bound, which is cheaper to compute, if that bound is far above `added`.
+    /// How many more addresses of `family` the namespace may take, or node ports if `family` is None. If the share is
+    /// far above `added`, the result is only a lower bound, which is cheaper to compute.
     fn remaining_share(&self, namespace: &str, family: Option<Family>, added: usize) -> usize {
         let size = if let Some(family) = family {
             let ranges = outermost_ranges(self.ranges_of(family).collect());
@@ -436,7 +438,7 @@ fn usable_count(range: Network) -> u64 {
     last_usable_offset(range).min((RANGE_SIZE_MAX - 1).into()) as u64
 }
 
-/// Returns the ranges that no other one contains, the largest first.
+/// Returns the ranges that are not inside another range, the largest first.
 fn outermost_ranges(mut ranges: Vec<Network>) -> Vec<Network> {
     ranges.sort();
     ranges.dedup_by(|inner, outer| outer.overlaps(*inner));

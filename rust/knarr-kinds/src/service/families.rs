@@ -74,7 +74,7 @@ impl<'v> FamilyFields<'v> {
         errors
     }
 
-    /// The errors of a Service in a cluster without IPv6.
+    /// Returns the errors for a Service that requires IPv6 in a cluster without IPv6.
     fn reject_ipv6(&self) -> Vec<FieldError> {
         let mut errors = Vec::new();
         if self.policy == REQUIRE_DUAL_STACK {
@@ -125,7 +125,8 @@ pub fn resolve_families(service: &mut Value, old: Option<&Value>, has_ipv6_range
         ("", "") => SINGLE_STACK,
         ("", policy) | (policy, _) => policy,
     };
-    // A Service stays writable while the last IPv6 range is being deleted, or nobody could remove its finalizers.
+    // A Service that already uses IPv6 stays writable while the last IPv6 range is being deleted. Otherwise nobody
+    // could remove the Service's finalizers.
     let has_ipv6 = has_ipv6_range || (before.families.contains(&"IPv6") && !allows_any_family(old_spec));
     let mut errors = fields.apply_policy(&before);
     errors.extend(fields.infer_families(has_ipv6));

@@ -1,5 +1,5 @@
-//! Prepares a Service for validation: it synchronizes the two address fields, keeps allocated values, and removes those
-//! that its type no longer has.
+//! Prepares a Service for validation: syncs `clusterIP` and `clusterIPs`, keeps allocated values, and removes the
+//! values that the Service's new type does not use.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -126,7 +126,7 @@ struct Batch {
     texts: Vec<u8>,
     /// Whether the encoding repeats the source's metadata for every line.
     repeats_sources: bool,
-    /// The encoded size of each source, by its address.
+    /// The encoded size of each source, keyed by the source's memory address.
     source_bytes: HashMap<usize, usize>,
     bytes: usize,
     lost: u64,

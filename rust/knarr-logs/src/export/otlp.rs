@@ -11,7 +11,8 @@ use prost::Message;
 use super::{NumberedLine, as_utf8, kubernetes_fields};
 use crate::line::{Line, Source};
 
-/// VictoriaLogs silently drops a line with over 1,000 fields, or with a field name of over 128 bytes.
+/// Limits on the exported labels. They are needed because VictoriaLogs silently drops a line with over 1,000 fields, or
+/// with a field name of over 128 bytes.
 const LABELS_MAX: usize = 100;
 const LABEL_KEY_BYTES_MAX: usize = 110;
 /// The owners for which OpenTelemetry has an attribute.
@@ -103,7 +104,7 @@ impl KeyValue {
 }
 
 impl Resource {
-    /// Creates a resource with the `kubernetes.*` attributes, and the labels below each prefix.
+    /// Creates a resource with the `kubernetes.*` attributes, and a copy of the labels under each prefix.
     pub fn new(source: &Source, label_prefixes: &[&str]) -> Resource {
         let fields = kubernetes_fields(source).map(|(key, value)| KeyValue::text(format!("kubernetes.{key}"), value));
         let mut attributes: Vec<_> = fields.collect();

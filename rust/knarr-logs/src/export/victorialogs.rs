@@ -176,8 +176,8 @@ impl VictoriaLogsQuery {
         let texts: Vec<_> =
             grep.into_iter().chain(values).map(|pattern| format!("_msg:~{}", quote_logsql(&pattern))).collect();
         if !texts.is_empty() {
-            // Also select all lines with color codes: they may match only once the codes are removed. `decode` checks
-            // that.
+            // Also select all lines with color codes, because such a line might match after the codes are removed.
+            // `decode` removes the codes and applies the filter.
             let colored = quote_logsql(r"\x1b");
             filters.push(format!("(({}) OR _msg:~{colored} OR knarr.base64:* OR knarr.empty:*)", texts.join(" ")));
         }
@@ -190,7 +190,7 @@ impl VictoriaLogsQuery {
     }
 }
 
-/// Yields the rows of a response in short steps. The last item is None if a line is not a row.
+/// Yields the rows of a response in time-limited batches. If a line cannot be parsed as a row, yields None and ends.
 pub struct Rows {
     query: VictoriaLogsQuery,
     response: Vec<u8>,
@@ -272,8 +272,9 @@ fn json_pattern(text: &str) -> String {
     regex::escape(&json!(text).to_string())
 }
 
-/// Adds an alternative that never matches. Otherwise VictoriaLogs matches a literal prefix and the rest separately, and
-/// misses `foo` for `foo\b`. Patterns of literal words stay unchanged, which is faster.
+/// Adds a never-matching alternative to a regular expression. Without it, VictoriaLogs matches the literal prefix and
+/// the rest of the pattern separately, so the pattern `foo\b` misses the text `foo`. A pattern that has only literal
+/// words stays unchanged, because it runs faster that way.
 fn disable_prefix_matching(pattern: &str) -> String {
     if pattern.chars().all(|char| char.is_alphanumeric() || " |_-:/=,\"'".contains(char)) {
         return pattern.to_owned();

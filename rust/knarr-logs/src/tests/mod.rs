@@ -1,5 +1,5 @@
-//! The store is tested from outside: files as runtimes write them, and the records of searches. Its thread does not
-//! run, so a test decides when lines are collected.
+//! Tests the store from outside. A test writes files as runtimes do, and checks the records that searches return. The
+//! collector thread does not run, so the test decides when lines are collected.
 
 mod collection;
 mod retention;
@@ -141,7 +141,7 @@ fn rotate(path: &Path, number: u32) -> PathBuf {
     rotated
 }
 
-/// The records until the search ends or waits.
+/// Reads records until the search ends or waits for new lines.
 fn read(search: &mut Search) -> Vec<Value> {
     let mut bytes = Vec::new();
     while let Some((records, is_idle)) = search.read() {

@@ -1,5 +1,5 @@
-//! Finds old objects without parsing them. Once a minute the store's revision is recorded. An object whose last write
-//! is not newer than the revision recorded an hour ago is at least an hour old.
+//! Finds old objects without parsing them. Once a minute the store's revision is recorded. If a revision was recorded
+//! an hour ago, then every object last written at or before that revision is at least an hour old.
 //!
 //! The recorded revisions are lost at a restart, so objects may live up to one more lifetime. This is harmless, and
 //! cheaper than a lease per object.
@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 /// Seconds between two samples of the revision.
 const SAMPLE_SECONDS: u64 = 60;
 
-/// The past revisions, for each object lifetime in seconds.
+/// The sampled revisions, in one list per object lifetime. The key is the lifetime in seconds.
 #[derive(Debug, Default)]
 pub(crate) struct RevisionAges(Mutex<BTreeMap<u64, RevisionSamples>>);
 

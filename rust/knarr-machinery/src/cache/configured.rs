@@ -51,7 +51,8 @@ impl AdmissionConfigCache {
         (known.change == self.change.load(Ordering::Acquire)).then(|| read(&known.configured))
     }
 
-    /// Marks the configuration as stale. Also needed when kinds change, since more objects may be readable.
+    /// Marks the configuration as stale. Also call it when the served kinds change, because a newly served kind can
+    /// make more webhook or policy objects readable.
     pub fn invalidate(&self) {
         self.change.fetch_add(1, Ordering::AcqRel);
     }

@@ -48,7 +48,7 @@ struct CachedList {
     bytes: usize,
     /// The time of the last list request.
     second: Option<u64>,
-    /// The earliest second at which to cache this kind again, after it overflowed the cache.
+    /// If this kind has overflowed the cache, the earliest second at which it may be cached again.
     not_before: u64,
 }
 

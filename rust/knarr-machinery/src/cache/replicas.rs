@@ -1,5 +1,5 @@
-//! Caches the results of creating pods, for the fast path in `verbs/replica`. The results are valid for one second of
-//! the clock, because a pod contains the time of its creation.
+//! Caches the results of creating pods, for the fast path in `verbs/replica`. A result is valid only until the
+//! clock's second changes, because a pod contains the time of its creation.
 
 use std::hash::BuildHasher;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub(crate) struct CreateRequest {
     pub name_len: usize,
 }
 
-/// What differs between the replicas of a template.
+/// A placeholder in a template, for a value that differs between replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Hole {
     Name,

@@ -1,7 +1,7 @@
 //! Conversions for pure code, which cannot wait for a webhook.
 //!
-//! The code runs and records the conversions that it lacks. Those are fetched and the code reruns, until none is
-//! missing. It runs only once if no webhook is involved.
+//! The pure code runs with a cache, which records each miss. The missing conversions are then fetched from the webhook,
+//! and the code runs again. This repeats until there is no miss. If no webhook is involved, the code runs only once.
 
 use std::sync::Arc;
 
@@ -17,7 +17,8 @@ use crate::machinery::Machinery;
 use crate::registry::KindEntry;
 use crate::status::Status;
 
-/// The maximum number of runs. Most code needs one or two conversions; an apply converts to each version and back.
+/// The maximum number of rounds in `with_conversions`. A round runs the pure code and fetches the missing conversions.
+/// Most code needs one or two conversions, but a server-side apply converts to each version and back.
 const ROUNDS_MAX: usize = 20;
 
 /// The conversions that are done, and those that are still needed.

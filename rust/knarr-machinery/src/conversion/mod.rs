@@ -4,9 +4,9 @@
 //! writes. `Machinery::to_request_version` returns records as if they had been written in the request's version. Later
 //! steps (selectors, tables, encodings, watch frames) need not know about the webhook.
 //!
-//! A list converts its objects in batches. Results are cached by the stored bytes, their only input, and concurrent
-//! requests for one object share a call. Nothing here blocks a thread, because the webhook may call this server before
-//! it responds.
+//! A list converts its objects in batches. Results are cached by the stored bytes, because a conversion depends on
+//! nothing else. Concurrent requests for one object share a call. Nothing here blocks a thread, because the webhook may
+//! call this server before it responds.
 
 mod cache;
 mod changes;
@@ -79,8 +79,8 @@ impl Drop for BatchGuard {
     }
 }
 
-/// A record and its positions in the input. It can occur twice: as the new state of one change, and the old state of
-/// the next.
+/// A record and its positions in the input. A record can occur twice: as the new state of one change, and as the old
+/// state of the next change.
 type IndexedRecord = (Vec<usize>, Bytes);
 
 impl Conversions {
@@ -165,7 +165,7 @@ impl Conversions {
         Ok(shown.unwrap_or(records))
     }
 
-    /// Registers a batch that other requests can join. The webhook is called when it is first awaited.
+    /// Registers a batch that other requests can join. The webhook is called when the batch is first awaited.
     fn start_batch(
         self: &Arc<Self>,
         entry: &Arc<KindEntry>,
@@ -219,8 +219,8 @@ impl Conversions {
         Ok(converted.into_iter().map(encode).collect())
     }
 
-    /// Calls the webhook to convert objects to version `to`. They have apiVersion and kind, but no resourceVersion,
-    /// because the result does not depend on it.
+    /// Calls the webhook to convert objects to version `to`. The objects have apiVersion and kind. They have no
+    /// resourceVersion, because the result does not depend on that field.
     async fn convert(
         &self,
         compiled: &CompiledKind,

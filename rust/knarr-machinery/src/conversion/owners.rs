@@ -1,4 +1,5 @@
-//! Updates managedFields of kinds with a conversion webhook. A write is compared in the version of each field manager.
+//! Updates managedFields of kinds with a conversion webhook. The old and new object are compared in the API version
+//! that each field manager used.
 
 use std::sync::Arc;
 

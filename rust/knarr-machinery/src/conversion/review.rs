@@ -1,6 +1,6 @@
 //! Encodes ConversionReviews and validates the webhook's responses.
 //!
-//! A webhook may change everything but the metadata, of which it decides only labels and annotations.
+//! A webhook may change an object's content freely, but in the metadata it may change only labels and annotations.
 //! Source: apiextensions-apiserver `pkg/apiserver/conversion/webhook_converter.go`.
 
 use knarr_schema::FieldError;

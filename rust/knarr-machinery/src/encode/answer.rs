@@ -111,8 +111,8 @@ fn response_encoding(accept: Accept) -> Encoding {
     }
 }
 
-/// Like [`object_response`], for an object that was just written. Encodes protobuf from its value if available, without
-/// parsing the text again.
+/// Like [`object_response`], for an object that was just written. If the parsed object is available, protobuf is
+/// encoded from it, so that the stored text is not parsed again.
 pub(crate) async fn write_response(
     machinery: &Machinery,
     request: &Request,

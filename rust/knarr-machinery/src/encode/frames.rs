@@ -21,7 +21,7 @@ use crate::status::Status;
 struct FrameFormat {
     accept: Accept,
     include: IncludeObject,
-    /// Whether to include a Table's column definitions, as only a stream's first frame does.
+    /// Whether to include a Table's column definitions. Only the first frame of a stream has them.
     definitions: bool,
 }
 

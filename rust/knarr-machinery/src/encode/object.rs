@@ -1,7 +1,8 @@
 //! Encodes one stored object in every form and encoding.
 //!
-//! The common case, JSON of whole objects, only copies: head, first part, revision, second part. Everything else
-//! (Tables, YAML, protobuf, another API version) is converted through a `Value`.
+//! The common case, JSON of whole objects, needs no parsing. It joins four pieces: kind and apiVersion, the stored text
+//! before the resourceVersion, the revision, and the rest of the stored text. Everything else (Tables, YAML, protobuf,
+//! another API version) is converted through a `Value`.
 
 use knarr_admission::Kind;
 use knarr_base::Revision;

@@ -27,8 +27,8 @@ impl IncludeObject {
     }
 }
 
-/// Writes a Table up to the opening bracket of `rows`. `definitions` includes the columns, which a watch omits after
-/// its first event.
+/// Writes a Table up to the opening bracket of `rows`. If `definitions` is set, includes the column definitions. A
+/// watch omits them after its first event.
 pub(crate) fn write_header(entry: &KindEntry, version: &str, meta: &ListMeta, definitions: bool, out: &mut Vec<u8>) {
     out.extend_from_slice(b"{\"kind\":\"Table\",\"apiVersion\":\"meta.k8s.io/");
     out.extend_from_slice(version.as_bytes());
@@ -80,7 +80,8 @@ pub(crate) fn write_object(
     Ok(())
 }
 
-/// Like `write_cells`, for the default object of a list: appends ` (default)` to its name.
+/// Like `write_cells`, but appends ` (default)` to the name. Use it for the default object of a kind, such as the
+/// default StorageClass.
 pub(crate) fn write_default_cells(entry: &KindEntry, mut value: Value, now: WallTime, out: &mut Vec<u8>) {
     let name = format!("{} (default)", value.str_at(&["metadata", "name"]));
     value.set_path(&["metadata", "name"], name);

@@ -1,5 +1,5 @@
-//! Traefik chooses a certificate by the names in it, from all namespaces. So a tenant's certificate must name only the
-//! tenant's hosts.
+//! Checks that a tenant's certificate names only the tenant's hosts. Traefik pools the certificates of all namespaces,
+//! and chooses among them by the host names that they contain.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -21,7 +21,7 @@ pub fn check_secret(secret: &Value, hosts: &GrantedHosts) -> Result<(), String> 
         let bytes = STANDARD.decode(secret.str_at(&["data", key])).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
     });
-    // Traefik would treat any other text as a path, and read that file, even /dev/zero.
+    // Require PEM. Traefik would treat any other text as a path, and read that file, even /dev/zero.
     if [&chain, &key].iter().any(|text| !text.is_empty() && !text.contains(PEM_MARK)) {
         return Err(format!("{CERTIFICATE_KEY} and {PRIVATE_KEY} in the Secret {name} must be in PEM format"));
     }
@@ -30,8 +30,8 @@ pub fn check_secret(secret: &Value, hosts: &GrantedHosts) -> Result<(), String> 
     if blocks.len() != chain.matches(PEM_MARK).count() {
         return Err(unreadable());
     }
-    // Check all blocks, because Traefik uses the first one that it can read, which may not be the first one here. After
-    // the first block, skip names without a dot: they are CA names such as R11.
+    // Check all blocks, because Traefik skips any block that it cannot read and uses the next one. After the first
+    // block, ignore names without a dot: they are CA names such as R11.
     for (index, block) in blocks.iter().filter(|block| block.label == CERTIFICATE).enumerate() {
         for names in names_in(block).ok_or_else(unreadable)? {
             // Split each name at commas, because Traefik joins all names with commas and later splits them again.
@@ -43,7 +43,7 @@ pub fn check_secret(secret: &Value, hosts: &GrantedHosts) -> Result<(), String> 
     Ok(())
 }
 
-/// The common names and DNS names of a certificate, or None if one cannot be read.
+/// The common names and DNS names of a certificate, or None if the certificate or a name cannot be parsed.
 fn names_in(block: &Block<'_>) -> Option<Vec<String>> {
     let certificate = block.certificate()?;
     let mut names = Vec::new();

@@ -31,7 +31,7 @@ impl GrantedHosts {
         self.0.iter().any(|granted| matches_host(granted, &host))
     }
 
-    /// Whether this single name is granted by itself, as opposed to by a wildcard.
+    /// Whether the grant lists this exact name. A match through a wildcard does not count.
     pub fn has_exact_name(&self, host: &str) -> bool {
         !host.starts_with('*') && self.0.iter().any(|granted| granted == host)
     }

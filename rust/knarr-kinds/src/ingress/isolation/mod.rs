@@ -1,8 +1,8 @@
 //! Two admission plugins that keep one namespace's routes from harming another's. Kubernetes has neither.
 //!
 //! - IngressNames rejects an Ingress that Traefik would confuse with another one.
-//! - TenantHosts confines a namespace with the annotation `knarr.dev/hosts` to those host names, and keeps it and
-//!   other namespaces from taking each other's host names.
+//! - TenantHosts confines a namespace with the annotation `knarr.dev/hosts` to the host names listed there. It also
+//!   keeps that namespace from taking the host names of other namespaces, and the reverse.
 
 mod certificates;
 mod granted_hosts;

@@ -121,7 +121,7 @@ fn check_route(namespace: &str, route: &Value, hosts: &GrantedHosts) -> Verdict 
     const FIELD: &str = "spec.hostnames";
     let names = route.list_at(&["spec", "hostnames"]);
     // A route without host names inherits those of its listeners. That is safe only for listeners in this namespace,
-    // because no others were checked against its grant.
+    // because only those listeners were checked against this namespace's granted host names.
     let parents = route.list_at(&["spec", "parentRefs"]);
     let has_only_own_parents = !parents.is_empty() && parents.iter().all(|parent| is_local(parent, namespace));
     if names.is_empty() && (!has_only_own_parents || route.path(&["spec", "useDefaultGateways"]).is_some()) {
@@ -143,7 +143,7 @@ fn check_filter(filter: &Value) -> Verdict {
     fields.filter_map(|field| filter.path(&[field, "backendRef"])).try_for_each(check_backend)
 }
 
-/// Checks the kind of a backend. Other kinds reach Traefik's own services, such as its API.
+/// Checks that a backend is a Service. Other kinds can reach Traefik's own services, such as its API.
 fn check_backend(backend: &Value) -> Verdict {
     match (text(backend, "group"), text(backend, "kind")) {
         ("" | "core", "" | "Service") => Ok(()),

@@ -1,5 +1,5 @@
-//! Bounds the memory and time that one of a tenant's routes costs Traefik, which all namespaces share. The tenant's quota
-//! bounds the number of routes.
+//! Limits the memory and time that Traefik spends on each route of a tenant, because all namespaces share Traefik. The
+//! tenant's quota limits the number of routes.
 
 use knarr_value::{Value, json};
 

@@ -1,8 +1,8 @@
 //! Keeps two namespaces from routing the same host name, if either of them is a tenant's.
 //!
 //! Grants alone do not prevent this: a namespace without a grant may route any name, and a wildcard grant also covers
-//! names that other namespaces began to route later. To share a name with a namespace, an administrator creates that
-//! namespace's first route for the name, or grants it the exact name.
+//! names that other namespaces began to route later. An administrator can let a second namespace share a name, either
+//! by creating that namespace's first route for the name, or by granting that namespace the exact name.
 
 use std::collections::BTreeSet;
 
@@ -20,8 +20,8 @@ const ACME_CHALLENGES: &str = "/.well-known/acme-challenge/";
 
 /// Adds the reads that `conflict` needs. They depend on the objects already read, which are in `found`.
 ///
-/// The lists are not guarded, because guarding them would make parallel writes of routes fail. `knarr status` reports a
-/// conflict that slips through.
+/// The transaction does not check that the listed objects are unchanged, because that check would make parallel writes
+/// of routes fail. `knarr status` reports a conflict that slips through.
 pub fn add_reads(request: &AdmissionRequest<'_>, route: &Value, found: Reads<'_>, reads: &mut Vec<ObjectQuery>) {
     let grant = grant_of(found, request.namespace);
     let added = added_hosts(request, route, grant.as_ref());
@@ -42,7 +42,7 @@ pub fn add_reads(request: &AdmissionRequest<'_>, route: &Value, found: Reads<'_>
 }
 
 /// Describes a host name that this write would take from another namespace. The text does not name that namespace,
-/// because a tenant may not list the others.
+/// because a tenant is not allowed to list other namespaces.
 pub fn conflict(request: &AdmissionRequest<'_>, route: &Value, reads: Reads<'_>) -> Option<String> {
     let grant = grant_of(reads, request.namespace);
     let mut added = added_hosts(request, route, grant.as_ref());
@@ -66,8 +66,8 @@ pub fn conflict(request: &AdmissionRequest<'_>, route: &Value, reads: Reads<'_>)
         if taken.contains(host) {
             return Some(format!("another namespace already routes {host}"));
         }
-        // A tenant's wildcard must not cover a taken name, because it would win with a higher priority. Wildcards of
-        // other namespaces are allowed: they serve as catch-alls below the tenants' routes.
+        // A tenant's wildcard must not cover a taken name, because the wildcard could win through a higher priority. A
+        // non-tenant may use such a wildcard: it serves as a catch-all that ranks below the tenants' routes.
         let is_covering = grant.is_some() && host.starts_with('*') && taken.iter().any(|name| matches_host(host, name));
         is_covering.then(|| format!("another namespace already routes a name in {host}"))
     })
@@ -84,7 +84,7 @@ fn tenants_with<'r>(hosts: &BTreeSet<&str>, reads: Reads<'r>) -> BTreeSet<&'r st
     tenants.map(|namespace| namespace.str_at(&["metadata", "name"])).collect()
 }
 
-/// The host names that a write adds, except those that the namespace was granted by their exact name.
+/// The host names that a write adds, except those that the namespace's grant lists exactly.
 fn added_hosts<'v>(
     request: &AdmissionRequest<'_>,
     route: &'v Value,
@@ -99,8 +99,8 @@ fn added_hosts<'v>(
     added
 }
 
-/// The names in a route. Rules that only answer ACME challenges do not count, because cert-manager creates them in the
-/// certificate's namespace, which may be that of a shared Gateway.
+/// The host names in a route. Rules that only answer ACME challenges do not count. cert-manager creates these rules in
+/// the certificate's namespace, which may belong to a shared Gateway and not to the owner of the host name.
 fn routed_hosts<'v>(resource: &str, route: &'v Value) -> BTreeSet<&'v str> {
     let rules = route.list_at(&["spec", "rules"]);
     if resource == INGRESSES {

@@ -10,7 +10,7 @@ use super::route_rules::{self, GATEWAYS, LISTENER_SETS, REFERENCE_GRANTS, served
 use super::{GATEWAY_API, INGRESSES, NETWORKING, taken_hosts, writes_object};
 
 const SECRETS: &str = "secrets";
-/// The resources that name Secrets with certificates to serve.
+/// The resources that can refer to Secrets with serving certificates.
 const SECRET_USERS: [(&str, &str); 4] =
     [(NETWORKING, INGRESSES), (GATEWAY_API, GATEWAYS), (GATEWAY_API, LISTENER_SETS), (GATEWAY_API, REFERENCE_GRANTS)];
 /// The most Secrets that one object may use. A write of the object reads each of them.
@@ -64,8 +64,8 @@ fn check_secret_if_used(namespace: &str, secret: &Value, hosts: &GrantedHosts, r
     Ok(())
 }
 
-/// The admission pass that looks for taken host names. An administrator may share a taken name, and gets only a
-/// warning.
+/// Chooses the admission pass that checks for host names which another namespace already routes. An administrator may
+/// share such a name, and so gets a warning instead of a refusal.
 fn pass_for_taken_hosts(request: &AdmissionRequest<'_>) -> Pass {
     if request.user.groups.iter().any(|group| group == "system:masters") { Pass::Warn } else { Pass::Validate }
 }

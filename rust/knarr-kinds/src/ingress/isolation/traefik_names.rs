@@ -99,7 +99,7 @@ fn added_entries(request: &AdmissionRequest<'_>, ingress: &Value, classes: &[&st
     added
 }
 
-/// Whether one of the sorted, normalized names could also come from this namespace.
+/// Whether an Ingress in this namespace could produce one of `names`, which must be sorted and normalized.
 fn could_belong_to(namespace: &str, names: &[String]) -> bool {
     let prefix = format!("{}-", normalize(namespace));
     names.get(names.partition_point(|name| *name < prefix)).is_some_and(|name| name.starts_with(&prefix))
