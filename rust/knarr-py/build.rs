@@ -1,6 +1,6 @@
 //! Compiles the pause program (pause.rs) for the target, so that it is included in the module. A node then needs
-//! neither a registry nor a compiler for its first sandbox. Cargo cannot build it as a separate crate here, because it
-//! has no std and needs its own linker flags.
+//! neither a registry nor a compiler for its first sandbox. Cargo cannot build the program as a separate crate here,
+//! because the program has no std and needs its own linker flags.
 
 use std::error::Error;
 use std::path::Path;

@@ -1,6 +1,6 @@
 //! The process of a sandbox. It holds the pod's namespaces, ends on SIGTERM or SIGINT, and reaps orphaned processes in
-//! a shared PID namespace. It uses neither std nor libc. The result is a static program of a few kB; each pod needs one
-//! page of memory for it, and one or two are resident.
+//! a shared PID namespace. It uses neither std nor libc. The result is a static program of a few kB. It costs each pod
+//! one page of memory, and one or two of its pages are resident.
 //!
 //! Signals are blocked and read one at a time with rt_sigtimedwait(2). A signal handler would need a restorer function,
 //! which normally comes from libc. Blocked signals also reach the first process of a PID namespace.
@@ -54,7 +54,7 @@ pub extern "C" fn _start() -> ! {
         loop {
             match syscall(number::SIGTIMEDWAIT, address, 0, 0, SET_BYTES) {
                 SIGINT | SIGTERM => break,
-                // SIGCHLD, or an interruption: one signal may stand for several children.
+                // SIGCHLD, or an interruption. Reap in a loop, because one SIGCHLD may stand for several children.
                 _ => while syscall(number::WAIT4, -1, 0, WNOHANG, 0) > 0 {},
             }
         }

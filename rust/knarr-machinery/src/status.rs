@@ -50,7 +50,7 @@ pub struct Status {
     pub reason: Cow<'static, str>,
     pub message: String,
     pub details: Option<Box<Details>>,
-    /// `metadata.continue`: the token to continue an expired list; empty for all others.
+    /// `metadata.continue`: the token with which an expired list can continue. Empty in every other Status.
     pub continue_token: String,
     /// Warnings that were collected before the request failed. They are sent as headers.
     pub warnings: Vec<String>,
@@ -195,7 +195,7 @@ impl Status {
         )
     }
 
-    /// 409 for a write decided by a former leader, whose decision may be outdated.
+    /// 409 for a write that a former leader decided on. That decision may be outdated.
     pub fn stale_leader_conflict(why: impl fmt::Display) -> Self {
         Self::failure(409, "Conflict", format!("Operation cannot be fulfilled: {why}"), Some(Details::default()))
     }
@@ -351,7 +351,7 @@ impl Status {
         self
     }
 
-    /// Adds the warnings of earlier steps, before its own.
+    /// Inserts the warnings of earlier steps before this Status's own warnings.
     pub fn with_warnings(mut self, earlier: &[String]) -> Self {
         let known: BTreeSet<&String> = earlier.iter().collect();
         self.warnings.retain(|own| !known.contains(own));

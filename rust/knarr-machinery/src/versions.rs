@@ -60,7 +60,7 @@ impl ServedVersions {
         VersionList(&self.0.load()).convert(object, from, &kind.api_version())
     }
 
-    /// Passes the kind's schema, which can convert to its other versions, to a closure.
+    /// Calls `with` with the kind's schema. That schema can convert objects to the kind's other versions.
     pub fn with_schema<T>(&self, kind: &CompiledKind, with: impl FnOnce(Schema<'_>) -> T) -> T {
         let schema = schema_of(kind);
         let kinds = self.0.load();
@@ -141,8 +141,8 @@ pub(crate) fn to_stored(kind: &CompiledKind, value: &Value, stored: &CompiledKin
     value
 }
 
-/// Orders the fields like the kind's type, adds the zero values that it always encodes, and removes those that it
-/// omits.
+/// Sorts the fields into the order of the kind's type. Adds the zero values that the type always encodes, and removes
+/// the zero values that the type omits.
 fn normalize_fields(kind: &CompiledKind, mut fields: Map) -> Map {
     let types = &kind.types;
     let mut out = Map::with_capacity(fields.len() + 2);

@@ -1,5 +1,5 @@
-//! Goal: each write names its author, its class and its entry in the same revision. Reads of a copy give what the
-//! machinery itself would, and a load stores objects as they are.
+//! Goal: each write records its author, its class and its history entry in the write's own revision. A read from a copy
+//! of the records gives the same response as a read from the store. `load` stores objects as they are.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -28,7 +28,7 @@ fn last_author(world: &World) -> Option<Vec<u8>> {
     Some(author.record.as_ref()?.value.to_vec())
 }
 
-/// Creates a ConfigMap, and returns the class and the entry of that write. `user` is NAME or NAME,GROUP.
+/// Creates a ConfigMap, and returns the class and the history entry number of that write. `user` is NAME or NAME,GROUP.
 fn create(world: &World, user: &str, program: &str, session: &str, metadata: &str) -> (Class, u64) {
     let body = format!(r#"{{"metadata":{{{metadata}"generateName":"a"}}}}"#);
     let mut request = world.request("POST configmaps", &body, "application/json");

@@ -1,11 +1,11 @@
-//! Goal: a watch with `changedFields` omits exactly the modifications that leave these fields alone. Method: watchers
-//! that are live, and watchers that resume, over an in-memory store.
+//! Goal: a watch with `changedFields` omits a modification if and only if none of these fields changed. Method: live
+//! watchers and resumed watchers, over an in-memory store.
 
 use knarr_watch::Watcher;
 
 use crate::common::{World, frames};
 
-/// `TYPE A B` of each frame, with the values of the keys a and b.
+/// Formats each frame as `TYPE A B`, where A and B are the values of the keys a and b.
 fn seen(watcher: &mut Watcher) -> Vec<String> {
     let frames = frames(watcher);
     let data = |at: usize, key| frames[at].str_at(&["object", "data", key]);

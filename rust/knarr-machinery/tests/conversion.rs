@@ -74,7 +74,7 @@ impl Webhooks for Webhook {
     }
 }
 
-/// The text of a boat. rest: what follows `"metadata":`.
+/// Returns the JSON of a Boat. `rest` is the text that follows `"metadata":`.
 fn boat(version: &str, rest: &str) -> String {
     format!(r#"{{"apiVersion":"sea.example/{version}","kind":"Boat","metadata":{rest}}}"#)
 }
@@ -118,7 +118,7 @@ impl Sea {
         self.world.machinery.add_kinds(kinds);
     }
 
-    /// `GET v2/a`: a request for boats in a version.
+    /// Builds a request for Boats from a line such as `GET v2/a`, which names the version and the object.
     fn request(&self, line: &str, body: &str) -> Request {
         let (method, path) = line.split_once(' ').expect("METHOD PATH");
         let (version, rest) = path.split_at(2);

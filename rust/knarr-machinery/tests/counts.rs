@@ -83,7 +83,7 @@ fn writers_that_race_share_the_room() {
     first.ok("POST configmaps", &sized("b", 4));
     second.ok("POST configmaps", &sized("c", 2));
     first.ok("POST configmaps", &sized("d", 2));
-    // The second master still seems to have room for this object.
+    // In the second master's stale state this object still fits, but it must be refused.
     assert_eq!(second.fails("POST configmaps", &sized("e", 2)), full("e"));
     second.ok("POST configmaps", &sized("e", 1));
     assert_eq!(first.fails("POST configmaps", &sized("f", 1)), full("f"));

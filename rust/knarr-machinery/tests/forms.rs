@@ -43,7 +43,7 @@ fn events_are_shown_in_the_order_and_with_the_zeros_of_either_form() {
     assert_eq!(plain(again), plain(unchanged));
 }
 
-/// v1 has one text, v2 a greeting and a name.
+/// Converts a note between v1, which has one `text` field, and v2, which has `greeting` and `name`.
 const CONVERSION: Conversion = Conversion {
     to_stored: |note| {
         if let Some(Value::Str(text)) = note.remove_path(&["data", "text"]) {

@@ -15,7 +15,7 @@ fn world(plugin: &str, kinds: &[&str]) -> World {
     world
 }
 
-/// A pod with one container, `c`, whose resources are these.
+/// A pod with one container, `c`, that has the given `resources`.
 fn pod(name: &str, resources: &Value) -> String {
     let container = value!({ "name": "c", "image": "i", "resources": (resources.clone()) });
     value!({ "metadata": { "name": name }, "spec": { "containers": [(container)] } }).to_string()

@@ -1,5 +1,5 @@
 //! Goal: the special behavior of pods, namespaces, Services, Scale, Leases, Events and apply is as in kube-apiserver.
-//! Method: requests to an in-memory store; the expected texts and states were recorded from the real one.
+//! Method: requests to an in-memory store; the expected texts and states were recorded from kube-apiserver.
 
 use knarr_value::Value;
 
@@ -175,7 +175,7 @@ fn services_are_given_addresses_and_ports_and_give_them_back() {
     );
     let ports = shared.path(&["spec", "ports"]).and_then(Value::as_list).expect("ports");
     assert_eq!(ports[0].get("nodePort"), ports[1].get("nodePort"));
-    // An update keeps allocated values that it does not name. A change of type allocates and releases them.
+    // An update that omits an allocated value keeps that value. A change of `spec.type` allocates or releases values.
     let mut bare = first.clone();
     bare.remove_path(&["spec", "clusterIP"]);
     bare.remove_path(&["spec", "clusterIPs"]);

@@ -5,7 +5,7 @@ use crate::common::World;
 const PARTS: usize = 10_000;
 
 fn list(part: impl Fn(usize) -> String) -> String {
-    // Not in order, because a sorted structure would handle ordered input cheaply.
+    // Shuffle the parts, because ordered input is the cheap case for a sorted structure.
     let parts: Vec<String> = (0..PARTS).map(|i| part(i * 7919 % PARTS)).collect();
     format!("[{}]", parts.join(","))
 }

@@ -1,6 +1,6 @@
 //! Goal: a list from the cache equals the list from the store, whatever happened in between. Method: random writes from
-//! a seed. After each write, lists of everything and of one namespace are compared with lists that are read from the
-//! store (which a limit enforces), also with concurrent readers.
+//! a seed. After each write, list all objects and the objects of one namespace, and compare each result with the
+//! store's. Setting a limit forces a read from the store. Concurrent readers are tested too.
 
 use std::sync::atomic::Ordering;
 
@@ -25,7 +25,7 @@ fn list(world: &World, line: &str) -> (Value, bool) {
     }
 }
 
-/// Compares both ways to read a list. Returns whether pieces were used.
+/// Compares a list from the cache with the same list from the store. Returns whether cached pieces were used.
 fn compare(world: &World, what: &str, seed: u64) -> bool {
     let (found, kept) = list(world, &format!("GET {what}"));
     let (expected, read) = list(world, &format!("GET {what}?limit=100000"));

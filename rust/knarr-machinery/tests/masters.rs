@@ -1,6 +1,6 @@
 //! Goal: a follower that has not yet seen the writes of other masters still responds based on current state. For
-//! accepted writes the transaction checks this; refusals, reads and unchanged objects need a barrier. Method: a store
-//! whose member lags behind.
+//! an accepted write, the transaction ensures this. Refusals, reads and no-op writes have no transaction, so they need
+//! a read barrier. Method: a store whose member lags behind.
 
 #![allow(clippy::expect_used)]
 
@@ -15,16 +15,16 @@ const ONE: &str = r#"{"metadata":{"name":"one"},"data":{"a":"1"}}"#;
 fn what_one_master_wrote_the_next_does_not_refuse() {
     let (first, second, _) = World::two();
     let revision = first.ok("POST configmaps", ONE).str_at(&["metadata", "resourceVersion"]).to_owned();
-    // 404 of a patch
+    // No 404 for a patch of an object that the follower has not seen yet.
     second.ok("PATCH configmaps/one", r#"{"data":{"b":"2"}}"#);
-    // 409 for a revision that is stale here, but not on the leader
+    // No 409 for a resourceVersion that is current on the leader, but that the follower has not seen yet.
     let changed = first.ok("PATCH configmaps/one", r#"{"data":{"c":"3"}}"#);
     assert_ne!(changed.str_at(&["metadata", "resourceVersion"]), revision);
     second.ok("PUT configmaps/one", &changed.to_string());
-    // 409 for a name that is free again
+    // No 409 for a name that the leader has freed.
     first.ok("DELETE configmaps/one", "");
     second.ok("POST configmaps", ONE);
-    // 404 for a namespace that admission did not find
+    // No 404 from admission for a namespace that the follower has not seen yet.
     first.ok("POST namespaces", r#"{"metadata":{"name":"new"}}"#);
     second.ok("POST new:configmaps", ONE);
     first.ok("POST new:configmaps", r#"{"metadata":{"name":"two"}}"#);
@@ -102,7 +102,7 @@ fn a_write_without_a_known_end_has_not_failed() {
 fn a_watch_goes_on_at_another_master_without_gap_or_repetition() {
     let (first, second, _) = World::two();
     let seen = first.ok("POST configmaps", ONE).str_at(&["metadata", "resourceVersion"]).to_owned();
-    // The follower does not know of a write yet that the client has already seen.
+    // The client has already seen a write that has not reached the follower yet.
     let mut watcher = second.watch(&format!("GET configmaps?watch=1&resourceVersion={seen}"));
     assert!(frames(&mut watcher).is_empty());
     first.ok("POST configmaps", r#"{"metadata":{"name":"two"}}"#);

@@ -1,5 +1,5 @@
-//! Goal: a list or watch with `namespaces` has exactly the objects of those namespaces. Method: lists, and watchers
-//! that are live, resume or begin with the existing objects.
+//! Goal: a list or watch with `namespaces` has exactly the objects of those namespaces. Method: lists, live
+//! watchers, resumed watchers, and watchers that begin with the existing objects.
 
 use knarr_value::Value;
 
@@ -26,7 +26,7 @@ fn only_the_objects_of_the_named_namespaces_are_delivered() {
             let events = frames(&mut watcher);
             assert_eq!(namespaces_of(events.iter().filter_map(|event| event.get("object"))), expected, "{names}");
         }
-        // A repeated list may come from the cache of whole lists.
+        // List several times, because a repeated list could be served from the cache of whole lists.
         for _ in 0..3 {
             let list = world.ok(&format!("GET *:configmaps?{query}"), "");
             assert_eq!(namespaces_of(list.list_at(&["items"]).iter()), expected, "{names}");

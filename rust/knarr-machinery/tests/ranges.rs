@@ -78,7 +78,7 @@ fn added_networks_are_used_once_the_configured_one_is_full() {
     let world = world(24);
     let make = |name: &str| range(&world.ok("POST nodes", &node(name, "")));
     assert_eq!([make("a"), make("b")], ["10.244.0.0/24", ""]);
-    // Too large, too small for a node, not canonical, and no network at all.
+    // Only the last range is usable. The others are too large, too small for a node, not canonical, or not a CIDR.
     let listed = "10.0.0.0/7,10.1.0.0/25,10.2.0.1/23,10.3.0.0/+23,x,10.245.0.0/23";
     let annotations = format!(r#"{{"knarr.dev/pod-ranges":"{listed}"}}"#);
     world.ok("POST namespaces", &format!(r#"{{"metadata":{{"name":"kube-system","annotations":{annotations}}}}}"#));

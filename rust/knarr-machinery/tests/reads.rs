@@ -1,6 +1,6 @@
-//! Goal: if an object that admission has read changes before the write, the write is decided again. This also holds for
-//! reads of all objects of a kind. Method: PriorityClasses, of which only one may be the default, and a hook that
-//! creates a second one while the first is being decided.
+//! Goal: admission runs again if an object that it has read changes before the commit. This also holds if admission has
+//! read all objects of a kind. Method: only one PriorityClass may be the default. A hook creates a second default class
+//! while the first is being admitted.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -81,7 +81,7 @@ fn a_hook_is_asked_again_only_about_an_object_that_changed() {
         world.add_built_in("v1/Pod", "Priority", &["validateCreate"]);
         let class = world.request(&format!("POST {CLASSES}"), &class("new", 7, default), "application/json");
         assert!(between.0.set((Arc::clone(&world.machinery), class)).is_ok());
-        // The classes have changed since the decision about the pod.
+        // The hook creates a class after admission has read the classes, so the pod is admitted again.
         let pod = world
             .ok("POST pods", r#"{"metadata":{"generateName":"a-"},"spec":{"containers":[{"name":"c","image":"i"}]}}"#);
         assert_eq!(pod.path(&["spec", "priority"]).and_then(Value::as_i64), Some(if default { 7 } else { 0 }));
@@ -96,7 +96,7 @@ fn of_two_defaults_that_are_made_at_once_one_is_refused() {
     world.add_built_in("scheduling.k8s.io/v1/PriorityClass", "Priority", &["validateCreate"]);
     let first = world.request(&format!("POST {CLASSES}"), &class("low", 7, true), "application/json");
     assert!(between.0.set((Arc::clone(&world.machinery), first)).is_ok());
-    // There is no default class at the time of the decision, and `low` is the default at the time of the write.
+    // There is no default class during admission, but `low` is the default by the time of the commit.
     let said = world.fails(&format!("POST {CLASSES}"), &class("other", 8, true));
     assert_eq!(said, format!("403 Forbidden: {CLASSES} \"other\" {TAKEN}"));
 }

@@ -1,6 +1,6 @@
-//! Goal: a pod that is created from the template of an earlier pod is, byte for byte, what the normal path makes of it.
-//! Method: two worlds with the same random numbers get the same requests. One world gets each body with another number
-//! of spaces at its end, so it never sees a request twice.
+//! Goal: the fast path, which uses an earlier pod as a template, creates the same bytes as the normal path.
+//! Method: two worlds with the same random numbers get the same requests. In one world, each body ends with a different
+//! number of spaces. That world never sees a request twice, so it always takes the normal path.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -44,7 +44,7 @@ const SPECS: [&str; 6] = [
     r#""volumes":[{"name":"a","persistentVolumeClaim":{"claimName":"web-3-b"}},{"name":"b","ephemeral":
         {"volumeClaimTemplate":{"spec":{"accessModes":["ReadWriteOnce"],"resources":{"requests":{"storage":"1"}}}}}}],"#,
 ];
-/// Changes of what admission reads. Some fail, such as a second create.
+/// Requests that change the objects that admission reads. Some of these requests fail, such as a second create.
 const CHANGES: [(&str, &str); 12] = [
     ("PATCH serviceaccounts/default", r#"{"imagePullSecrets":[{"name":"registry"}]}"#),
     ("DELETE serviceaccounts/default", ""),
@@ -137,7 +137,8 @@ proptest! {
     fn the_fast_path_answers_and_stores_what_the_normal_path_does(steps in steps()) {
         let (fast, plain) = (world(), world());
         let mut spaces = String::new();
-        // A rejected attempt on the fast path may have drawn a name, so each request starts from equal numbers.
+        // Reseed both worlds before each request, because a rejected attempt on the fast path may have used up random
+        // numbers for a name.
         let mut seeds = 100..;
         let mut reseed = || seeds.next().map(|seed| [&fast, &plain].map(|world| world.dice.reseed(seed)));
         for step in steps {

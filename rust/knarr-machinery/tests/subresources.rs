@@ -1,5 +1,5 @@
 //! Goal: a binding and an apply of a Scale change the object as in kube-apiserver, and an object that is too large
-//! only because of its managedFields is stored without them. Method: requests recorded from the real one.
+//! only because of its managedFields is stored without them. Method: requests recorded from kube-apiserver.
 
 use knarr_value::{Value, json};
 

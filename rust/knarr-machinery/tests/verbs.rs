@@ -1,5 +1,5 @@
 //! Goal: each verb responds like kube-apiserver. Method: requests to an in-memory store; the expected codes,
-//! reasons and texts were recorded from the real one.
+//! reasons and texts were recorded from kube-apiserver.
 
 use knarr_machinery::{Accept, Encoding, Form};
 use knarr_value::Value;
@@ -212,7 +212,7 @@ fn lists_are_paged_at_one_revision() {
     let odd = world.ok("GET configmaps?limit=1&labelSelector=odd%3D1", "");
     assert_eq!((names(&odd), odd.path(&["metadata", "remainingItemCount"])), (vec!["c1".to_owned()], None));
     assert_eq!(names(&world.ok("GET configmaps?fieldSelector=metadata.name%3Dc3", "")), ["c3"]);
-    // The history is gone. The token can be exchanged for one that continues without consistency.
+    // After a compaction the token has expired. The 410 carries a new token, which continues at the current revision.
     use knarr_store::{KeySpace, Store};
     world.store.compact_now(KeySpace::Cluster, world.store.revision(KeySpace::Cluster)).expect("compacted");
     let (code, status) = world.call(&format!("GET configmaps?limit=2&continue={token}"), "");

@@ -29,7 +29,7 @@ const CONVERSIONS: &[(&str, Conversion)] = &[
     ("v2", Conversion { to_stored: join, from_stored: split }),
 ];
 
-/// Serves both versions of the note. stored: the version that it is stored in.
+/// Serves both versions of the note. `stored` is the storage version.
 fn serve(world: &World, stored: &str) {
     let library = Library::from_natives(&[&Natives { conversions: CONVERSIONS, ..Natives::NONE }]);
     world.add_together(&[declared("v1", stored), declared("v2", stored)], &library);

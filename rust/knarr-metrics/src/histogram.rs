@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use crate::write_sample;
 
-/// Upper bounds that begin with `first` and double.
+/// Returns `N` upper bounds. They start at `first`, and each is twice the previous one.
 #[must_use]
 pub const fn exponential_bounds<const N: usize>(first: f64) -> [f64; N] {
     let mut bounds = [first; N];
@@ -18,11 +18,12 @@ pub const fn exponential_bounds<const N: usize>(first: f64) -> [f64; N] {
     bounds
 }
 
-/// Counts values by the first upper bound that they do not exceed.
+/// A histogram. Each value is counted in the first bucket whose upper bound is at least that value.
 #[derive(Debug)]
 pub struct Histogram {
     bounds: &'static [f64],
-    /// One bucket per bound, and one for infinity. The count is their sum, so a reader never sees the two disagree.
+    /// One bucket per bound, and one for infinity. The total count is computed as the sum of the buckets, so it always
+    /// agrees with them.
     buckets: Box<[AtomicU64]>,
     sum_bits: AtomicU64,
 }

@@ -16,7 +16,7 @@ pub fn write_process_metrics(out: &mut String) {
     let ticks = |at: usize| fields.get(at)?.parse::<f64>().ok();
     let cpu = ticks(11).zip(ticks(12)).map(|(user, system)| (user + system) / TICKS_PER_SECOND);
     let start = number_after(&system, "btime").zip(ticks(19)).map(|(boot, ticks)| boot + ticks / TICKS_PER_SECOND);
-    // `status` counts in KiB. `stat` counts pages, whose size differs between arm64 kernels.
+    // Use `status`, which counts in KiB. `stat` counts pages, whose size differs between arm64 kernels.
     let resident = number_after(&status, "VmRSS:").map(|kibibytes| kibibytes * 1024.0);
     for (name, kind, help, value) in [
         ("process_cpu_seconds_total", "counter", "User and system CPU time.", cpu),

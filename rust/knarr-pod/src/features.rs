@@ -25,7 +25,8 @@ const POD_CERTIFICATES: u16 = 1 << 7;
 const RESIZE_WITHIN_POD: u16 = 1 << 8;
 const RESTART_ALL: u16 = 1 << 9;
 const HOST_NETWORK_USERS: u16 = 1 << 10;
-/// Agents up to 0.2 ignore `hostUsers`, although Pod Security lets such a pod run as root.
+/// Needed by a pod with `hostUsers: false`. Pod Security lets such a pod run as root, but agents up to release 0.2
+/// ignore the field.
 const USER_NAMESPACES: u16 = 1 << 11;
 
 /// The features that a node has only if it declares them.
@@ -86,7 +87,7 @@ impl NodeFeatures {
 
     /// The features that a Node object lacks.
     pub fn missing_on(node: &Value) -> Self {
-        // Ignore what an old agent declares: the list may be left over from a newer one.
+        // With an old agent, ignore `declaredFeatures`, because that list may be left over from a newer agent.
         if has_old_agent(node) {
             return Self(u16::MAX);
         }

@@ -78,7 +78,7 @@ impl Requirement {
     }
 }
 
-/// One term of node affinity: all of its requirements must match. A term without any matches nothing.
+/// One term of node affinity: all of its requirements must match. An empty term matches no node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct NodeSelectorTerm {
     pub labels: Vec<Requirement>,

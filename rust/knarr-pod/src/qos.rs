@@ -8,8 +8,8 @@ use crate::list_field;
 use crate::resources::{Quantities, resource_quantities};
 
 /// Returns Guaranteed if all cpu and memory limits are set and equal the requests, BestEffort if nothing is set, else
-/// Burstable. A missing request equals the limit. Pod-level resources, if set, decide alone. Source: component-helpers'
-/// `ComputePodQOS`.
+/// Burstable. A missing request equals the limit. If pod-level resources are set, the containers' resources are
+/// ignored. Source: component-helpers' `ComputePodQOS`.
 pub fn class(spec: &Value) -> &'static str {
     let has_pod_resources =
         resource_quantities(spec, "requests").chain(resource_quantities(spec, "limits")).next().is_some();

@@ -27,8 +27,8 @@ pub trait Amounts: Clone + Default {
 }
 
 /// The total requests of a pod's containers. The requests of containers that run at the same time, including sidecars,
-/// are added. Each init container sets a minimum, together with the sidecars that started before it. Source:
-/// k8s.io/component-helpers/resource.
+/// are added. The total is at least the request of each init container plus the requests of the sidecars that started
+/// before it. Source: k8s.io/component-helpers/resource.
 pub fn aggregate_containers<T: Amounts>(spec: &Value, of: impl Fn(&Value) -> T) -> T {
     let mut sum = T::default();
     for container in list_field(spec, "containers") {
@@ -42,7 +42,7 @@ pub fn aggregate_containers<T: Amounts>(spec: &Value, of: impl Fn(&Value) -> T) 
             sum.add(&requested);
             sidecars.add(&requested);
         } else {
-            // Resources that only sidecars request are already in the sum.
+            // `add_common` is enough, because resources that only sidecars request are already in `sum`.
             requested.add_common(&sidecars);
             floor.raise_to(&requested);
         }
@@ -256,8 +256,8 @@ fn with_defaults(list: Option<&Value>, defaults: (i64, i64)) -> Resources {
     found
 }
 
-/// The total limits of a pod, like [`pod_requests`]. A container without a limit counts as 0, so the sum is a limit
-/// only if all have one.
+/// The total limits of a pod, computed like [`pod_requests`]. A container without a limit counts as 0. So the sum is a
+/// real upper bound only if every container has a limit.
 pub fn pod_limits(spec: &Value) -> Resources {
     pod_total(spec, "limits", |container| Resources::from_list(container.path(&["resources", "limits"])))
 }

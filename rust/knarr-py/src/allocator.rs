@@ -1,8 +1,8 @@
 //! The global allocator: mimalloc, using its unaligned functions whenever their default alignment is enough.
 //!
 //! [`MiMalloc`] always uses the aligned functions. When a size class has no free block, these functions allocate from a
-//! larger class instead of refilling the empty one. With them, a fifth of the allocations for creating a pod take that
-//! slow path.
+//! larger class instead of refilling the empty class. That is slow, and it happens in a fifth of the allocations for
+//! creating a pod.
 
 use std::alloc::{GlobalAlloc, Layout};
 

@@ -10,7 +10,8 @@ use pyo3::exceptions::PyOSError;
 use pyo3::{PyResult, Python};
 use tokio::runtime::{Builder, Runtime};
 
-/// One worker per two cores, from 2 to 16. On small machines, more than two would only compete.
+/// One worker per two cores, but at least 2 and at most 16. On a small machine, more than two workers would only
+/// compete for the cores.
 fn worker_count() -> usize {
     std::thread::available_parallelism().map_or(2, |cores| (cores.get() / 2).clamp(2, 16))
 }
@@ -42,7 +43,8 @@ pub(crate) fn runtime() -> PyResult<&'static Runtime> {
     Ok(&slot.get_or_init(|| Box::new(ProcessRuntime { process, runtime, child: OnceLock::new() })).runtime)
 }
 
-/// Runs a future on this thread without the GIL. Its type is erased, so that tokio's `block_on` is compiled once.
+/// Runs a future on this thread without the GIL. The future's type is erased, so that tokio's `block_on` is compiled
+/// only once.
 pub(crate) fn block_on<T: Send>(py: Python<'_>, work: impl Future<Output = T> + Send) -> PyResult<T> {
     let mut output = None;
     block_on_boxed(py, Box::pin(async { output = Some(work.await) }))?;
@@ -58,8 +60,8 @@ fn block_on_boxed(py: Python<'_>, work: knarr_base::BorrowedFuture<'_, ()>) -> P
 /// The pause of a thread after a panic, so that repeated panics do not fill the log.
 const PANIC_PAUSE: Duration = Duration::from_secs(1);
 
-/// Starts a thread that runs `work` until it returns. After a panic it logs the reason and restarts; only the current
-/// work is lost.
+/// Starts a thread that runs `work`. If `work` panics, the thread logs the reason and calls `work` again, so only the
+/// work in progress is lost. The thread ends when `work` returns.
 pub(crate) fn start_thread(name: &'static str, work: Box<dyn FnMut() + Send>) -> std::io::Result<()> {
     let on_panic = move |why: &str| {
         tracing::error!(thread = name, error = why, "thread panicked, restarting");

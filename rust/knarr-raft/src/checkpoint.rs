@@ -1,4 +1,4 @@
-//! A record of a member's progress, which its owner keeps outside its directory. A directory with deleted or
+//! A record of a member's progress. The caller keeps it outside the member's directory. A directory with deleted or
 //! rolled-back files can look valid, so only this record reveals the loss.
 
 use knarr_base::{LogIndex, MemberId};
@@ -22,7 +22,7 @@ impl Checkpoint {
         if (identity.founders.cluster, identity.id) != (self.cluster, self.member) {
             return Err(OpenError::Replaced);
         }
-        // A restored directory gets its log when it is first opened.
+        // The log may be missing if nothing was applied, because a restored directory gets its log when first opened.
         if has_log || self.applied.0 == 0 {
             Ok(())
         } else {

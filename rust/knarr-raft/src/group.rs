@@ -70,7 +70,7 @@ pub struct CommittedEntry {
 /// The result of [`Group::process_ready`].
 #[derive(Debug, Default)]
 pub struct GroupOutput {
-    /// The pages and the file size of a snapshot that replaces everything before it.
+    /// A snapshot that replaces the current state: its metadata, its pages and its file size.
     pub restored: Option<(Snapshot, Vec<Bytes>, u64)>,
     /// Entries to apply, after `restored`.
     pub committed: Vec<CommittedEntry>,
@@ -166,8 +166,8 @@ impl Group {
         }
         let differs = |entry: &Entry| entry.index == snapshot.index.0 && entry.term != snapshot.term.0;
         if entries.last().map_or(0, |last| last.index) < snapshot.index.0 || entries.iter().any(differs) {
-            // Another member's snapshot replaced our state, but power was lost before the log recorded it; drop the old
-            // log.
+            // Drop the old log. Another member's snapshot replaced our state, but power was lost before the log
+            // recorded the replacement.
             log.restart_after_snapshot();
             entries.clear();
         }
@@ -311,9 +311,9 @@ impl Group {
         Some(ReplicationProgress { matched, silent_ticks })
     }
 
-    /// Proposes a change of members. False: there is no leader. Raft may drop it, if another change is in progress or
-    /// if the leader should remove itself (then it hands over leadership instead). So check [`Group::membership`]
-    /// later, and try again.
+    /// Proposes a change of members. Returns false if there is no leader. Raft may drop the proposal if another change
+    /// is in progress. A leader that is asked to remove itself hands over leadership instead. So check
+    /// [`Group::membership`] later, and try again.
     #[must_use]
     pub fn propose_change(&mut self, change: &Change) -> bool {
         if self.is_leader() && *change == Change::Remove(self.identity.id) {
@@ -322,7 +322,7 @@ impl Group {
         self.node.propose_conf_change(Vec::new(), change.to_raft()).is_ok()
     }
 
-    /// Asks up to which entry this member must have applied the log before it answers a read that begins now.
+    /// Requests the read index: the entry that this member must have applied before it answers a read that begins now.
     /// [`GroupOutput::reads`] returns the result with `context`. The request may be lost: then repeat it.
     pub fn request_read_index(&mut self, context: u64) {
         // A leader distinguishes requests only by these bytes, so they must differ between members and incarnations.
@@ -337,9 +337,7 @@ impl Group {
         is_ours.then_some(u64::from_le_bytes(*context))
     }
 
-    /// Processes a message of another member.
-    ///
-    /// Errors: it is invalid; nothing has changed.
+    /// Processes a message of another member. Errors: the message is invalid; then nothing has changed.
     pub fn step(&mut self, message: Bytes) -> Result<(), Malformed> {
         let (message, snapshot) = message::decode(message)?;
         if snapshot.is_some() {
@@ -395,15 +393,16 @@ impl Group {
         let queued = self.node.raft.msgs.len();
         // A message that Raft refuses is outdated or from an unknown sender, so ignore it.
         let _ = self.node.step(message);
-        // Do not answer a mere commit notice. A leader that needs an answer resends the same commit index and gets one.
+        // Do not answer an append that only raises the commit index. If the leader resends it, the repeat is answered.
         if is_empty_append && self.node.raft.raft_log.committed > committed {
             self.node.raft.msgs.truncate(queued);
         }
     }
 
-    /// Returns an entry that this member has lost, if the message proves a loss. One proof is a heartbeat that commits
-    /// past the log's end, because heartbeats commit only entries that this member has confirmed. The other is a leader
-    /// that contacts a sole voter: that voter commits every change itself, so it must have lost the one adding a voter.
+    /// Returns an entry that this member has lost, if the message proves a loss. A heartbeat that commits past the
+    /// log's end is proof, because heartbeats commit only entries that this member has confirmed. A leader's message is
+    /// also proof if this member believes that it is the only voter. A sole voter commits every change itself, so this
+    /// member must have lost the change that added another voter.
     fn detect_lost_entry(&self, message: &Message) -> Option<LogIndex> {
         let is_heartbeat = message.msg_type == MessageType::MsgHeartbeat;
         if is_heartbeat && message.commit > self.last_index().0 {
@@ -436,8 +435,8 @@ impl Group {
         self.node.report_snapshot(id.0, if delivered { SnapshotStatus::Finish } else { SnapshotStatus::Failure });
     }
 
-    /// Hands over leadership to the voter with the longest log. Proposals are refused meanwhile. False: this member
-    /// does not lead, or no other member responds.
+    /// Hands over leadership to the voter with the longest log. Proposals are refused meanwhile. Returns false if this
+    /// member does not lead, or if no other member responds.
     pub fn transfer_leadership(&mut self) -> bool {
         let me = self.identity.id;
         let recent_contact =
@@ -452,7 +451,7 @@ impl Group {
     /// Does everything that Raft has ready: sends messages, writes and syncs proposals in one batch, and returns what
     /// is committed.
     ///
-    /// Errors: the disk failed. This member must not be used any more: end the process, the log restores its state.
+    /// Errors: the disk failed. Stop using this member and end the process. A restart restores the state from the log.
     pub fn process_ready(&mut self, net: &mut dyn Net) -> Result<GroupOutput, LogError> {
         let mut done = GroupOutput::default();
         self.append_due_proposals();
@@ -495,8 +494,8 @@ impl Group {
         Ok(done)
     }
 
-    /// Persists the commit index of a membership change before others learn of it. A removed member stops at once, so
-    /// if this member restarted without that index, it would wait forever for the removed member's vote.
+    /// Persists the commit index of a membership change before others learn of the commit. A removed member stops at
+    /// once. If this member restarted without that index, it would wait forever for the removed member's vote.
     fn persist_membership_commit(&mut self, committed: &[RaftEntry]) -> Result<(), LogError> {
         let change = committed.iter().rfind(|entry| entry.entry_type != EntryType::EntryNormal);
         match change.filter(|change| change.index > self.log.hard.commit) {
@@ -568,8 +567,8 @@ impl Group {
         }
     }
 
-    /// Passes the committed membership changes to Raft once it has no pending work. A removed leader steps down at that
-    /// point, because Raft would otherwise panic.
+    /// Passes the committed membership changes to Raft, once Raft has no pending work. If a change removes this member
+    /// while it leads, it steps down, because Raft would otherwise panic.
     fn apply_membership_changes(&mut self) {
         for change in std::mem::take(&mut self.changes) {
             match self.node.apply_conf_change(&change.to_raft()) {

@@ -4,9 +4,9 @@
 //! `new.tmp` and `spare.tmp`, which are still being written. A segment begins with its length, the member's incarnation
 //! number and the hard state, so these can be read without the earlier segments.
 //!
-//! Opening the log reads one batch after the other, until the next expected batch is incomplete. Then there are two
-//! cases. Either it is the last batch and was torn: some of its sectors are zero, none is damaged, and nothing follows.
-//! It was never acknowledged and is cleared. Or synced data is damaged.
+//! Opening the log reads one batch after the other, until the next expected batch is incomplete. That batch is torn if
+//! some of its sectors are zero, none is damaged, and no batch follows. A torn batch was never acknowledged, so it is
+//! cleared. In any other case, synced data is damaged.
 
 use std::sync::Arc;
 
@@ -122,7 +122,7 @@ pub(crate) fn remove_temporary_file(disk: &dyn Disk, name: &str) -> Result<(), D
     Ok(())
 }
 
-/// Creates a file. If there is not enough space for all of it, removes it, so that others can use the space.
+/// Creates a preallocated file. If the disk is too full for the whole file, removes the partial file to free its space.
 fn create_preallocated_file(disk: &dyn Disk, name: &str, size: u64) -> Result<(), DiskError> {
     let created = disk.create(name, size);
     if created.as_ref().is_err_and(|error| error.kind == DiskErrorKind::Full) {
@@ -150,7 +150,7 @@ impl Log {
         let mut recovery = Recovery::default();
         let mut segments = Vec::new();
         let mut open: Option<(Box<dyn File>, u64, u64)> = None;
-        // The segments share one buffer, because the page faults of a new one cost more than the read.
+        // Read all segments into the same buffer, because the page faults of a new buffer cost more than the read.
         let mut bytes = Vec::new();
         for (position, number) in numbers.iter().enumerate() {
             let name = segment_name(*number);
@@ -281,7 +281,7 @@ impl Log {
     }
 
     /// Continues in a new segment, and returns its number; None if the disk has no space for it. The segment gets the
-    /// hard state at once, because all earlier ones may be released before the next entry.
+    /// hard state at once, because all earlier segments may be removed before the next entry is written.
     pub fn begin_segment(&mut self, hard: StoredHardState) -> Result<Option<u32>, DiskError> {
         if self.offset > 0 {
             match self.roll_segment(0) {
@@ -487,8 +487,8 @@ impl Recovery {
         if first && !has_size { Err("the file does not begin like a segment") } else { Ok(()) }
     }
 
-    /// Appends an entry, and drops those at and after its index, which a new leader has overwritten. That may drop all
-    /// entries, if the segment before them was removed after a snapshot.
+    /// Appends an entry. First drops the entries at and after its index, because a new leader has overwritten them.
+    /// This may drop all entries read so far, if the segment before them was removed after a snapshot.
     fn add_entry(&mut self, entry: Entry) -> Result<(), &'static str> {
         if let Some(first) = self.entries.first().map(|first| first.index) {
             if entry.index > first + self.entries.len() as u64 {

@@ -75,8 +75,8 @@ impl Membership {
         self.members.iter().filter(|member| member.voter == voters).map(|member| member.id.0).collect()
     }
 
-    /// Applies a change. Returns false if the id or name is taken, the member does not exist, or it is the last voter.
-    /// All members reach the same result.
+    /// Applies a change. Returns false if the id or name is taken, the member does not exist, or the change would
+    /// remove the last voter. All members reach the same result.
     pub(crate) fn apply(&mut self, change: &Change) -> bool {
         match change {
             Change::Add(member) => {

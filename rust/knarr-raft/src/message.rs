@@ -10,8 +10,8 @@ use raft::eraftpb;
 use crate::membership::{Change, Member, Membership};
 use crate::metadata::Snapshot;
 
-/// The largest index, term or other counter that is accepted from a message or a file. No group reaches it, and
-/// counting on from it cannot overflow.
+/// The largest index, term or other counter that is accepted from a message or a file. No real group reaches this
+/// limit, and incrementing a counter below the limit cannot overflow.
 pub(crate) const NUMBER_MAX: u64 = 1 << 62;
 
 /// The bytes are not a valid message.

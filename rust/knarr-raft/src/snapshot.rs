@@ -86,7 +86,7 @@ impl<'a> SnapshotWriter<'a> {
     }
 }
 
-/// Removes the file of a writer that failed, because on a full disk it takes up space.
+/// Removes the unfinished file of a failed writer, to free its space on a full disk.
 pub fn discard_unfinished(disk: &dyn Disk) -> Result<(), DiskError> {
     remove_temporary_file(disk, TEMPORARY_SNAPSHOT_FILE)
 }
@@ -112,15 +112,15 @@ pub(crate) fn open_newest(disk: &dyn Disk, index: LogIndex) -> Result<Box<dyn Fi
     disk.open(&snapshot_file_name(index.0))
 }
 
-/// Writes a snapshot that arrives in pieces to a file. Several may run at once, because an old and a new leader may
-/// both send a snapshot.
+/// Receives a snapshot in pieces, and writes it to a file. Several receivers may run at once, because an old and a new
+/// leader may both send a snapshot.
 pub struct SnapshotReceiver {
     file: Box<dyn File>,
     name: TemporaryFile,
     offset: u64,
 }
 
-/// A file that is deleted with this guard, unless it was renamed.
+/// A guard that deletes a file when the guard is dropped, unless the file was renamed.
 struct TemporaryFile {
     disk: Arc<dyn Disk>,
     name: Option<String>,
@@ -148,7 +148,7 @@ impl SnapshotReceiver {
         }
     }
 
-    /// Writes the next piece. Returns false if its offset is wrong, so that the sender must start again.
+    /// Writes the next piece. Returns false if its offset is wrong. The sender must then start again.
     pub fn write_piece(&mut self, piece: &message::SnapshotPiece) -> Result<bool, DiskError> {
         if piece.offset != self.offset {
             return Ok(false);

@@ -13,7 +13,8 @@ use crate::log::{Entry, StoredHardState};
 use crate::membership::Membership;
 use crate::metadata::Snapshot;
 
-/// The end of the log. Applied entries that nobody needs are dropped; for Raft the log begins after them.
+/// The newest part of the log, in memory. Applied entries are dropped once no member needs them. For Raft, the log
+/// begins after the dropped entries.
 pub(crate) struct LogTail {
     pub hard: HardState,
     pub conf: ConfState,

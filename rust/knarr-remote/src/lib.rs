@@ -41,7 +41,7 @@ const JSON: &str = "application/json";
 /// A placeholder term: a Lease elects the leader here, not Raft.
 const PLACEHOLDER_TERM: Term = Term(1);
 
-/// A remote API server. The scheduler follows all changes, but places pods only while `lead_for` lasts.
+/// A remote API server. The scheduler always watches it, but places pods only for the time that `lead_for` grants.
 pub struct RemoteCluster {
     client: Client,
     runtime: Handle,
@@ -149,7 +149,7 @@ impl RemoteCluster {
         Some(receiver)
     }
 
-    /// The status of a list request. Waits until the server responds, or the scheduler stops.
+    /// Sends a list request, and returns its HTTP status. Retries until the server responds or the scheduler stops.
     fn probe(&self, path: &str) -> Option<u16> {
         let mut logged = false;
         while !self.inbox.is_stopped() {

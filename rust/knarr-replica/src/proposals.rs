@@ -96,7 +96,7 @@ impl<R> ProposalTracker<R> {
         self.flush_with(group, Group::propose)
     }
 
-    /// Like [`ProposalTracker::flush`], with the given method of the group.
+    /// Like [`ProposalTracker::flush`], but passes the entry to `propose`, a method of the group.
     pub fn flush_with(&mut self, group: &mut Group, propose: fn(&mut Group, Vec<u8>) -> bool) -> bool {
         let Some(batch) = self.batch.take() else { return true };
         self.entries += 1;
@@ -107,7 +107,8 @@ impl<R> ProposalTracker<R> {
         accepted
     }
 
-    /// Adds a command; [`ProposalTracker::flush`] sends an entry that is not full yet.
+    /// Adds a command to the log entry that is being filled. [`ProposalTracker::flush`] proposes that entry even if it
+    /// is not full yet.
     pub fn submit(&mut self, group: &mut Group, now: u64, command: Vec<u8>, reply: Option<R>) {
         let bytes = Some(command.len());
         self.enqueue(group, now, command, bytes, reply);

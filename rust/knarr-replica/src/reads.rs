@@ -1,6 +1,6 @@
-//! Linearizable reads, in batches. The leader first lets a majority confirm that it still leads. Then it says up to
-//! which index a member must have applied the log before it reads. Reads that arrive while such a request is in
-//! progress wait for the next one.
+//! Linearizable reads, in batches. A member sends a ReadIndex request to the leader. The leader first has a majority
+//! confirm that it still leads. Then it returns the index that the member must have applied before reading. Reads that
+//! arrive while a request is in flight wait for the next request.
 
 use knarr_base::LogIndex;
 use knarr_base::limits::REQUEST_TIMEOUT_TICKS;

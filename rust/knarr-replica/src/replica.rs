@@ -91,7 +91,8 @@ pub struct ReplicaOutput<R> {
     pub completed: (usize, usize),
     /// Whether entries were applied.
     pub applied: bool,
-    /// A snapshot replaced the state, and its history lacks changes that the sinks have not seen. They must start over.
+    /// Whether a snapshot replaced the state, and the sinks missed changes that are not in the snapshot's history. The
+    /// sinks must then start over.
     pub gap: bool,
 }
 
@@ -108,8 +109,8 @@ pub struct MemberStatus {
     pub level: Option<u32>,
 }
 
-/// The highest feature level that all of these members support. None while one is not connected, because it may return
-/// with an older release.
+/// The highest feature level that all of these members support. None while any member is disconnected, because that
+/// member may come back with an older release.
 #[must_use]
 pub fn supported_level(members: &[MemberStatus]) -> Option<u32> {
     members.iter().map(|member| member.level).min().flatten()
@@ -252,7 +253,8 @@ impl<R> Replica<R> {
         self.unsynced >= SYNC_BYTES_MAX.max(ENTRY_BYTES_MAX)
     }
 
-    /// Proposes the commands since the last [`Replica::process_ready`] as ones that may wait for the leader's next tick.
+    /// Proposes the commands that were queued since the last [`Replica::process_ready`], and marks them as deferrable.
+    /// The leader may hold them until its next tick.
     pub fn flush_deferrable(&mut self) {
         self.proposals.flush_with(&mut self.group, Group::propose_deferrable);
     }
@@ -277,8 +279,8 @@ impl<R> Replica<R> {
         self.levels.insert(member, level);
     }
 
-    /// Handles a closed connection. If it was the leader's, it schedules an early election, staggered between the
-    /// voters to avoid split votes.
+    /// Handles a closed connection. If it was the connection to the leader, schedules an early election. Each voter
+    /// waits for a different time, to avoid split votes.
     pub fn report_disconnect(&mut self, member: MemberId) {
         self.levels.remove(&member);
         if self.group.leader() != Some(member) || self.group.is_leader() {
@@ -315,15 +317,15 @@ impl<R> Replica<R> {
         self.group.propose_change(change)
     }
 
-    /// Hands over leadership to the voter with the longest log. False: this member does not lead, or no other member
-    /// responds.
+    /// Hands over leadership to the voter with the longest log. Returns false if this member does not lead, or if no
+    /// other member responds.
     pub fn transfer_leadership(&mut self) -> bool {
         self.group.transfer_leadership()
     }
 
-    /// Advances the time by `passed` ticks: more than one if the process was paused or waited for a slow disk. All of
-    /// them count for callers' timeouts. Only one counts for Raft, because this member could not receive messages
-    /// meanwhile. A single idle member needs no ticks.
+    /// Advances the time by `passed` ticks. That is more than one if the process was paused or waited for a slow disk.
+    /// Callers' timeouts advance by all these ticks. Raft advances by only one tick, because this member could not
+    /// receive messages meanwhile. A single idle member needs no ticks.
     pub fn tick(&mut self, passed: u64) {
         self.ticks += passed;
         self.group.tick();
@@ -356,8 +358,8 @@ impl<R> Replica<R> {
         }
     }
 
-    /// The command that gives a new store its first feature level. Only the store's owner raises it further, because
-    /// older releases cannot open the data afterwards.
+    /// The command that gives a new store its first feature level. The level rises further only on request (see
+    /// `finish_upgrade`), because older releases cannot open the data afterwards.
     fn first_level_command(&self) -> Option<Command> {
         if self.machine.level() > 0 {
             return None;
@@ -391,7 +393,7 @@ impl<R> Replica<R> {
     fn run_round(&mut self, net: &mut dyn Net) -> Result<ReplicaOutput<R>, FatalError> {
         let mut output = ReplicaOutput { answers: Vec::new(), completed: (0, 0), applied: false, gap: false };
         self.unsynced = 0;
-        // Keep entries for absent members while replaying them is faster than sending a snapshot.
+        // Keep entries for absent members, as long as replaying the entries is faster than sending a snapshot.
         self.group.set_retention_bytes(self.snapshot_bytes * SNAPSHOT_LOG_RATIO);
         loop {
             if self.catching_up == CatchUpState::Due && self.group.leader().is_some() && !self.group.is_leader() {
@@ -499,8 +501,8 @@ impl<R> Replica<R> {
         self.membership().members.iter().map(status).collect()
     }
 
-    /// Continues the log in a new segment, so that the next snapshot releases all earlier ones. Returns its number;
-    /// None if the disk has no space for it.
+    /// Continues the log in a new segment, so that the next snapshot releases all earlier segments. Returns the new
+    /// segment's number, or None if the disk has no space for it.
     pub fn roll_log(&mut self) -> Result<Option<u32>, FatalError> {
         self.group.roll_log().map_err(FatalError::Disk)
     }
@@ -515,8 +517,8 @@ impl<R> Replica<R> {
         self.group.log_bytes() >= bytes - bytes / 100 * SNAPSHOT_EARLY_PERCENTS[rank % SNAPSHOT_EARLY_PERCENTS.len()]
     }
 
-    /// Starts a snapshot if one is due, or `wanted`. Returns the state to read, and its metadata. There is only one at
-    /// a time; [`Replica::end_snapshot`] ends it.
+    /// Starts a snapshot if one is due, or if `wanted` is set. Returns the snapshot's metadata and the pinned state.
+    /// Only one snapshot is written at a time; [`Replica::end_snapshot`] ends it.
     pub fn begin_snapshot(&mut self, wanted: bool) -> Option<(Snapshot, SnapshotPin)> {
         let grown = (self.snapshot_bytes * SNAPSHOT_LOG_RATIO).max(self.options.snapshot_log_bytes_min);
         let due = self.has_log_reached(grown);

@@ -16,7 +16,7 @@ pub type Attachment = (Str, Str);
 
 #[derive(Clone, Debug, Default)]
 pub struct Attachments {
-    /// The claims of the pods on each node, with the number of pods.
+    /// For each node: the claims that its pods use, and how many of its pods use each claim.
     claims: HashMap<Str, Multiset<ClaimName>>,
     /// The number of placed pods that use each claim.
     users: Multiset<ClaimName>,

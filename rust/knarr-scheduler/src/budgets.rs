@@ -1,4 +1,4 @@
-//! PodDisruptionBudgets, for preemption. It prefers to evict pods without violating a budget.
+//! Tracks PodDisruptionBudgets. Preemption prefers victims whose eviction violates no budget.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +12,7 @@ struct Budget {
     selector: LabelSelector,
     /// The number of pods that may be evicted now.
     allowed: i64,
-    /// Evicted pods that are already counted.
+    /// Evicted pods that are already subtracted from `allowed`.
     disrupted: Vec<Str>,
 }
 

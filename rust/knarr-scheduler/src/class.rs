@@ -24,7 +24,7 @@ use crate::profile::Profile;
 const CLASSES_MAX: usize = 1024;
 /// Maximum number of cached node scores across all classes: 128 MB at 8 bytes each.
 const SCORES_MAX: usize = 16 << 20;
-/// Number of classes that are cached however many nodes there are.
+/// The cache has room for at least this many classes, regardless of the number of nodes.
 const CLASSES_MIN: usize = 64;
 
 /// The cached state of one class.
@@ -57,7 +57,7 @@ pub struct StateVersion {
     pub devices: u64,
 }
 
-/// What preemption by a pod of the class costs on each node, as computed for one priority.
+/// The cached cost of preemption on each node, for the pods of one class with one priority.
 #[derive(Debug, Default)]
 pub struct PreemptionCosts {
     /// The pod priority and the version of the budgets for which the costs were computed.

@@ -263,7 +263,7 @@ fn set_plugin(item: &Field<'_>, point: ExtensionPoint, enabled: bool, profile: &
     }
 }
 
-/// The plugin interface that kube-scheduler names in errors. For `multiPoint`, it names PreFilterPlugin.
+/// The name of the plugin interface in kube-scheduler's errors. For `multiPoint`, that is PreFilterPlugin.
 fn plugin_interface_name(item: &Field<'_>) -> &'static str {
     let of = |point: &str| item.path.contains(&format!(".plugins.{point}."));
     match () {

@@ -77,7 +77,7 @@ impl Devices {
             && new.version == known.stored.version
             && new.parsed.uid == known.stored.parsed.uid
         {
-            return; // The claim was only listed again, so a write may still succeed.
+            return; // A relist returned the same version, so a pending write may still succeed.
         }
         let previous = self.claims.remove(key);
         let held = previous.as_ref().and_then(|claim| claim.allocation().cloned());
@@ -110,8 +110,8 @@ impl Devices {
         self.recount(key, held);
     }
 
-    /// Counts a claim's current allocation in place of the allocation that it `held`. Returns whether devices became
-    /// free.
+    /// Replaces a claim's previous allocation, `held`, with its current allocation in the inventory. Returns whether
+    /// devices became free.
     fn recount(&mut self, key: &ClaimName, held: Option<Arc<Allocation>>) -> bool {
         let current = self.claims.get(key).and_then(|claim| claim.allocation());
         if current == held.as_ref() {
@@ -176,7 +176,8 @@ fn named_claims(pod: &Pod) -> impl Iterator<Item = ClaimName> {
     named.map(|claim| (pod.namespace.clone(), claim.name.clone()))
 }
 
-/// What is left to do once a claim has a new version. No write for the previous version can succeed any more.
+/// Returns the part of the intent that still applies to a new version of the claim. Writes that were based on the
+/// previous version can no longer succeed.
 fn remaining_intent(previous: ClaimState, stored: &StoredClaim) -> Intent {
     let mut intent = previous.intent;
     let is_same_claim = match intent.to_create.take() {

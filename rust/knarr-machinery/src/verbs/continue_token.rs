@@ -1,5 +1,6 @@
 //! Continue tokens of paged lists. The format is that of apiserver's `pkg/storage/continue.go`: base64url of
-//! `{"v":"meta.k8s.io/v1","rv":7,"start":"default/x\u0000"}`. Clients should not rely on it, but tests and tools do.
+//! `{"v":"meta.k8s.io/v1","rv":7,"start":"default/x\u0000"}`. Clients should not rely on this format, but tests and
+//! tools do.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

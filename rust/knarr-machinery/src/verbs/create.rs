@@ -67,7 +67,8 @@ pub(crate) async fn create(machinery: &Machinery, request: &Request) -> Result<R
         meta::set(&mut value, "resourceVersion", revision.to_string().as_str());
     }
     // Retries are rare, so a retry decodes the body again. Keep a copy only if rebuilding the object could call a
-    // webhook. A create with a resourceVersion never reaches the store, and so is never retried.
+    // webhook. `rebuild` need not restore the resourceVersion: a create that has one never reaches the store, and so is
+    // never retried.
     let copy = has_webhook.then(|| value.clone());
     let rebuild = || -> Result<Value, Status> {
         if let Some(copy) = &copy {
@@ -89,7 +90,7 @@ fn clean_metadata(request: &Request, value: &mut Value) -> Result<Option<String>
     Ok(meta::dedup_owners(value))
 }
 
-/// Returns a new object as it was before admission, for a retry.
+/// Rebuilds the object of a create as it was before admission, for a retry.
 pub(crate) type Rebuild<'a> = &'a (dyn Fn() -> Result<Value, Status> + Sync);
 
 /// Admits, validates and stores a decoded object that already has its defaults and managedFields. Used by create, and
@@ -166,8 +167,8 @@ pub(crate) async fn create_object(
     }
 }
 
-/// Rejects the create if the kind's CRD is being deleted. Adds the CRD to `reads`, so that the transaction fails if it
-/// changes.
+/// Rejects the create if the kind's CRD is being deleted. Adds the CRD to `reads`, so that the transaction fails if the
+/// CRD changes.
 fn reject_if_crd_terminating(
     machinery: &Machinery,
     request: &Request,

@@ -110,7 +110,7 @@ fn parse_delete_options(machinery: &Machinery, request: &Request) -> Result<Dele
     if !request.body.is_empty() {
         const TYPE: &str = "io.k8s.apimachinery.pkg.apis.meta.v1.DeleteOptions";
         let body = body::decode_typed(machinery, TYPE, "DeleteOptions", &request.body, &request.content_type)?;
-        let api_version = "meta.k8s.io/__internal"; // as in the events of kube-apiserver
+        let api_version = "meta.k8s.io/__internal"; // as in kube-apiserver's audit events
         machinery.audit_body(crate::RequestBody::Object { api_version, kind: "DeleteOptions", object: &body });
         let text = |path: &[&str]| body.path(path).and_then(Value::as_str).map(Into::into);
         let given = |field: &str| body.get(field).filter(|value| !value.is_null());
@@ -252,8 +252,8 @@ fn check_preconditions(
     options: &DeleteOptions,
 ) -> Result<(), Status> {
     let compiled = &request.kind.compiled;
-    // Kubernetes has two texts for these errors: one for kinds with special deletion, and one for all others, which
-    // names the kind instead of the resource.
+    // Kubernetes has two messages for a failed precondition. Kinds with their own deletion logic use `own`. All other
+    // kinds use `other`, and their error names the kind instead of the resource.
     let refused = |own: String, other: String| {
         let deletion = options.to_deletion(WallTime(0));
         if compiled.behavior().is_some_and(|behavior| behavior.delete(old, &deletion).is_some()) {
@@ -352,7 +352,7 @@ fn compute_grace_period(old: &Value, asked: Option<i64>, granted: i64, now: Wall
     if meta::is_deleting(old) {
         let Some(running) = meta::grace_period(old).filter(|seconds| *seconds != 0) else { return Grace::None };
         let Some(seconds) = asked.filter(|seconds| *seconds < running) else { return Grace::Pending };
-        // The deadline moves by the difference, but never into the past.
+        // Move the deadline earlier by the difference between the old and the new period, but never into the past.
         let due = knarr_value::time::Timestamp::parse(meta::text(old, "deletionTimestamp"))
             .map_or(now.0, |at| at.seconds * 1_000_000);
         let until = after(WallTime(due), seconds - running);
@@ -390,8 +390,8 @@ fn gc_finalizers(entry: &KindEntry, old: &Value, options: &DeleteOptions) -> Opt
     (!same).then_some(after)
 }
 
-/// Deletes the selected objects, several at a time. Not atomic, as in Kubernetes. The response is the list before the
-/// deletion.
+/// Deletes the selected objects, several at a time. Not atomic, as in Kubernetes. The response lists the objects as
+/// they were before the deletion.
 pub(crate) async fn delete_collection(machinery: &Machinery, request: &Request) -> Result<Response, Status> {
     list::check_options(&request.options, false)?;
     let selection = Selection::parse(request)?;

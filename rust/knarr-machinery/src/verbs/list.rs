@@ -323,7 +323,8 @@ fn collect_page(
     Ok(ListPage { records, meta })
 }
 
-/// Receives each selected record. It must only copy the record, because writers may be waiting for the lock.
+/// Receives each selected record. It must do no more than copy the record, because writers may be waiting for the
+/// store's lock.
 type Visitor<'a> = dyn FnMut(&Bytes, &HeldRecord) -> Result<(), Status> + 'a;
 
 fn visit_selected(
@@ -382,8 +383,8 @@ fn visit_selected(
     failed?;
     let mut meta = ListMeta { revision, ..ListMeta::default() };
     if let (true, Some(last)) = (more, last) {
-        // Count the objects only for the first page, and carry the count in the token. With selectors it is unknown, as
-        // in Kubernetes.
+        // Count the objects only for the first page, and carry the count in the token. A list with selectors has no
+        // count, as in Kubernetes.
         let of_range = || store.count(KeySpace::Cluster, &plan.from, &plan.to, Some(revision)).ok();
         let carried = plan.continued.as_ref().and_then(|token| token.left);
         let total = if all { carried.or_else(|| of_range().and_then(|count| i64::try_from(count).ok())) } else { None };

@@ -1,5 +1,5 @@
-//! A fast path for updates that differ from the previous one only in the time. Each node sends one for its Lease every ten
-//! seconds.
+//! A fast path for an update that differs from the previous update only in a timestamp. Each node renews its Lease with
+//! such an update every ten seconds.
 //!
 //! `CompiledKind::heartbeat_path` names the field that such updates change. After a normal update, its body is cached
 //! with holes for that field and the resourceVersion. If the same user's next update differs only in the holes, the
@@ -77,7 +77,8 @@ pub(crate) async fn try_fast_renewal(machinery: &Machinery, request: &Request) -
     if !same || !is_canonical_time(time) || record.value.len() > UNMETERED_BYTES_MAX {
         return Ok(None);
     }
-    // Fall back for a no-op, which must not write, or if the clock went back, which may reorder managedFields.
+    // Take the normal path for a no-op, because a no-op must not write. Also take it if the clock went back, because
+    // the new time may reorder managedFields.
     let (was, last) = (record.value.get(renewed.clone()), record.value.get(owned.clone()));
     if was.is_none_or(|was| was == time.as_bytes()) || last.is_none_or(|last| last > now.as_bytes()) {
         return Ok(None);
@@ -118,7 +119,7 @@ pub(crate) async fn try_fast_renewal(machinery: &Machinery, request: &Request) -
     }
 }
 
-/// Remembers an update from the normal path, if the next one may differ only in its time.
+/// Caches an update from the normal path as a template, if the next update may differ only in its timestamp.
 pub(crate) fn cache_template(machinery: &Machinery, request: &Request, written: &WriteResult, warnings: &[String]) {
     if request.kind.compiled.heartbeat_path.is_empty() || !warnings.is_empty() {
         return;
@@ -145,7 +146,8 @@ fn build_template(machinery: &Machinery, request: &Request, written: &WriteResul
     if !simple || !is_last_owner(&entry.compiled, request, value) {
         return None;
     }
-    // Reject escapes. Without them, a name that occurs only once must be the field itself and not a label.
+    // Make no template from a body with JSON escapes. Without escapes, a field name that occurs only once must be the
+    // field itself, and not a label with the same name.
     if text.contains(&b'\\') {
         return None;
     }

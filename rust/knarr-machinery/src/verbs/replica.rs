@@ -1,9 +1,10 @@
 //! A fast path for creating a pod whose request is the same as an earlier one, except for the name.
 //!
 //! Defaults, field tracking, validation and the built-in admission plugins are pure functions of the request, the user,
-//! the second of the clock, and the objects that admission reads. So their result is kept with holes for the random
-//! parts. The transaction checks that those objects are unchanged, as it does on the normal path. Quotas are counted
-//! each time. Webhooks, policies, hooks, audited requests, warnings and all rejections take the normal path.
+//! the current second, and the objects that admission reads. So the resulting pod is cached as a template, with holes
+//! for its random parts. As on the normal path, the transaction checks that the objects read by admission are
+//! unchanged. Quotas are counted each time. A request takes the normal path if it involves webhooks, policies, hooks,
+//! auditing or warnings, or if it is rejected.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -38,7 +39,7 @@ pub(crate) enum Attempt {
     Unique,
 }
 
-/// A request that has come before.
+/// A create request that repeats an earlier request.
 pub(crate) struct Replica {
     request: CreateRequest,
     first_name: Bytes,
@@ -79,7 +80,7 @@ fn is_eligible(machinery: &Machinery, request: &Request) -> bool {
         && !machinery.admission_config().may_match(&compiled.group, &compiled.plural)
 }
 
-/// Returns None if the normal path must decide.
+/// Creates a pod from a template. Returns None if the request must take the normal path.
 async fn create_from(
     machinery: &Machinery,
     request: &Request,
@@ -205,7 +206,7 @@ impl Replica {
     }
 }
 
-/// The place of the first string that is the value of a field `name`, at any depth.
+/// Returns the byte range of the string value of the first `name` field, at any depth.
 fn find_first_name(json: &[u8]) -> Option<std::ops::Range<usize>> {
     const FIELD: &[u8] = b"\"name\":";
     let after_field = &json[memmem::find(json, FIELD)? + FIELD.len()..];
@@ -214,7 +215,8 @@ fn find_first_name(json: &[u8]) -> Option<std::ops::Range<usize>> {
     Some(start..start + memchr(b'"', text)?)
 }
 
-/// Finds the random texts in a stored pod. Returns None if one of the random texts also occurs elsewhere.
+/// Finds the offsets of the name, the uid and the token volume's suffix in a stored pod. Returns None if one of these
+/// values also occurs elsewhere in the pod.
 fn find_holes(stored: &[u8], name: &str, identity: &NewIdentity) -> Option<Vec<(Hole, usize)>> {
     let mut holes = vec![
         (Hole::Name, only_offset(stored, name.as_bytes())?),

@@ -87,8 +87,8 @@ pub(crate) async fn patch(machinery: &Machinery, request: &Request, scale: &Scal
     write(machinery, request, scale, UpdateSource::Applied(Box::new(change)), options).await
 }
 
-/// A write of a Scale, with field ownership. Unowned replicas stay unowned: as for any object
-/// without managedFields, tracking starts with the first apply (SkipNonAppliedManager).
+/// A write of a Scale that also tracks field ownership. If no manager owns the replicas field, the field stays unowned.
+/// As for any object without managedFields, tracking starts only with the first apply (SkipNonAppliedManager).
 struct ScaleUpdate {
     types: Arc<TypeTable>,
     id: TypeId,
@@ -110,7 +110,7 @@ impl ScaleUpdate {
         })
     }
 
-    /// Rejects a patched Scale that has a value of a wrong type, which would count as zero replicas.
+    /// Rejects a patched Scale if a value has the wrong type. Such a value would otherwise be read as zero replicas.
     fn check_types(&self, patched: Value) -> Result<Value, Status> {
         match knarr_schema::decode::decode(&self.types, self.id, "Scale", patched.clone()) {
             Ok(_) => Ok(patched),
@@ -135,7 +135,7 @@ impl ScaleUpdate {
     }
 }
 
-/// Returns the object with the Scale's replicas, and its uid and resourceVersion as preconditions.
+/// Returns the object with the Scale's replicas. The Scale's uid and resourceVersion are copied too, as preconditions.
 fn with_replicas_from(paths: &ScaleDoc, old: &Value, scale: &Value) -> Result<Value, Status> {
     let name = meta::name(old);
     let replicas = scale.path(&["spec", "replicas"]).and_then(Value::as_i64).unwrap_or(0);
@@ -215,7 +215,7 @@ fn copy_owners_to_parent(paths: &ScaleDoc, api_version: &str, scale: &Value, obj
         entry.remove_path(&["time"]); // lost in the conversion through the Scale, as in Kubernetes
         entries.push(entry);
     }
-    // Sort applies before updates, and older entries first.
+    // Put `Apply` entries before `Update` entries, and older entries first.
     entries.sort_by_key(|entry| ["operation", "time"].map(|field| Str::from(entry.str_at(&[field]))));
     if !entries.is_empty() {
         object.set_path(&["metadata", "managedFields"], Value::List(entries));

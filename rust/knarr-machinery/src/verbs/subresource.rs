@@ -26,7 +26,7 @@ pub(crate) async fn handle(machinery: &Machinery, request: &Request) -> Result<R
     let entry = &request.kind;
     let refused = || Status::method_not_supported(entry.name(), request.verb.as_str());
     let info = entry.compiled.subresource(&request.subresource).ok_or_else(Status::no_such_path)?;
-    // Reject cold subresources, which Python routes serve. Their requests get here only if that route is missing.
+    // Reject a cold subresource. A Python route serves it, so its requests get here only if that route is missing.
     if info.cold || !info.verbs.iter().any(|verb| verb == request.verb.as_str()) {
         return Err(refused());
     }
@@ -96,8 +96,9 @@ pub(crate) async fn create(
 impl Machinery {
     /// Creates a subresource, such as a binding, for each object that `bodies` name. Results are in the same order.
     ///
-    /// The transactions share one fsync, but each can fail alone and has its own revision, so a watch can resume between
-    /// any two. They fail unless `term` is current. Nothing is authorized: `user` is only shown to webhooks and policies.
+    /// The transactions share one fsync, but each can fail alone. Each has its own revision, so a watch can resume
+    /// between any two. They fail unless `term` is the leader's current term. There is no authorization check: `user`
+    /// is only shown to webhooks and policies.
     pub fn create_subresources(
         self: &Arc<Self>,
         term: Term,

@@ -14,7 +14,8 @@ use crate::write::commit::{CommitOutcome, ExtraOps, ReadSet};
 /// The permission that is needed in addition to `delete`.
 const VERB: &str = "unsafe-delete-ignore-read-errors";
 
-/// Errors: 403 without the permission, 404, and 409 if the object is readable.
+/// Deletes an unreadable object. Errors: 403 without the permission, 404 if the object is missing, and 409 if it is
+/// readable.
 pub(crate) async fn delete(machinery: &Machinery, request: &Request, dry_run: bool) -> Result<(), Status> {
     machinery.annotate(vec![("apiserver.k8s.io/unsafe-delete-ignore-read-error".to_owned(), String::new())]);
     authorize(machinery, request)?;

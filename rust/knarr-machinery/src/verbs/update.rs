@@ -1,5 +1,5 @@
-//! update, and the part that patch and apply share with it: computes the new state from the stored object, and writes
-//! it only if the stored object has not changed meanwhile.
+//! The update verb, and the code that patch and apply share with it. This code computes the new state from the stored
+//! object. It writes the new state only if the stored object has not changed meanwhile.
 
 use std::sync::Arc;
 
@@ -210,7 +210,7 @@ async fn try_update(
     machinery.run_mutating_webhooks(request, &mut new, Some(&old), &suffix, &mut reads, warnings).await?;
     warnings.extend(meta::dedup_owners(&mut new));
     let subresource = Subresource::from_name(&request.subresource);
-    // Enforce the gates first, so that a dropped field does not raise the generation.
+    // Enforce the feature gates first, so that a field which they drop does not raise the generation.
     errors.extend(compiled.gates.enforce(machinery.store.standing().level, &mut new, Some(&old)));
     compiled.prepare_update(&mut new, &old, subresource.clone());
     let step = HookSteps::PREPARE_UPDATE;

@@ -1,4 +1,4 @@
-//! watch: turns the options of a request into a watcher of the hub.
+//! The watch verb: turns the options of a request into a watcher, and registers it with the watch hub.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use crate::request::{Encoding, Form, Options, Request, Response};
 use crate::status::Status;
 use crate::verbs::list::{self, Selection};
 
-/// Duration of a watch in seconds if the client does not set one: 30 to 60 minutes, at random, so that they do not all
-/// end at once (kube-apiserver's --min-request-timeout).
+/// The shortest default timeout of a watch, in seconds (kube-apiserver's --min-request-timeout). If the client sets no
+/// timeout, the watch lasts a random 30 to 60 minutes, so that watches do not all end at once.
 const TIMEOUT_SECONDS_MIN: u64 = 1800;
 
 pub(crate) async fn watch(machinery: &Machinery, request: &Request) -> Result<Response, Status> {

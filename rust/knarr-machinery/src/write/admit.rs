@@ -154,7 +154,7 @@ impl Machinery {
         Ok(found)
     }
 
-    /// Reuses the result of an earlier pass, if there is one.
+    /// Reads the objects of one query, or reuses the result if an earlier admission pass ran the same query.
     fn read_plugin_input_once(
         &self,
         registry: &Registry,
@@ -237,8 +237,8 @@ impl Machinery {
         refused.map_or(Ok(()), |error| Err(invalid_object_status(&request.kind, meta::name(new), &[error])))
     }
 
-    /// Calls the hook of a step, if the kind has one and has not been called with the same input. Applies its warnings
-    /// and its changes to the object, and returns its errors.
+    /// Calls the kind's hook for a step, if there is one. Reuses the cached result of a call with the same input.
+    /// Collects the hook's warnings, applies its changes to the object, and returns its errors.
     pub(crate) async fn call_hook(
         &self,
         request: &Request,

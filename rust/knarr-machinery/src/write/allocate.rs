@@ -2,8 +2,8 @@
 //! below `alloc/`.
 //!
 //! The kind's [`knarr_schema::Behavior`] says which values an object needs. The transaction that writes the object
-//! reserves the key, on the condition that it is free. The transaction that stops using it releases it. So objects and
-//! keys always agree, and no repair loop is needed.
+//! also reserves the key, on the condition that the key is free. When the object stops using the value, the same
+//! transaction releases the key. So objects and keys always agree, and no repair loop is needed.
 
 use std::sync::Arc;
 
@@ -85,7 +85,7 @@ pub(crate) fn release_ops(machinery: &Machinery, request: &Request, stored: &Val
     claim_ops(machinery, claims.unwrap_or_default())
 }
 
-/// Converts claims to parts of a transaction.
+/// Converts allocations and releases to the comparisons and operations of a transaction.
 pub(crate) fn claim_ops(machinery: &Machinery, claims: AllocationChanges) -> ExtraOps {
     let holder = Bytes::from(claims.holder);
     let mut extra = ExtraOps::default();

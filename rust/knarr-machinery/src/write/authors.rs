@@ -16,8 +16,8 @@ use crate::request::{Caller, Request, Verb};
 
 const RBAC: &[u8] = b"rbac.authorization.k8s.io/";
 const SERVER: &str = "system:apiserver";
-/// The programs of knarr and Kubernetes that react to changes. A program counts only if it has an administrator's or
-/// kube-system's credentials, because anybody can send any User-Agent.
+/// The User-Agent names of the controllers of knarr and Kubernetes. Anybody can send any User-Agent, so a name is
+/// trusted only if the request has the credentials of an administrator or of kube-system.
 const CONTROLLER_PROGRAMS: [&str; 10] = [
     "knarr-agent",
     "knarr-controllers",
@@ -91,8 +91,8 @@ impl Origin {
         if self.has_editing_manager {
             return Class::Edit;
         }
-        // Ignore the owner of an RBAC object. Anybody can give an object an owner, and that must not hide a change of
-        // permissions.
+        // An operator's write to an owned object counts as a controller's write, except for RBAC objects. Anybody can
+        // give an object an owner, and that must not hide a change of permissions.
         let is_owned = || !key.starts_with(RBAC) && object.is_some_and(has_controller);
         let is_operator = self.user.name.starts_with("system:serviceaccount:") && self.caller.session.is_empty();
         if key.starts_with(EVENTS) || self.is_part_of_cluster() || (is_operator && is_owned()) {

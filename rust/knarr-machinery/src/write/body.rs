@@ -146,7 +146,8 @@ pub(crate) fn decode(
         .map_err(|error| decode_failure_status(&compiled.kind, &expected.api_version, &compiled.kind, &error))?;
     let mixed = !strict.is_empty() && !decoded.unknown.is_empty();
     strict.extend(decoded.unknown);
-    // Sort by position only for built-in kinds in JSON. Otherwise Kubernetes reports duplicates first.
+    // Sort the errors by position only for built-in kinds in JSON. In all other cases, Kubernetes reports duplicate
+    // fields before unknown fields.
     if mixed && encoding == Encoding::Json && compiled.custom.is_none() && validation != FieldValidation::Ignore {
         super::strict_order::sort_by_position(body, &mut strict);
     }
@@ -154,7 +155,7 @@ pub(crate) fn decode(
     Ok(DecodedBody { value: decoded.value, warnings })
 }
 
-/// Ignores unknown and duplicate fields, turns them into warnings, or rejects the request.
+/// Handles unknown and duplicate fields as `validation` says: ignores them, warns about them, or rejects the request.
 pub(crate) fn apply_field_validation(
     compiled: &CompiledKind,
     errors: Vec<String>,
@@ -304,7 +305,7 @@ fn decode_protobuf(machinery: &Machinery, expected: &KindEntry, type_id: TypeId,
         .map_err(|error| decode_failure_status(&compiled.kind, &expected.api_version, &compiled.kind, &error))
 }
 
-/// Decodes a body whose fixed type is not a kind of its own (DeleteOptions, Binding, Scale).
+/// Decodes a body of a fixed type that is not stored as a kind of its own, such as DeleteOptions, Binding or Scale.
 pub(crate) fn decode_typed(
     machinery: &Machinery,
     type_name: &str,
@@ -328,7 +329,8 @@ pub(crate) fn decode_typed(
             if value.is_null() {
                 return Ok(value);
             }
-            // Callers must not see a wrong type, or a null in a list. Ignoring one could skip a precondition or a dry run.
+            // Decode against the type, so that callers never see a value of the wrong type, or a null in a list. A
+            // caller that ignored such a value could skip a precondition or a dry run.
             let decoded = knarr_schema::decode::decode(types, type_id, kind, value).map_err(|error| match kind {
                 "DeleteOptions" => Status::bad_request(error.to_string()),
                 _ => decode_failure_status(kind, "v1", kind, &error),

@@ -25,7 +25,8 @@ use crate::write::meta;
 
 /// Maximum attempts of a write whose reads keep changing. kube-apiserver also tries a patch 5 times.
 pub(crate) const WRITE_ATTEMPTS_MAX: usize = 5;
-/// Transactions below both sizes are far from the limits of any store.
+/// A transaction that exceeds neither this number of operations nor `SMALL_TXN_BYTES_MAX` is far from the limits of any
+/// store.
 const SMALL_TXN_OPS_MAX: usize = 64;
 const SMALL_TXN_BYTES_MAX: usize = 1 << 20;
 
@@ -84,7 +85,8 @@ pub(crate) enum CommitOutcome {
 }
 
 impl Machinery {
-    /// Puts (or, if `value` is None, deletes) an object, if it and everything that was read are unchanged.
+    /// Puts an object, or deletes it if `value` is None. The write happens only if the stored object and everything in
+    /// `reads` are unchanged.
     pub(crate) async fn commit(
         &self,
         key: &Bytes,
@@ -153,8 +155,8 @@ impl Machinery {
         Ok(if revision == expected { CommitOutcome::Stale } else { CommitOutcome::Changed(current) })
     }
 
-    /// Checks that `record` is current, for no-op writes and dry runs, which have no transaction. Returns None if it
-    /// is, and otherwise the new state, which is `Some(None)` after a deletion.
+    /// Checks whether `record` is still current. No-op writes and dry runs need this, because they have no transaction.
+    /// Returns None if the record is current, `Some(None)` if the object was deleted, and otherwise the newer record.
     pub(crate) async fn newer_record(
         &self,
         key: &Bytes,
@@ -168,8 +170,8 @@ impl Machinery {
         Ok((!same).then_some(now))
     }
 
-    /// Puts an object, whose encoding is `stored`, and returns the bytes that were written. An object that is too large
-    /// is retried without its managedFields, as in kube-apiserver, because clients do not control their growth.
+    /// Puts an object, whose encoding is `stored`, and returns the bytes that were written. If the object is too large,
+    /// retries without its managedFields, as kube-apiserver does. Clients do not control how large managedFields grow.
     pub(crate) async fn put(
         &self,
         entry: &KindEntry,
@@ -217,8 +219,9 @@ impl Machinery {
     }
 }
 
-/// Returns an encoded object's value if it is still needed: for a response in protobuf, for the template of renewals, or
-/// because the object may be too large. Freeing it before the sync lets the next request reuse memory that is in the cache.
+/// Drops an object's `value` after it was encoded, unless the value is still needed. It is needed for a protobuf
+/// response, for a renewal template, or for a retry if the object is too large. Freeing the value before the fsync lets
+/// the next request reuse memory that is still in the CPU cache.
 pub(crate) fn keep_if_needed(request: &Request, value: Value, stored: &[u8]) -> Option<Value> {
     let is_needed = request.accept.encoding == Encoding::Protobuf
         || !request.kind.compiled.heartbeat_path.is_empty()
@@ -231,7 +234,7 @@ pub(crate) fn invalid_object_status(entry: &KindEntry, name: &str, errors: &[Fie
     Status::invalid(group, kind, name, body::to_causes(errors))
 }
 
-/// Converts a refusal by a kind's behavior to a Status.
+/// Converts a refusal from a kind's `Behavior` to a Status.
 pub(crate) fn refusal_status(entry: &KindEntry, subresource: &str, name: &str, refusal: Refusal) -> Status {
     match refusal {
         Refusal::Invalid(errors) => match entry.compiled.subresource(subresource) {

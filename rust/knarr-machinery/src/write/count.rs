@@ -23,7 +23,8 @@ use crate::write::admit::{admission_request, denial_status};
 use crate::write::allocate::allocation_key;
 use crate::write::commit::{ExtraOps, ReadSet};
 
-/// Maximum terminating pods that a transaction compares individually. Leaves room for its other conditions.
+/// The maximum number of terminating pods whose revisions a transaction compares. The limit leaves room for the
+/// transaction's other conditions.
 const RELEASED_POD_COMPARES_MAX: usize = TXN_OPS_MAX / 2;
 
 /// Parses a counter's value. Returns None if the counter is missing, has overflowed or is negative. Its objects must
@@ -52,7 +53,7 @@ pub(crate) fn synthetic_create_request<'a>(
 }
 
 impl Machinery {
-    /// The counter changes of a write: `new` is None for a deletion, `old` for a create.
+    /// Returns the counter changes of a write. `new` is None for a deletion, and `old` is None for a create.
     ///
     /// Errors: the plugin's refusal if a limit would be exceeded.
     pub(crate) fn counter_ops(
@@ -138,8 +139,8 @@ impl Machinery {
                 freed > 0 && released.as_ref().is_some_and(|released| released.pods.len() > RELEASED_POD_COMPARES_MAX);
             let can_add = is_initialized && !too_many && self.store.standing().level >= LEVEL_COUNTERS;
             if !can_add {
-                // Compare and set the counter instead of adding to it: it is missing or invalid, a member is not
-                // upgraded yet, or there are too many terminating pods to compare.
+                // Use compare-and-set instead of an atomic add. This is needed if the counter is missing or invalid, if
+                // a member is not upgraded yet, or if there are too many terminating pods to compare.
                 let revision = record.map_or(Revision(0), |record| record.mod_revision);
                 extra.compare.push(Compare::ModRevision { key: key.clone(), op: Cmp::Equal, revision });
                 extra.ops.push(Op::Put { key, value: Bytes::from(sum.to_string()), lease: 0 });
@@ -207,7 +208,8 @@ impl Machinery {
         Ok(entry.compiled.plugins().flat_map(|plugin| plugin.counts(request, &value, &found)).collect())
     }
 
-    /// The sum over all stored objects of a kind in a namespace. The transaction checks that these have not changed.
+    /// Recomputes a counter from all stored objects of a kind in a namespace. The transaction checks that these objects
+    /// have not changed.
     fn recompute_counter(
         &self,
         entry: &KindEntry,

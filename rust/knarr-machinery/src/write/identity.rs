@@ -1,4 +1,4 @@
-//! What the server chooses for a new object. It stays the same when the create is retried.
+//! The values that the server chooses for a new object, such as its uid. They stay the same when the create is retried.
 
 use knarr_base::WallTime;
 
@@ -23,7 +23,7 @@ impl NewIdentity {
         }
     }
 
-    /// The name for a `generateName`. It is drawn once, until [`Self::forget_name`].
+    /// Returns the random name for a `generateName`. Every call returns the same name, until [`Self::forget_name`].
     pub fn generated_name(&mut self, machinery: &Machinery, prefix: &str) -> &str {
         self.name.get_or_insert_with(|| meta::generated_name(machinery, prefix))
     }
@@ -32,7 +32,7 @@ impl NewIdentity {
         self.name.as_deref() == Some(name)
     }
 
-    /// Forgets the generated name, for when another object has it.
+    /// Forgets the generated name. Call this if another object already has that name.
     pub fn forget_name(&mut self) {
         self.name = None;
     }

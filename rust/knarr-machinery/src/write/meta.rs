@@ -19,7 +19,7 @@ pub(crate) fn uuid(machinery: &Machinery) -> String {
     random_uuid(|| machinery.random())
 }
 
-/// The whole seconds of a time, which is all that the timestamps of an object show.
+/// Truncates a time to whole seconds, the precision of an object's timestamps.
 pub(crate) fn second(time: WallTime) -> i64 {
     time.0.div_euclid(1_000_000)
 }
@@ -39,8 +39,8 @@ pub(crate) fn generated_name(machinery: &Machinery, prefix: &str) -> String {
     name
 }
 
-/// Sets the namespace if the body has none, and removes it for cluster-scoped kinds. Errors: 400 if the body has
-/// another one.
+/// Sets the namespace if the body has none, and removes it for cluster-scoped kinds. Errors: 400 if the body's
+/// namespace differs from the request's.
 pub(crate) fn ensure_namespace(entry: &KindEntry, namespace: &str, value: &mut Value) -> Result<(), Status> {
     let expected = if entry.compiled.namespaced { namespace } else { "" };
     let given = text(value, "namespace");

@@ -54,8 +54,8 @@ fn no_type_message(kind: &Kind) -> String {
 }
 
 impl Machinery {
-    /// Runs one round of policies, and returns the object if any patch was applied. The first round fills
-    /// `reinvocable` with what the second one may run.
+    /// Runs one round of policies, and returns the object if any patch was applied. The first round records in
+    /// `reinvocable` which invocations may run again in the second round.
     pub(crate) async fn run_mutating_policies(
         &self,
         request: &Attributes<'_>,
@@ -151,7 +151,7 @@ impl Machinery {
         let registry = self.registry();
         let merged = match registry.by_kind(&kind.group, &kind.version, &kind.kind) {
             Some(entry) => merge_configuration(schema_of(&entry.compiled), object, &with_type_meta(kind, patch)),
-            // As in Kubernetes, a kind that only subresources have, such as Scale, needs a JSON patch.
+            // Some kinds, such as Scale, occur only in subresources. As in Kubernetes, they need a JSON patch.
             None => Err(format!("failed to convert patch object to typed object: {}", no_type_message(kind))),
         };
         merged.map_err(|why| policy_failure(format!("error applying patch: {why}")))

@@ -1,4 +1,4 @@
-//! The four types of patches. Each results in a decoded object, with which the update continues.
+//! The four types of patches. Applying a patch yields a decoded object, which is then written like an update.
 
 use knarr_base::WallTime;
 use knarr_schema::error::quote;
@@ -25,7 +25,8 @@ pub(crate) enum Patch {
     Invalid(Status),
 }
 
-/// The patch types of custom objects. They lack the merge keys that a strategic merge patch needs.
+/// The patch types that custom objects support. Strategic merge patch is left out, because custom objects lack the
+/// merge keys that it needs.
 const CUSTOM_TYPES: &str = "application/json-patch+json, application/merge-patch+json, application/apply-patch+yaml";
 
 /// The paths that a status-only patch can read or change.
@@ -59,7 +60,7 @@ pub(crate) fn parse(machinery: &Machinery, request: &Request) -> Result<(Patch, 
     let parsed = if apply {
         match knarr_value::yaml::parse_all(&request.body) {
             Ok(documents) => documents.into_iter().next().unwrap_or_default(),
-            // Kubernetes takes text with a leading brace for JSON, and parses it later.
+            // Defer the error, because Kubernetes treats text that starts with `{` as JSON, and parses it only later.
             Err(error) if request.body.trim_ascii_start().starts_with(b"{") => {
                 return Ok((Patch::Invalid(Status::bad_request(format!("error decoding patch: {error}"))), options));
             }
@@ -137,7 +138,8 @@ impl Patch {
             return Err(decode_error(&shown(), &why));
         }
         let decoded = compiled.decode(value).map_err(|error| match self {
-            // Match Kubernetes' messages: it converts the result of a strategic patch, but decodes the others.
+            // Match Kubernetes, which reports its converter's error for a strategic patch, and its decoder's error for
+            // other patches.
             Patch::Strategic(..) => decode_error(&shown(), error.converter_message()),
             _ => decode_error(&shown(), &error.to_string()),
         })?;

@@ -23,8 +23,8 @@ pub(crate) fn keeps_status(request: &Request) -> bool {
     request.options.keep_status && request.verb == Verb::Create
 }
 
-/// Runs the kind's preparation of a new object. With `keepStatus`, the status stays. So does the generation, because
-/// the status says which generation its controller has seen.
+/// Runs the kind's `prepare_create` on a new object. With `keepStatus`, the object keeps its status. It also keeps its
+/// generation, because the status says which generation the controller has seen.
 pub(crate) fn prepare(request: &Request, value: &mut Value) {
     let compiled = &request.kind.compiled;
     if !keeps_status(request) {
@@ -71,8 +71,8 @@ impl Machinery {
         Err(Status::forbidden(request.kind.name(), name, why))
     }
 
-    /// Shows a kept status to the validating webhooks and policies that guard the subresource, as an update of an
-    /// object that had no status.
+    /// Runs the validating webhooks and policies of the status subresource on a create with `keepStatus`. They see a
+    /// status update of an object that had no status.
     pub(crate) async fn admit_kept_status(
         &self,
         request: &Request,

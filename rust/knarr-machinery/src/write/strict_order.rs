@@ -1,7 +1,7 @@
 //! Sorts the errors about unknown and duplicate fields by their place in a JSON body, as Go's decoder reports them.
 //!
-//! The parser finds the duplicates and the schema the unknown fields, and neither keeps positions. So the rare body
-//! that has both is scanned once more.
+//! The parser finds the duplicate fields, and the schema finds the unknown fields. Neither records positions. So a body
+//! with both kinds of error, which is rare, is scanned once more.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;

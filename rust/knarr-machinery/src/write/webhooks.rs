@@ -1,7 +1,7 @@
 //! Runs user-configured admission. Mutating policies and webhooks run first, in sequence. The validating ones run
 //! once the object is complete and valid.
 //!
-//! Webhooks see objects as clients do, with apiVersion and kind, and the subresource scale as a Scale.
+//! Webhooks see objects as clients do, with apiVersion and kind. For the scale subresource, they see a Scale object.
 //!
 //! Source: apiserver `pkg/admission/plugin/webhook/{mutating,validating}/dispatcher.go`, `pkg/admission/reinvocation.go`.
 

@@ -1,5 +1,5 @@
-//! A machinery with an in-memory store and the few kinds of testdata/kinds.json, and requests written as one line of
-//! text.
+//! Test fixtures: a machinery with an in-memory store and the few kinds of testdata/kinds.json. Tests write each
+//! request as one line of text.
 #![allow(dead_code)]
 
 use std::future::Future;
@@ -136,8 +136,8 @@ impl World {
         self.add(&kind);
     }
 
-    /// `METHOD [NAMESPACE:]PLURAL[.GROUP][/NAME[/SUBRESOURCE]][?QUERY]`; the namespace is `default` for namespaced kinds, `*` is
-    /// all of them.
+    /// Builds a request from `METHOD [NAMESPACE:]PLURAL[.GROUP][/NAME[/SUBRESOURCE]][?QUERY]`. For namespaced kinds,
+    /// NAMESPACE defaults to `default`, and `*` means all namespaces.
     pub fn request(&self, line: &str, body: &str, content_type: &str) -> Request {
         let (method, path) = line.split_once(' ').expect("METHOD PATH");
         let (path, query) = path.split_once('?').unwrap_or((path, ""));
@@ -192,7 +192,7 @@ impl World {
         run(self.machinery.handle(request))
     }
 
-    /// Code and body.
+    /// Sends a request, and returns the response's code and body.
     pub fn call(&self, line: &str, body: &str) -> (u16, Value) {
         let patch = line.starts_with("PATCH");
         let content_type = if patch { "application/merge-patch+json" } else { "application/json" };
@@ -207,14 +207,14 @@ impl World {
         (response.code(), value)
     }
 
-    /// The object of a request that must succeed.
+    /// Sends a request that must succeed, and returns the object in the response.
     pub fn ok(&self, line: &str, body: &str) -> Value {
         let (code, value) = self.call(line, body);
         assert!(code < 300, "{line}: {code} {value}");
         value
     }
 
-    /// `CODE REASON: MESSAGE` of a request that must fail.
+    /// Sends a request that must fail, and returns `CODE REASON: MESSAGE`.
     pub fn fails(&self, line: &str, body: &str) -> String {
         let (code, status) = self.call(line, body);
         assert!(code >= 400, "{line}: {code} {status}");
@@ -241,7 +241,7 @@ pub fn frames(watcher: &mut Watcher) -> Vec<Value> {
     out
 }
 
-/// `TYPE NAME@REVISION`
+/// Formats a watch frame as `TYPE NAME@REVISION`.
 pub fn brief(frame: &Value) -> String {
     let metadata = |field: &str| frame.str_at(&["object", "metadata", field]).to_owned();
     format!("{} {}@{}", frame.str_at(&["type"]), metadata("name"), metadata("resourceVersion"))

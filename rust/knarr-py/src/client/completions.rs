@@ -50,7 +50,7 @@ impl Queue {
         }
     }
 
-    /// Empties the socket before the queue, so that no wake-up is lost.
+    /// Takes all queued items. Drains the socket before it empties the queue, so that no wake-up is lost.
     fn take(&self) -> Vec<Item> {
         let _ = (&self.wake_reader).read(&mut [0; 64]);
         std::mem::take(&mut *self.items.lock())

@@ -13,7 +13,8 @@ use crate::client::completions::{Item, Queue};
 
 /// The minimum interval between change notifications. The first is sent at once, so only bursts are delayed.
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
-/// For changes that are not urgent, the interval grows with the view, because a large one changes all the time.
+/// For changes that are not urgent, each object in the view adds this much to the interval, because a large view
+/// changes all the time.
 const INTERVAL_PER_OBJECT: Duration = Duration::from_micros(25);
 const INTERVAL_MAX: Duration = Duration::from_millis(500);
 
@@ -24,7 +25,7 @@ struct Throttle {
     last: Mutex<Option<Instant>>,
 }
 
-/// Passes notifications to the loop, and combines those that arrive before it runs.
+/// Passes notifications to the event loop. Notifications that arrive before the loop runs are combined into one.
 pub struct Notifier {
     queue: Arc<Queue>,
     callback: Arc<Py<PyAny>>,

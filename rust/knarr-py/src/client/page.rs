@@ -1,7 +1,7 @@
 //! `_core.Page`: one page of a list, which stays JSON text until its objects are taken.
 //!
-//! The text is several times smaller than the objects. A reader that drops each object before it takes the next one
-//! also reuses the same memory, and never starts Python's garbage collector.
+//! The text is several times smaller than the Python objects. If a reader drops each object before taking the next, the
+//! same memory is reused, and Python's garbage collector is never triggered.
 
 use bytes::Bytes;
 use knarr_value::{Value, json};

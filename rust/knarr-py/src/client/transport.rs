@@ -1,8 +1,9 @@
 //! `_core.Transport`: requests to any Kubernetes API server, with or without asyncio.
 //!
-//! Every method that waits takes `on`, a `Completions` and a future of its event loop. It then returns at once, with an
-//! object that can cancel the operation, and the future gets the result in the loop's next iteration. Without `on` the
-//! method blocks, with the interpreter detached, and returns the result.
+//! Every method that waits has the argument `on`: a pair of a `Completions` and a future of the same event loop. With
+//! `on`, the method returns at once, with an object that can cancel the operation. When the operation ends, the future
+//! gets the result in the loop's next iteration. Without `on`, the method releases the GIL, blocks, and returns the
+//! result.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -126,7 +127,7 @@ impl ResultFactories {
 /// How the caller waits: in an event loop, or by blocking.
 pub type Waiter<'py> = Option<(PyRef<'py, Completions>, Py<PyAny>)>;
 
-/// Runs `work` on the runtime. With `on` it returns a `Pending` at once, and without it blocks for the result.
+/// Runs `work` on the runtime. With `on`, returns a `Pending` at once. Without `on`, blocks until the result is ready.
 pub fn run_call(
     py: Python<'_>,
     on: Waiter<'_>,

@@ -1,8 +1,8 @@
 //! `_core.View` and `_core.Lens`: caches of selected fields of one kind, for Python controllers.
 //!
 //! An informer writes into a `View` (`begin`, `page`, `finish`, `chunk`, `reset`). The bytes are parsed without the
-//! GIL, and no Python objects are created. A controller reads through a `Lens`. It returns rows (tuples of a NamedTuple
-//! class) with the fields that the controller declared, created on demand.
+//! GIL, and no Python objects are created. A controller reads through a `Lens`. The lens creates rows on demand. Each
+//! row is a NamedTuple with the fields that the controller declared.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -110,7 +110,8 @@ impl View {
     }
 
     /// Subscribe to changes. `word` names the mapping from objects to keys: itself, namespace, controller, label, field
-    /// or containing. `argument` is its kind, label or path, and `text` is what the field must contain.
+    /// or containing. `argument` is the kind, label or field path that the mapping needs. `text` is what the field must
+    /// contain.
     #[pyo3(signature = (word, fields, *, argument = "", text = ""))]
     fn subscribe(&self, word: &str, fields: Vec<String>, argument: &str, text: &str) -> PyResult<usize> {
         let mut view = self.feed.view();
@@ -132,8 +133,8 @@ impl View {
         add_subscription(&mut view, &fields, mapping)
     }
 
-    /// Subscribe to changes. Each changed object maps to the objects in `other` that select it with their selector at
-    /// `path`. See `knarr_view::Mapping::Selected`.
+    /// Subscribe to changes. The objects in `other` have a selector at `path`. A changed object maps to those whose
+    /// selector matches it. See `knarr_view::Mapping::Selected`.
     #[pyo3(signature = (other, path, fields, *, plain, orphans))]
     fn select(
         &self,
@@ -174,8 +175,8 @@ impl View {
         self.feed.view().take_changed_keys(SubscriptionId(subscription))
     }
 
-    /// Counts of objects with equal `fields`. Groups are instances of `row`, a NamedTuple class whose first field is
-    /// the count.
+    /// Group the objects by the values of `fields`, and count each group. A group is returned as an instance of `row`,
+    /// a NamedTuple class whose first field is the count.
     fn counts(&self, row: &Bound<'_, PyType>, fields: Vec<String>) -> PyResult<Counts> {
         let fields: Vec<&str> = fields.iter().map(String::as_str).collect();
         let number = self.feed.view().count_by(&fields).map_err(view_error)?;
@@ -243,7 +244,7 @@ impl Counts {
     }
 }
 
-/// What one reader has seen of a lens.
+/// Remembers which rows of a lens one reader has seen, so that the reader can ask for the changes since then.
 #[pyclass(module = "knarr._core")]
 #[derive(Default)]
 pub(crate) struct Tracker(knarr_view::Tracker);
@@ -430,7 +431,8 @@ impl Lens {
         self.build_rows(py, &view, found)
     }
 
-    /// The rows whose list has an item with `value` in `member`. The first call builds the index.
+    /// The rows in which the list at `field` has an item whose `member` equals `value`. The first call builds the
+    /// index.
     #[pyo3(signature = (field, member, value, namespace = None))]
     fn with_item<'py>(
         &self,

@@ -15,8 +15,8 @@ type Ports = Vec<(String, String, u16)>;
 type Endpoints = Vec<(String, String, Ports)>;
 type Servers = Vec<(String, u16)>;
 
-/// Dns(zone): answers queries for names below `zone` ("cluster.local") from its records, and asks upstream servers for
-/// others.
+/// Dns(zone): a DNS server. It answers queries for names below `zone` ("cluster.local") from its own records, and
+/// forwards all other queries to upstream servers.
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct Dns(DnsServer);
 

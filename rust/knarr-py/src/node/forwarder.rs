@@ -28,8 +28,8 @@ fn parse_addresses(texts: &[String]) -> PyResult<Vec<SocketAddr>> {
     texts.iter().map(|text| text.parse().map_err(value_error)).collect()
 }
 
-/// The request that probes a master's readiness. It has no timeout, because the forwarder must tell a silent master
-/// from a failed connection.
+/// The request that probes a master's readiness. The request has no timeout of its own, because a timeout would make a
+/// silent master look like a failed connection, and the forwarder must tell them apart.
 fn readiness_request() -> ApiRequest {
     let any = HeaderValue::from_static("*/*");
     ApiRequest {
@@ -42,8 +42,9 @@ fn readiness_request() -> ApiRequest {
     }
 }
 
-/// Forwarder(ca, own="", ca_file=None): forwards connections to a ready master. ca: PEM. own: the master on this host,
-/// ADDRESS:PORT. ca_file: where `ca` came from; it is read again for each connection.
+/// Forwarder(ca, own="", ca_file=None): forwards connections to a ready master. `ca` is in PEM. `own` is the
+/// ADDRESS:PORT of the master on this host. `ca_file` is the file that `ca` came from; it is read again for each
+/// connection.
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct Forwarder(Core);
 
@@ -93,7 +94,7 @@ impl Forwarder {
         self.0.chosen().map(|master| master.to_string())
     }
 
-    /// Send the probes on the connection of a transport that uses this forwarder.
+    /// Send the readiness probes on the connection of `transport`, which must connect through this forwarder.
     fn share_connection(&self, transport: &Transport) {
         let client = transport.client.clone();
         self.0.share_connection(Box::new(move || {

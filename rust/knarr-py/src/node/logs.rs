@@ -124,7 +124,7 @@ impl LogStore {
         Ok(py.detach(|| self.0.close())?)
     }
 
-    /// Tail the file at `path`, which need not exist yet. A repeated call updates the source of later lines.
+    /// Tail the file at `path`, which need not exist yet. If called again, later lines get the new `source`.
     fn track(&self, py: Python<'_>, path: PathBuf, source: PySource, running: bool) -> PyResult<()> {
         let PySource { namespace, pod, uid, container, attempt, image, owners, labels, component } = source;
         let format = if component.is_empty() { Format::Container } else { Format::Plain };

@@ -73,8 +73,8 @@ impl NodeCall {
         Ok(py.detach(|| writer.write_blocking(Bytes::from(data))))
     }
 
-    /// Write a piece without blocking: True, False if the client is gone, None if it reads too slowly (try again
-    /// later).
+    /// Write a piece without blocking. Returns True on success, False if the client is gone, and None if the client
+    /// reads too slowly (try again later).
     fn try_write(&self, data: Vec<u8>) -> PyResult<Option<bool>> {
         Ok(self.writer()?.try_write(Bytes::from(data)))
     }
@@ -124,9 +124,10 @@ impl NodeHandler for PyHandler {
     }
 }
 
-/// NodeServer(host, port, cert_path, key_path, client_ca_path, handler): HTTPS for clients with a certificate of the CA
-/// or an Authorization header. With only the header, the user is `system:anonymous`, and the handler has to check the
-/// header. `handler(call)` gets each request on some thread, returns immediately, and answers the NodeCall at any time.
+/// NodeServer(host, port, cert_path, key_path, client_ca_path, handler): an HTTPS server. A client needs a certificate
+/// from the CA, or an Authorization header. With only the header, the user is `system:anonymous`, and the handler has
+/// to check the header. `handler(call)` is called for each request, on any thread. It must return immediately, and may
+/// answer the NodeCall later.
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct NodeServer {
     at: SocketAddr,

@@ -43,7 +43,7 @@ impl SpdySession {
     }
 }
 
-/// Returns None for events that the agent ignores, such as pongs and additional headers.
+/// Converts an event for Python. Returns None for events that the agent ignores, such as pongs and additional headers.
 fn to_event_fields(event: Event) -> Option<EventFields> {
     let none = HashMap::new;
     Some(match event {

@@ -39,7 +39,7 @@ impl Scheduler {
         });
         let (binder, scheduler_user) = (core.clone(), user.clone());
         let bind: BindPodsFn = Arc::new(move |term, bindings: Vec<Value>| -> BoxFuture<Vec<Result<(), Status>>> {
-            // One check is enough, because the role allows pods/binding in every namespace.
+            // Authorize once for the whole batch, because the scheduler's role allows pods/binding in every namespace.
             let attributes = Attributes {
                 verb: "create",
                 target: Target::Resource {
@@ -85,7 +85,8 @@ impl Scheduler {
     }
 }
 
-/// RemoteScheduler(transport, configuration): follows all changes, and places pods while `lead_for` lasts.
+/// RemoteScheduler(transport, configuration): a scheduler for any API server. It always watches the cluster, but places
+/// pods only for the time that `lead_for` grants.
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct RemoteScheduler {
     remote: Arc<RemoteCluster>,

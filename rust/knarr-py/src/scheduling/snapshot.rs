@@ -39,13 +39,13 @@ impl Decoder {
 }
 
 /// A plugin's results: (name, rejection_reason, weight, pod_numbers, fits, scores). The last two have one byte for each
-/// pod and node. An empty `fits` accepts all nodes, and an empty `scores` scores none.
+/// (pod, node) pair. An empty `fits` accepts all nodes, and an empty `scores` scores none.
 type PluginResults = (String, String, i64, Vec<usize>, Vec<u8>, Vec<u8>);
 
-/// [`Decisions`] for Python: (nodes, reasons, evicted). `nodes` has an i32 for each pod, which is -1 if it has no node.
+/// [`Decisions`] for Python: (nodes, reasons, evicted). `nodes` has an i32 for each pod; -1 means that it got no node.
 type DecisionFields<'py> = (Bound<'py, PyBytes>, BTreeMap<usize, String>, Vec<(String, String, String)>);
 
-/// A node, why it did not fit, and its scores by plugin.
+/// A node's name, the reasons why the pod did not fit there, and the node's scores by plugin.
 type NodeReport = (String, Vec<String>, BTreeMap<String, i64>);
 
 #[pymethods]

@@ -1,5 +1,5 @@
-//! `Gateway`: the HTTP side of the API server, configured by Python. It calls cold routes on a few threads of their
-//! own.
+//! `Gateway`: the HTTP side of the API server, configured by Python. Routes with a Python handler (cold routes) run on
+//! a few dedicated threads.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
@@ -220,7 +220,7 @@ impl Gateway {
         Configuration::parse(configuration).map(drop).map_err(value_error)
     }
 
-    /// For each OIDC provider: its issuer, the number of its keys, and why they could not be fetched last time, or "".
+    /// For each OIDC provider: its issuer, the number of its keys, and the error of the last key fetch ("" if none).
     fn providers(&self) -> Vec<(String, usize, String)> {
         self.core.login.providers()
     }
@@ -257,14 +257,14 @@ impl Gateway {
         self.core.has_controllers()
     }
 
-    /// Starts moving this server's nodes to other masters, if it has many. Returns the number of nodes to wait for: 0
-    /// once few are left or the time is up.
+    /// If many nodes use this server, starts moving them to other masters. Returns the number of nodes to wait for.
+    /// That number is 0 once only a few nodes are left, or the drain has timed out.
     fn drain(&self) -> usize {
         self.core.drain.advance(&self.core.health)
     }
 
-    /// The revision of the last changed CRD or APIService since the start. Returns as soon as it differs from
-    /// `known`, and in any case after `seconds` or a `stop`.
+    /// The revision of the latest change to a CRD or APIService since the server started. Returns as soon as that
+    /// revision differs from `known`, and in any case after `seconds` or a `stop`.
     fn defined(&self, py: Python<'_>, known: u64, seconds: f64) -> PyResult<u64> {
         let wait = Duration::try_from_secs_f64(seconds).map_err(value_error)?;
         self.wait_unless_stopped(py, known, Box::pin(self.core.definitions.wait_for_change(known, wait)))

@@ -40,7 +40,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Runs a future on this thread, which sleeps while it waits.
+/// Runs a future on this thread. The thread sleeps while the future is pending.
 fn block_on<F: Future>(future: F) -> F::Output {
     struct Unpark(Thread);
     impl Wake for Unpark {
@@ -316,7 +316,7 @@ impl PyMachinery {
         Ok(())
     }
 
-    /// Replaces the webhooks and policies from manifests.
+    /// Replaces the set of webhooks and policies that come from manifests.
     fn set_admission_manifests(&self, by_plural: &Bound<'_, PyAny>) -> PyResult<()> {
         self.machinery.set_admission_manifests(&from_python(by_plural)?);
         Ok(())
@@ -342,7 +342,8 @@ impl PyMachinery {
         Ok(found)
     }
 
-    /// The objects that were written after a revision, as NAMESPACE/NAME. None if that is no longer known.
+    /// The objects that were written after a revision, as NAMESPACE/NAME. None if the watch history no longer reaches
+    /// back to that revision.
     fn changed_keys(&self, group: &str, version: &str, plural: &str, after: u64) -> PyResult<Option<Vec<String>>> {
         let entry = self.find_kind(group, version, plural)?;
         let (_, keys) = self.machinery.hub().changed_keys(entry.resource, Revision(after));

@@ -13,7 +13,7 @@ use crate::server::machinery::PyMachinery;
 use crate::storage::records::build_txn;
 use crate::storage::store::Store;
 
-/// The key prefix of the records. Each master has one, under its name.
+/// The key prefix of the masters' records. Each master has one record, whose key ends in the master's name.
 const RECORDS: &str = "knarr/quota/";
 const RECORDS_END: &str = "knarr/quota0";
 

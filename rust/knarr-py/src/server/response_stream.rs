@@ -27,7 +27,8 @@ impl ResponseStream {
         Self { writer: Mutex::new(Some(writer)), reader: Mutex::new(Some(reader)) }
     }
 
-    /// Write a piece without blocking: True, False if the stream is closed, None if the client reads too slowly.
+    /// Write a piece without blocking. Returns True on success, False if the stream is closed, and None if the client
+    /// reads too slowly.
     fn try_write(&self, data: &[u8]) -> Option<bool> {
         self.writer.lock().as_ref().map_or(Some(false), |writer| writer.try_write(Bytes::copy_from_slice(data)))
     }

@@ -1,5 +1,5 @@
-//! Calls the Python handlers of cold routes. A request is queued only when its user has a free thread. If the request
-//! times out or is cancelled before then, its handler never runs.
+//! Calls the Python handlers of cold routes. Each user gets a share of the threads, and a request is queued only when a
+//! thread of its user's share is free. If the request times out or is cancelled before then, its handler never runs.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -130,7 +130,7 @@ impl HandlerPool {
         Ok(())
     }
 
-    /// Queues a job. The error says why it will get no response.
+    /// Queues a job. If that fails, the error says why the job will not run.
     fn send(&self, job: Job) -> Result<(), String> {
         let threads = self.threads.load(Ordering::Relaxed);
         if self.open.fetch_add(1, Ordering::Relaxed) >= threads && threads < COLD_THREADS {

@@ -26,7 +26,8 @@ use crate::storage::store::Store;
 /// How long a reader waits for a leader. The wait is short, because the history matters most when the cluster is
 /// unhealthy.
 const LEADER_WAIT: Duration = Duration::from_secs(2);
-/// The maximum number of maintenance steps that a reader runs itself, so that it sees no records that expired long ago.
+/// The maximum number of maintenance steps that a reader runs before it reads. The reader runs these steps so that it
+/// does not see records that expired long ago.
 const SYNC_STEPS_MAX: usize = 8;
 
 struct DirectoryHost {

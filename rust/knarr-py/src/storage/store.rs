@@ -82,7 +82,7 @@ struct MemberFields {
     leads: bool,
     /// Whether the member has responded recently.
     heard: bool,
-    /// How many log entries the member is behind; None unless this store leads.
+    /// How many log entries the member is behind; None unless the local member is the leader.
     lag: Option<u64>,
     /// The highest feature level that the member supports; None while it is not connected.
     level: Option<u32>,
@@ -220,7 +220,7 @@ impl Store {
         py.detach(|| store.revision(KeySpace::Cluster).0)
     }
 
-    /// The number of Nodes that this member has. It needs no leader.
+    /// Counts the Node objects in this member's copy of the store. Works without a leader.
     fn count_nodes(&self, py: Python<'_>) -> PyResult<u64> {
         let store = self.inner();
         py.detach(|| store.count(KeySpace::Cluster, b"core/nodes/", b"core/nodes0", None)).map_err(os_error)
@@ -248,8 +248,8 @@ impl Store {
         Ok(())
     }
 
-    /// Raises the feature level to the highest that all masters support, unless one is missing. `standing` shows the
-    /// result. Raises OSError.
+    /// Raises the feature level to the highest that all masters support. Does nothing while a master is missing.
+    /// `standing` shows the result. Raises OSError.
     fn finish_upgrade(&self, py: Python<'_>) -> PyResult<()> {
         let finished = block_on(py, async {
             match &self.inner {
@@ -339,8 +339,8 @@ impl Store {
         (format_cluster_id(membership.cluster), members.collect())
     }
 
-    /// Adds a member and returns the invitation with which its host opens its store. Raises ValueError if the name is
-    /// taken, RuntimeError if there is no leader.
+    /// Adds a member and returns an invitation. The new member's host needs the invitation to open its store. Raises
+    /// ValueError if the name is taken, RuntimeError if there is no leader.
     fn add_member<'py>(&self, py: Python<'py>, name: &str, address: &str) -> PyResult<Bound<'py, PyBytes>> {
         let store = self.embedded()?;
         let added = block_on(py, async { store.add_member(name, address).await })?;
@@ -384,8 +384,8 @@ impl Store {
         })?)
     }
 
-    /// Restores a file from `save` into an empty directory, as the first member of a new group. Returns its id. Raises
-    /// OSError.
+    /// Restores a file from `save` into an empty directory, as the first member of a new group. Returns the new group's
+    /// id. Raises OSError.
     #[staticmethod]
     #[pyo3(signature = (path, saved, name, address, skipped_revisions=0))]
     fn restore(
@@ -401,8 +401,8 @@ impl Store {
             .map_err(open_error)
     }
 
-    /// Makes the member in a directory the only one of a new group, after a majority is lost for good. Returns
-    /// its id. Raises OSError.
+    /// Turns the member in a directory into the only member of a new group, after a majority is lost for good. Returns
+    /// the new group's id. Raises OSError.
     #[staticmethod]
     fn recover(py: Python<'_>, path: PathBuf, name: &str, address: &str) -> PyResult<String> {
         py.detach(|| LocalStore::recover(&path, name, address)).map(format_cluster_id).map_err(open_error)

@@ -23,7 +23,7 @@ create_exception!(
 );
 create_exception!(knarr._core, QuantityError, CodecError, "Not a quantity; apimachinery's words.");
 
-/// The input size from which parsing releases the GIL. Below it, releasing costs more than it saves.
+/// Parsing releases the GIL for inputs of at least this size. For smaller inputs, that costs more than it saves.
 const DETACH_BYTES_MIN: usize = 4096;
 
 fn codec_error(error: Error) -> PyErr {
@@ -106,7 +106,7 @@ fn to_text<'a>(s: &'a Bound<'_, PyString>) -> PyResult<std::borrow::Cow<'a, str>
     s.to_cow().map_err(|_| CodecError::new_err("a string with lone surrogates cannot be converted to JSON"))
 }
 
-/// After an error, `path` has the steps to its field, the innermost first.
+/// The recursive part of `from_python`. After an error, `path` holds the path of the bad field, innermost step first.
 fn from_python_at_depth(object: &Bound<'_, PyAny>, depth: usize, path: &mut Vec<String>) -> PyResult<Value> {
     if depth > json::DEPTH_MAX {
         return Err(codec_error(Error::TooDeep));

@@ -17,12 +17,12 @@ const RECENT_BYTES_MAX: usize = 64;
 /// A string's bytes in the JSON text, and its Python object.
 type Recent = (Vec<u8>, Py<PyString>);
 
-/// Decodes JSON values. The default makes plain dicts and remembers nothing.
+/// Decodes JSON values. The default decoder creates plain dicts and caches no strings.
 #[derive(Default)]
 pub struct Decoder {
     /// The class of objects: a subclass of dict that is created without arguments.
     class: Option<Py<PyType>>,
-    /// Strings by their hash. A repeated one needs no allocation, and Python knows its hash already.
+    /// Recent strings, indexed by hash. A cached string needs no allocation, and Python need not hash it again.
     recent: Vec<Option<Recent>>,
 }
 
@@ -111,7 +111,7 @@ impl Decoder {
     }
 }
 
-/// Hashes the length and both ends. A collision only costs an allocation.
+/// Returns a string's slot in the cache, from a hash of its length and both ends. A collision only costs an allocation.
 fn slot_of(text: &[u8]) -> usize {
     const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
     let (head, tail) = match (text.first_chunk(), text.last_chunk()) {

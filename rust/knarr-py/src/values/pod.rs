@@ -49,7 +49,7 @@ fn read_taints(taints: &Bound<'_, PyAny>) -> PyResult<Value> {
     }
 }
 
-/// Placement(spec): the restrictions of a PodSpec on its nodes.
+/// Placement(spec): the constraints that determine which nodes a PodSpec may run on.
 #[pyclass(name = "Placement", module = "knarr._core", frozen)]
 pub(crate) struct PyPlacement(Placement);
 

@@ -10,14 +10,15 @@ use tracing::{info, warn};
 use super::Group;
 use crate::membership::Change;
 
-/// The state as of the last log lines.
+/// The state that was last logged. A line is logged only when the state differs from it.
 #[derive(Default)]
 pub(super) struct LoggedState {
     /// The commit index at the start. An earlier process has logged the changes up to it.
     initial_commit: u64,
     vote_term: u64,
     leader: Option<(Term, MemberId)>,
-    /// The tick of the last election or new member. Peers get time to respond from then on.
+    /// The tick at which a leader was last elected or a member was added. No peer is logged as silent until
+    /// `SILENT_TICKS_MAX` ticks later.
     waiting_since: u64,
     silent: BTreeSet<MemberId>,
 }

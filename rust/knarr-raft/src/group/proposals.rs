@@ -14,11 +14,11 @@ const DEFERRABLE: Bytes = Bytes::from_static(b"deferrable");
 /// Maximum number of held entries. Each follower sends one per tick.
 const HELD_ENTRIES_MAX: usize = 16;
 
-/// The entries that a leader has received but not appended. If it loses them, their proposers send them again.
+/// The entries that a leader has received but not appended yet. If the entries are lost, their proposers resend them.
 #[derive(Default)]
 pub(super) struct HeldProposals {
     entries: Vec<Entry>,
-    /// Whether a tick has passed, so that the next round appends them.
+    /// Whether a tick has passed. If so, the next round appends the held entries.
     pub are_due: bool,
 }
 

@@ -5,7 +5,7 @@ use raft::ProgressState;
 
 use super::Group;
 
-/// How long entries are kept for a silent member. After that, it would have to restart with a snapshot anyway.
+/// How long entries are kept for a silent member. A member that is silent for longer would need a snapshot anyway.
 const ABSENT_TICKS_MAX: u64 = limits::HISTORY_SECONDS * 1000 / limits::TICK_MS;
 
 impl Group {

@@ -118,7 +118,7 @@ fn read_readiness(claim: &Value) -> Readiness {
 pub struct AssumedAllocation {
     pub value: Value,
     pub parsed: Arc<Allocation>,
-    /// Whether a write for the claim's current version has contained this allocation.
+    /// Whether this allocation was sent in a write that is based on the claim's current version.
     pub may_be_stored: bool,
 }
 
@@ -132,7 +132,7 @@ pub struct Intent {
     pub refusal: Option<String>,
     /// Whether to deallocate the claim. A generated claim is deleted, too.
     pub releases: bool,
-    /// A generated claim that has not been seen yet.
+    /// A generated claim to create. It is kept until the scheduler sees the stored claim.
     pub to_create: Option<Value>,
     /// For a generated claim: its pod's `status.extendedResourceClaimStatus`.
     pub pod_status: Option<Value>,

@@ -1,4 +1,4 @@
-//! The claim that the scheduler generates for extended resources that a device class serves.
+//! A device class can serve an extended resource. The scheduler then generates a claim for that resource.
 
 use knarr_base::Rng;
 use knarr_base::rng::SUFFIX_ALPHABET;
@@ -10,7 +10,7 @@ use crate::pod::devices::ExtendedRequest;
 
 /// Stands for the claim in messages, until it has a name.
 pub const PLACEHOLDER_NAME: &str = "<extended-resources>";
-/// The lengths that `generateName` uses.
+/// The suffix length and the maximum prefix length of a generated name, the same as for `generateName`.
 const SUFFIX_LENGTH: usize = 5;
 const PREFIX_LENGTH_MAX: usize = 58;
 
@@ -37,7 +37,7 @@ impl ExtendedClaim {
     }
 
     /// Adds the requests for one extended resource. Init containers borrow the devices of containers that start later,
-    /// and share one request for the rest.
+    /// and share one extra request for any devices that they still lack.
     fn add_resource(&mut self, resource: &ServedResource) {
         let all = &resource.requests;
         let lenders = |index: usize| all[index..].iter().filter(|each| !each.is_init);
@@ -102,8 +102,8 @@ pub fn owned_claim(pod: &Pod, claim_name: &str, spec: Value) -> Value {
     })
 }
 
-/// Generates the claim's name. The scheduler names the claim itself, so that it can repeat a creation whose outcome is
-/// unknown.
+/// Generates the claim's name. The scheduler names the claim itself, so that it can safely retry a create whose outcome
+/// is unknown.
 pub fn generate_name(pod: &str, rng: &mut dyn Rng) -> Str {
     let prefix = pod.chars().chain("-extended-resources-".chars()).take(PREFIX_LENGTH_MAX);
     let letter = |_| char::from(SUFFIX_ALPHABET[rng.below(SUFFIX_ALPHABET.len() as u64) as usize]);

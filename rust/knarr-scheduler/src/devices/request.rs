@@ -27,7 +27,8 @@ pub struct DeviceRequest {
     pub(super) base_score: i64,
     /// The position of the nodes' verdicts in the cache. None if there is nothing to allocate.
     pub(super) slot: Option<usize>,
-    /// Identifies the specs of the unallocated claims, until devices are freed or changed.
+    /// A number that identifies the specs of the unallocated claims. The same specs get a new number after devices are
+    /// freed or changed.
     pub(crate) serial: u64,
     pub(super) search: RefCell<Search>,
     /// Whether to assume that a node still fits if it fitted before the latest allocations.
@@ -73,7 +74,8 @@ impl Devices {
         generated.any(|claim| !self.has_claim(&(pod.namespace.clone(), claim.name.clone())))
     }
 
-    /// Returns None if the pod needs no devices. Fails with the reason if the pod cannot run on any node yet.
+    /// Builds a pod's device request. Returns None if the pod needs no devices. Fails with the reason if the pod cannot
+    /// run on any node yet.
     pub(crate) fn build_request(
         &mut self,
         pod: &Pod,
@@ -136,7 +138,7 @@ impl Devices {
 
     fn served_resources(&self, pod: &Pod) -> Result<Vec<ServedResource>, String> {
         if !self.generated_claims(pod).is_empty() {
-            // An earlier attempt generated this claim, for the node that it had chosen.
+            // The pod still has a generated claim from an earlier attempt, made for the node that was chosen then.
             return Err("cannot schedule extended resource claim".into());
         }
         let mut served = BTreeMap::new();

@@ -1,7 +1,8 @@
 //! Runs the allocator on nodes, and caches its verdicts for all pods whose claims have the same specs.
 //!
-//! A new allocation cannot make a node fit, so a rejection holds until devices are freed or changed. A node that did
-//! fit most likely still does. The first pass over the nodes assumes so, and checks only the node that it chooses.
+//! A new allocation cannot make a node fit, so a rejection holds until devices are freed or changed. A node that fitted
+//! before a new allocation most likely still fits. So the first pass over the nodes assumes that it fits, and checks
+//! only the chosen node again.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -36,7 +37,7 @@ enum Verdict {
     SearchLimit,
 }
 
-/// How close a node came to fitting. The closest node is explained to the user.
+/// How close a node came to fitting. The user is told why the closest node did not fit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct Closeness {
     has_selected_devices: bool,
@@ -58,7 +59,7 @@ impl Closeness {
 #[derive(Clone, Debug, Default)]
 pub(super) struct VerdictCache {
     slots: HashMap<DemandKey, usize>,
-    /// By slot and node.
+    /// The verdicts, indexed by slot and then by node.
     columns: Vec<Vec<Cell<Verdict>>>,
     cleared_slot_count: u64,
     /// The number of allocations so far.
@@ -82,7 +83,7 @@ impl VerdictCache {
         })
     }
 
-    /// A number for a slot that is never 0, and never used again.
+    /// Returns a slot's serial number. Serial numbers are never 0, and never reused.
     pub fn serial(&self, slot: usize) -> u64 {
         self.cleared_slot_count + slot as u64 + 1
     }
@@ -111,7 +112,8 @@ pub(super) struct Search {
 }
 
 impl DeviceRequest {
-    /// A mistake in a claim, such as a selector that fails. It keeps the pod off all nodes.
+    /// Returns the error that the search found in a claim, such as a failing selector. Such an error keeps the pod off
+    /// all nodes.
     pub(crate) fn error(&self) -> Option<String> {
         let search = self.search.borrow();
         search.error.as_ref().map(|error| format!("running \"DynamicResources\" filter plugin: {error}"))
