@@ -34,7 +34,7 @@ struct Members {
     deadline: Option<Instant>,
 }
 
-/// The pods of a controller in a gang.
+/// The numbers of a gang's pods that belong to one controller.
 #[derive(Clone, Debug, Default)]
 struct ControllerCounts {
     members: usize,
@@ -70,9 +70,11 @@ impl Members {
     }
 }
 
-/// The members of all gangs. A succeeded pod is not a member, but counts towards the minimum while its controller has
-/// members, so a late replacement does not wait for finished pods. A later Job with the same group starts from zero.
-/// Failed pods do not count, because they are replaced.
+/// The members of all gangs.
+///
+/// A succeeded pod is not a member, but it counts towards the minimum while its controller still has members. Otherwise
+/// a late replacement pod would wait for pods that have already finished. A later Job with the same group is another
+/// controller, so its count starts from zero. Failed pods do not count, because they are replaced.
 #[derive(Clone, Debug, Default)]
 pub struct Gangs {
     by_name: HashMap<GangKey, Members>,

@@ -1,4 +1,4 @@
-//! The images on the nodes: for each name a size and a bitmap of the nodes that have it.
+//! The container images on the nodes. Each image name maps to a size and to a bitmap of the nodes that have the image.
 
 use fixedbitset::FixedBitSet;
 use knarr_value::{Str, Value};

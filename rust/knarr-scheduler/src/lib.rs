@@ -11,10 +11,10 @@
 //!                     queue
 //! ```
 //!
-//! The cost of a pod depends only on the number of nodes that are checked for it. Everything that depends only on the
-//! pod's class and on the node's labels, taints and name is in a bitmap per class, which is updated when a node
-//! changes. Everything that depends on the load is read from columns, for the nodes that are set in the bitmap, until
-//! enough feasible nodes are found. Enough is the number that kube-scheduler would score.
+//! The time to schedule a pod depends only on the number of nodes that are checked. Some filters depend only on the
+//! pod's class and on the node's labels, taints and name. Their results are kept in one bitmap per class, which is
+//! updated when a node changes. The filters that depend on the load read the columns, and run only for the nodes in
+//! that bitmap. The search stops when it has found as many feasible nodes as kube-scheduler would score.
 //!
 //! Start reading at [`Scheduler::schedule`], then [`nodes`] and [`class`]. Source: kube-scheduler,
 //! `pkg/scheduler`.

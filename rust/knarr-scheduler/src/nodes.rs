@@ -40,7 +40,7 @@ impl Host<'_> {
     }
 }
 
-/// The length of the log of node changes. A class that is further behind rebuilds its bitmap.
+/// The maximum length of the log of node changes. A class rebuilds its bitmap if it missed changes that were dropped.
 const CHANGES_MAX: usize = 4096;
 
 /// The properties of all nodes, as one array per property, indexed by ordinal.
@@ -209,7 +209,7 @@ impl Nodes {
         (find(&self.scalar[at.index()]), self.used_scalar[at.index()].get(name).copied().unwrap_or(0))
     }
 
-    /// The total number of changes. An up-to-date class stores this number.
+    /// The total number of node changes so far. A class stores this number when it updates its bitmap.
     pub fn version(&self) -> u64 {
         self.changes_before + self.changes.len() as u64
     }

@@ -13,7 +13,7 @@ pub struct PluginResult {
     pub why: Str,
     /// The nodes that fit. None: all of them.
     pub admitted: Option<FixedBitSet>,
-    /// Scores from 0 to 100; empty: it does not score.
+    /// The nodes' scores, from 0 to 100. Empty if the plugin does not score.
     pub scores: Vec<u8>,
     pub weight: i64,
 }

@@ -23,10 +23,11 @@ use spread::{NodeFilter, SpreadConstraint};
 
 pub type FamilyId = usize;
 
-/// Maximum affinity terms, spread constraints, disks or resource claims per pod. They are compared pairwise.
+/// The maximum number of affinity terms, spread constraints, disks or resource claims per pod. The limit is needed
+/// because the items are compared pairwise.
 pub const LIST_MAX: usize = 100;
 
-/// The condition of a pod that is about to be deleted, and its reason if the scheduler evicted it.
+/// The condition type of a pod that is about to be deleted. Its reason is `PREEMPTED` if the scheduler evicted the pod.
 pub const DISRUPTION_TARGET: &str = "DisruptionTarget";
 pub const PREEMPTED: &str = "PreemptionByScheduler";
 
@@ -45,7 +46,7 @@ pub struct SchedulingConstraints {
     pub disks: Vec<Disk>,
     /// The zones and regions of the pod's volumes, as (label, values). Filled in at scheduling time.
     pub zones: Vec<(Str, Vec<Str>)>,
-    /// The requested resources that a device class serves, in order. Filled in at scheduling time.
+    /// The requested resources that a device class provides, sorted. Filled in at scheduling time.
     pub served: Vec<Str>,
     /// The features that the pod needs from its node.
     pub features: NodeFeatures,
@@ -104,7 +105,8 @@ pub struct Pod {
     pub started: i64,
     /// Whether scheduling gates hold the pod back.
     pub gated: bool,
-    /// Names a list with more than [`LIST_MAX`] items. The list is read only in part, and the pod is not scheduled.
+    /// The name of a list in the pod's spec that has more than [`LIST_MAX`] items, if any. Such a list is read only in
+    /// part, so the pod is not scheduled.
     pub overlong_list: Option<&'static str>,
     pub labels: Arc<Vec<(Str, Str)>>,
     /// The claims of the pod's volumes, without duplicates.
@@ -112,7 +114,7 @@ pub struct Pod {
     pub devices: Option<Arc<PodDevices>>,
     pub constraints: Arc<SchedulingConstraints>,
     pub inter_pod: Arc<InterPodSpec>,
-    /// The images of all its containers and volumes, with a tag.
+    /// The images of the pod's containers and volumes. Each name includes a tag.
     pub images: Arc<Vec<Str>>,
     /// The pod group that this pod is scheduled with.
     pub gang: Option<Gang>,
@@ -259,7 +261,7 @@ pub(crate) fn list_field<'a>(value: &'a Value, field: &str) -> &'a [Value] {
     value.get(field).and_then(Value::as_list).unwrap_or_default()
 }
 
-/// The images of all containers and volumes, with a tag.
+/// Returns the images of all containers and volumes. A name without a tag gets `:latest`.
 fn pod_images(spec: &Value) -> Vec<Str> {
     let containers = list_field(spec, "initContainers").iter().chain(list_field(spec, "containers"));
     let volumes =

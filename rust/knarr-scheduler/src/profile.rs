@@ -57,20 +57,21 @@ pub static PLUGINS: [(Plugin, &str, i64); PLUGIN_COUNT] = [
 pub struct Profile {
     /// The `spec.schedulerName` that selects this profile.
     pub name: Str,
-    /// Plugins that filter nodes, by their position in `PLUGINS`; for DefaultPreemption: whether pods are evicted.
+    /// Whether each plugin's filter runs, in the order of `PLUGINS`. DefaultPreemption's entry enables evictions.
     enabled: [bool; PLUGIN_COUNT],
     /// The weights of the scores; 0: not scored.
     weights: [i64; PLUGIN_COUNT],
     /// The arguments of InterPodAffinity and PodTopologySpread.
     pub settings: InterPodSettings,
-    /// The percentage of nodes that are examined; 0 or None: fewer in larger clusters (`percentageOfNodesToScore`).
+    /// The search stops when this percentage of all nodes has been found feasible (`percentageOfNodesToScore`). With 0
+    /// or None, the percentage is automatic, and lower in larger clusters.
     pub nodes_percent: Option<usize>,
     pub fit: ScoringStrategy,
     /// Preemption compares at least this many nodes (`minCandidateNodesAbsolute`).
     pub candidates_min: usize,
     /// Preemption compares at least this percentage of the nodes (`minCandidateNodesPercentage`).
     pub candidates_percent: usize,
-    /// How long a pod waits on its node until its claims are bound (`bindTimeoutSeconds`).
+    /// How long a pod waits for its claims to be bound after its node was chosen (`bindTimeoutSeconds`).
     pub bind_timeout_seconds: u64,
     /// VolumeBinding's score as points of (percent of the storage used, score), in ascending order (`shape`).
     pub storage_shape: Vec<(i64, i64)>,
@@ -83,7 +84,7 @@ pub struct Profile {
 /// The arguments of InterPodAffinity and PodTopologySpread.
 #[derive(Clone, Debug)]
 pub struct InterPodSettings {
-    /// The weight of a required term of another pod that matches this pod (`hardPodAffinityWeight`).
+    /// The score weight of another pod's required affinity to the pod being scheduled (`hardPodAffinityWeight`).
     pub hard_affinity_weight: i64,
     /// Whether pods without preferred terms ignore other pods' terms (`ignorePreferredTermsOfExistingPods`).
     pub ignore_preferences_of_others: bool,

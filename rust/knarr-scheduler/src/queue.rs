@@ -61,10 +61,11 @@ struct QueuedPod {
 pub struct Queue {
     waiting: HashMap<Key, QueuedPod>,
     active: BTreeMap<Position, Key>,
-    /// The pods in back-off, ordered by its end and their sequence number.
+    /// The pods in back-off, ordered by the time at which the back-off ends, then by sequence number.
     backing_off: BTreeMap<(Instant, u64), Key>,
     parked: BTreeMap<(Instant, u64), Key>,
-    /// The next ticket of each priority and namespace. A ticket divided by [`ROUND_PODS`] is a round.
+    /// The next ticket number for each priority and namespace. A pod takes a ticket when it becomes active, and its
+    /// round is that number divided by [`ROUND_PODS`].
     tickets: HashMap<(i64, Str), u64>,
     /// Disables the round-robin between namespaces.
     pub is_fifo: bool,
@@ -111,7 +112,7 @@ impl Queue {
     pub fn next(&mut self, now: Instant) -> Option<Key> {
         self.activate_due(now);
         let (_, key) = self.active.pop_first()?;
-        // Reset the tickets once they outnumber the active pods: there is no backlog to share out.
+        // Reset the ticket counters once they outnumber the active pods. The backlog is then too short to need rounds.
         if self.tickets.len() > self.active.len() {
             self.tickets.clear();
         }
@@ -202,7 +203,7 @@ impl Queue {
         self.retry_at(key, until);
     }
 
-    /// Takes back the attempt that `next` has counted, because the pod was not tried.
+    /// Subtracts the attempt that `next` has counted, for a pod that was not tried after all.
     pub fn discount_attempt(&mut self, key: &Key) {
         if let Some(waiting) = self.waiting.get_mut(key) {
             waiting.attempts = waiting.attempts.saturating_sub(1);
@@ -242,7 +243,8 @@ impl Queue {
         self.backing_off.insert((until, waiting.sequence), key.clone());
     }
 
-    /// Adds a pod to the current round of its priority, or to the first later one in which its namespace has room.
+    /// Adds a pod to the active queue, in the current round of its priority. If the pod's namespace has used up its
+    /// share of that round, the pod goes into the first later round that has room.
     fn activate(&mut self, key: &Key, priority: i64, sequence: u64) -> Position {
         let mut position = Position { priority: Reverse(priority), round: 0, sequence };
         if !self.is_fifo {

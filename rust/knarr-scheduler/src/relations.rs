@@ -9,8 +9,8 @@
 //!     | reads
 //!   rules     the tallies that decide where the next pod of a family may go
 //! ```
-//! A pod that comes or goes changes the tallies that count its family, nothing else. Tallies and rules are made when a
-//! pod first needs them, and again after nodes or selectors have changed. The plugins InterPodAffinity and
+//! Adding or removing a pod changes only the tallies that count its family. Tallies and rules are built when a pod
+//! first needs them, and rebuilt after nodes or selectors have changed. The plugins InterPodAffinity and
 //! PodTopologySpread say which tallies a family needs.
 
 mod rules;
@@ -83,11 +83,12 @@ pub struct InterPodRules {
     pub serial: u64,
     /// Tallies for required affinity: the node's domain must contain matching pods.
     pub affinity: Vec<TallyId>,
-    /// The pod matches its own terms, so it may go to any labelled node if no other pod matches.
+    /// Whether the pod matches its own affinity terms. If it does and no other pod matches them, it may go to any node
+    /// that has the topology labels.
     pub matches_own_terms: bool,
-    /// Tallies for the pod's own anti-affinity, which must be zero in the node's domain.
+    /// Tallies for the pod's own anti-affinity. Their counts must be zero in the node's domain.
     pub anti_affinity: Vec<TallyId>,
-    /// Tallies of pods with anti-affinity to this pod, which must be zero in the node's domain.
+    /// Tallies of pods with anti-affinity to this pod. Their counts must be zero in the node's domain.
     pub existing_anti_affinity: Vec<TallyId>,
     /// Tallies for hard spread constraints: the node's domain must stay within the skew limit.
     pub spread: Vec<TallyId>,
@@ -148,8 +149,8 @@ struct Family {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct RulesVersion {
     version: u64,
-    /// Change numbers of the namespace's Services and of the family's owner. Other owners change often, and must not
-    /// invalidate the rules.
+    /// The value of `selector_changes` at the last change of the namespace's Services, and of the family's owner. Other
+    /// owners are left out, because their frequent changes must not invalidate the rules.
     services: u64,
     owner: u64,
 }
@@ -178,7 +179,7 @@ struct NamespaceState {
 }
 
 impl NamespaceState {
-    /// Whether this state can be dropped. False for an existing namespace, which always has the label with its name.
+    /// Whether this state can be dropped. False while the namespace exists, because every namespace has a name label.
     fn is_unused(&self) -> bool {
         self.labels.is_empty()
             && self.families.is_empty()
@@ -208,7 +209,7 @@ pub struct Relations {
     tallies: Vec<TallyEntry>,
     by_definition: HashMap<Arc<TallyDefinition>, TallyId>,
     columns: Vec<TopologyColumn>,
-    /// Counts changes after which rules must be made again.
+    /// Counts the changes that invalidate cached rules.
     version: u64,
     /// Counts changes of selectors.
     selector_changes: u64,
@@ -372,7 +373,7 @@ impl Relations {
         }
     }
 
-    /// The tallies for terms of other pods that match this pod: (role, tally).
+    /// Finds other pods' affinity terms that select this pod, and returns the role and the tally of each term.
     pub fn matching_terms(&mut self, pod: &FamilyKey, roles: fn(TermKind) -> bool) -> Vec<(TermKind, TallyId)> {
         let space = self.spaces.get(&pod.namespace);
         let labels = space.map_or(&[][..], |space| &space.labels[..]);
@@ -434,7 +435,7 @@ impl Relations {
         }
     }
 
-    /// Counts the changes of the tallies that the rules read.
+    /// Returns the sum of the change counters of all tallies in `rules`.
     pub fn change_count(&self, rules: &InterPodRules) -> u64 {
         rules.tallies().map(|tally| self.tallies[tally].tally.changes).fold(0, u64::wrapping_add)
     }

@@ -36,7 +36,7 @@ use preempt::Nomination;
 /// The scheduler's configuration.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The profiles, with distinct names. Pods that name none of them are counted, but not scheduled.
+    /// The profiles, with distinct names. Pods that name none of them count as load, but are not scheduled.
     pub profiles: Vec<Profile>,
 }
 
@@ -46,7 +46,7 @@ impl Default for Options {
     }
 }
 
-/// The assignment of a pod to a node, on which its resources are already counted.
+/// The assignment of a pod to a node. The pod's resources already count as used on that node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
     pub namespace: Str,
@@ -70,7 +70,7 @@ pub struct Unschedulable {
     pub message: String,
     /// The new nominated node. An empty name clears the nomination, and None leaves it unchanged.
     pub nominated: Option<Str>,
-    /// The pods to evict for it.
+    /// The pods to evict to make room for this pod.
     pub victims: Vec<Assignment>,
     /// Whether a plugin failed, instead of rejecting the nodes.
     pub is_error: bool,
@@ -132,7 +132,7 @@ pub struct Scheduler {
     /// The nominated pods by priority.
     nominated_by_priority: BTreeSet<(i64, Key)>,
     gangs: Gangs,
-    /// Pods with a node whose claims are not bound yet.
+    /// Pods that have a chosen node, and wait for their claims to be bound.
     binding: HashMap<Key, PendingBinding>,
     /// Claims, volumes or nodes have changed since `binding` was last checked.
     claims_changed: bool,
@@ -146,7 +146,7 @@ pub struct Scheduler {
     rng: Box<dyn Rng>,
     /// Where the next search starts, so that all nodes get their turn.
     start: usize,
-    /// Counts changes that may allow a pod that did not fit before: changed nodes, deleted pods.
+    /// Counts the changes that may make an unschedulable pod fit, such as changed nodes and deleted pods.
     openings: u64,
     /// Pods on unknown nodes, by node name. They are counted once their node appears.
     on_unknown_nodes: HashMap<Str, BTreeSet<Key>>,
@@ -155,7 +155,7 @@ pub struct Scheduler {
     explanation: Option<Explanation>,
 }
 
-/// A pod, and the node that it is bound to or was assigned to. Its resources are counted there while the node is known.
+/// A pod, and the node that it is bound or assigned to. The pod counts as load on that node while the node is known.
 #[derive(Clone)]
 struct PodEntry {
     pod: Arc<Pod>,
@@ -345,7 +345,7 @@ impl Scheduler {
         self.requeue_woken_pods();
     }
 
-    /// The generation of a pod that decisions are based on; 0 if the pod is unknown.
+    /// Returns the pod's `metadata.generation` as the scheduler last saw it; 0 if the pod is unknown.
     pub fn observed_generation(&self, namespace: &str, name: &str) -> i64 {
         self.pods.get(&pod_key(namespace, name)).map_or(0, |entry| entry.pod.generation)
     }
@@ -380,7 +380,8 @@ impl Scheduler {
         if let Some(gang_binding) = binding.and_then(|binding| binding.gang_binding) {
             self.requeue_gang(&gang_binding, now);
         } else if let Some(node) = node.filter(|_| pod.gang.is_some()) {
-            self.add_nomination(&key, node, pod); // other members of the gang may be bound already
+            // Keep the pod's room on the node reserved, because other members of the gang may be bound already.
+            self.add_nomination(&key, node, pod);
         }
     }
 

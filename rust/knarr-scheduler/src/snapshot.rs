@@ -1,10 +1,10 @@
-//! The scheduler as a library: a cluster in memory, decisions about many pods in one call, and what they were based on.
+//! The scheduler as a library. It keeps a cluster in memory, schedules many pods in one call, and explains decisions.
 //!
 //! ```text
 //!   put(objects) ---> scheduler ---decide(pods)---> decisions; the scheduler counts the pods on their nodes
 //!                         |
-//!                         '--> origin: a copy from before the first decision. To explain a decision, all of them are
-//!                              repeated there, which gives the same result
+//!                         '--> origin: a copy from before the first decision. To explain a decision, all decisions
+//!                              are replayed on a fork of this copy, which gives the same results
 //! ```
 
 use std::cmp::Reverse;
@@ -29,7 +29,7 @@ pub struct Snapshot {
     waiting: Vec<Pod>,
     /// The scheduler before the first decision.
     origin: Option<Box<Scheduler>>,
-    /// The pods of all decisions, call by call.
+    /// The pods that were passed to `decide`, one list per call.
     decided: Vec<Vec<Pod>>,
 }
 
@@ -40,7 +40,7 @@ pub struct Decisions {
     pub nodes: Vec<Option<u32>>,
     /// Why pods have no node.
     pub reasons: BTreeMap<usize, String>,
-    /// Other pods that had to leave their nodes.
+    /// Other pods that were evicted from their nodes.
     pub evicted: Vec<Assignment>,
 }
 

@@ -4,7 +4,7 @@
 //!   zone     a  b  c          bound 1: zone b has more
 //!   pods     1  2  0          over   0 0 1 1 0 0 ...    one bit per node
 //! ```
-//! A pod that comes or goes changes one count. The bitmap changes only where a count crosses the bound. For topology
+//! Adding or removing a pod changes one count. The bitmap changes only where a count crosses the bound. For topology
 //! spread the bound follows the emptiest domain: `pods + 1 - lowest <= maxSkew`.
 
 use fixedbitset::FixedBitSet;
@@ -54,14 +54,15 @@ pub struct Tally {
     bound: i64,
     /// Nodes in domains with more pods than the bound.
     pub over: FixedBitSet,
-    /// With a skew: the number of domains by their count, and the smallest count.
+    /// Maps a pod count to the number of domains with that count. `lowest` is the smallest count. Both are used only
+    /// with a skew limit.
     domains_with: HashMap<i64, usize>,
     lowest: i64,
     domains: usize,
     version: u64,
     /// A counter that is incremented whenever the counts change.
     pub changes: u64,
-    /// Pods that may fit once more pods are counted.
+    /// Unschedulable pods that may fit after a count has grown.
     pub waiting: HashSet<Key>,
 }
 

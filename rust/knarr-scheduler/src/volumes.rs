@@ -198,8 +198,8 @@ impl Volumes {
         pod.claims.iter().map(usable).collect()
     }
 
-    /// Driver and name of a claim's volume, if it has to be attached. A volume that does not exist yet counts for the
-    /// driver that will create it.
+    /// Returns the driver and name of a claim's volume, if the volume has to be attached. A volume that does not exist
+    /// yet counts against the attach limit of the driver that will create it.
     fn attachment(&self, claim: &ClaimName) -> Option<Attachment> {
         let found = self.claims.get(claim)?;
         if let Some(volume) = self.volumes.get(&found.volume) {
@@ -209,7 +209,7 @@ impl Volumes {
         Some((provisioner, Str::from(format!("{}/{}", claim.0, claim.1))))
     }
 
-    /// Whether the node may have these volumes attached, besides those that it has already.
+    /// Whether the node's attach limits allow these volumes in addition to those already attached.
     pub fn may_attach(&self, node: &str, wanted: &[Attachment]) -> bool {
         self.attachments.is_within_limits(
             node,

@@ -22,7 +22,7 @@ fn put(scheduler: &mut Scheduler, object: &Value) {
     scheduler.apply_change(watched_kind_of(object).expect("the scheduler reads it"), namespace, name, Some(object));
 }
 
-/// What differs in one case.
+/// Describes how knarr's result differs from kube-scheduler's in one case. None if they agree.
 fn difference(case: &Value) -> Option<String> {
     let mut scheduler = Scheduler::new(Options::default(), Box::new(SeededRng::new(1)));
     for team in ["a", "b"] {
@@ -41,7 +41,7 @@ fn difference(case: &Value) -> Option<String> {
     let scores = case.get("scores").and_then(Value::as_map).expect("scores").iter();
     let mut theirs: BTreeMap<String, i64> =
         scores.map(|(node, score)| (node.to_string(), score.as_i64().expect("a number"))).collect();
-    // A single feasible node is not scored.
+    // kube-scheduler skips scoring if only one node is feasible, so use knarr's score for that node.
     let node = case.str_at(&["node"]);
     if theirs.is_empty() && !node.is_empty() {
         theirs.insert(node.to_owned(), ours.get(node).copied().unwrap_or(-1));

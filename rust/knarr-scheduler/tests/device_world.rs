@@ -11,7 +11,7 @@ use knarr_scheduler::devices::{ClaimAction, ClaimWrite};
 use knarr_scheduler::{Options, Outcome, Scheduler};
 use knarr_value::{Value, value};
 
-/// The nodes a and b, and the class `gpu`. Names are unique among all kinds.
+/// A test cluster with the nodes a and b, and the device class `gpu`. Object names are unique across all kinds.
 pub struct World {
     pub scheduler: Scheduler,
     pub objects: BTreeMap<String, (WatchedKind, Value)>,
@@ -131,7 +131,8 @@ impl World {
         self.scheduler.take_over(self.now);
     }
 
-    /// Decides one second later, with what the scheduler has seen. Binds pods, and returns the other writes.
+    /// Advances the clock by one second, and runs the scheduler on the objects that it has seen so far. Binds the
+    /// assigned pods, and returns the writes to claims.
     pub fn decide(&mut self) -> Vec<ClaimWrite> {
         self.now = self.now + Duration::from_secs(1);
         self.scheduler.set_wall_time(WallTime(self.now.0 as i64 / 1000));

@@ -70,7 +70,7 @@ fn a_gang_waits_for_its_members_and_for_enough_nodes() {
     assert!(placed.is_empty());
     assert_eq!(refused["a2"], "pod group a: nodes for 2 of 3 pods: 0/2 nodes are available: 2 Insufficient cpu.");
 
-    // Others may use the nodes meanwhile.
+    // Other groups may use the nodes while group a waits.
     scheduler.put_pod(&pod("b", 0, "1"));
     assert_eq!(run(&mut scheduler, Instant(0)).0, ["b0"]);
     scheduler.remove_pod("d", "b0");
@@ -115,7 +115,7 @@ proptest! {
 
 const SIZES: [usize; 3] = [2, 3, 4];
 
-/// An API server and the controllers of three groups, which replace pods that are evicted. Each node has room for one pod.
+/// An API server and the controllers of three groups. The controllers replace evicted pods. Each node fits one pod.
 struct World {
     scheduler: Scheduler,
     nodes: usize,
@@ -193,7 +193,7 @@ impl World {
     }
 }
 
-/// `b2` is the third pod of the second group.
+/// Parses a pod's name into its group and index: `b2` is the third pod of the second group.
 fn named(name: &str) -> (usize, usize) {
     (usize::from(name.as_bytes()[0] - b'a'), name[1..].parse().expect("a number"))
 }
@@ -243,7 +243,7 @@ fn a_replacement_needs_no_others_in_place_of_those_that_succeeded() {
     scheduler.put_pod(&of(4, "first", "", "Pending"));
     assert_eq!(run(&mut scheduler, Instant(0)).0, ["a4"]);
 
-    // The next run of a CronJob starts anew.
+    // The next run of a CronJob is a new Job, so the succeeded pods of the first Job do not count for it.
     scheduler.put_pod(&of(4, "first", "n0", "Succeeded"));
     scheduler.put_pod(&of(5, "second", "", "Pending"));
     let (placed, refused) = run(&mut scheduler, Instant(0));

@@ -143,7 +143,7 @@ impl World {
         self.pods.values().filter(|pod| pod.node.as_deref() == Some(node)).map(|pod| pod.cpu).sum()
     }
 
-    /// Another scheduler takes over, which reads everything.
+    /// Replaces the scheduler with a new one, which reads all objects.
     fn restart(&mut self) {
         self.scheduler = Scheduler::new(Options::default(), Box::new(SeededRng::new(self.rng.next_u64())));
         let all = self.nodes.keys().map(|name| ("node", name.clone()));
@@ -222,7 +222,7 @@ proptest! {
             }
         }
         scheduler.put_pod(&Pod { cpu, priority, node: None }.object("new"));
-        // What is used on a node by pods of at least this priority.
+        // The cpu that pods with a priority of at least `from` use on a node.
         let used = |node: usize, from: u64| -> u64 {
             there.values().filter(|(at, _, priority)| *at == node && *priority >= from).map(|(_, cpu, _)| cpu).sum()
         };

@@ -34,7 +34,7 @@ struct Node {
     images: Vec<u8>,
 }
 
-/// Images differ in size.
+/// Returns an image's size, which is different for each image.
 fn bytes(image: u8) -> i64 {
     i64::from(image + 1) * 300_000_000
 }
@@ -120,7 +120,7 @@ impl PodSpec {
     }
 }
 
-/// Feasible nodes and total scores, from the objects.
+/// The reference implementation: computes the feasible nodes and their total scores from the objects alone.
 fn plain(nodes: &BTreeMap<String, Node>, placed: &BTreeMap<String, PodSpec>, pod: &PodSpec) -> BTreeMap<String, i64> {
     const MI: i64 = 1 << 20;
     let tolerated = |key: &str, effect: &str| pod.tolerates.iter().any(|(k, e)| k == key && e == effect);

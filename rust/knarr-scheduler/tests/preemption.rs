@@ -12,7 +12,7 @@ fn value(text: &str) -> Value {
     json::parse(text.as_bytes()).expect("test JSON").value
 }
 
-/// Nodes with this much cpu each.
+/// Creates a scheduler with these nodes, given as (name, cpu).
 fn scheduler(nodes: &[(&str, u32)]) -> Scheduler {
     let mut made = Scheduler::new(Options::default(), Box::new(SeededRng::new(1)));
     for (name, cpu) in nodes {
@@ -23,7 +23,8 @@ fn scheduler(nodes: &[(&str, u32)]) -> Scheduler {
     made
 }
 
-/// A pod called NAME that wants `cpu`; `more` goes into the spec, `status` is its status. Its label `app` is its name.
+/// Creates a pod that requests `cpu` and has the label `app=<name>`. `more` holds extra JSON fields for the spec, and
+/// `status` holds the fields of the status.
 fn pod(name: &str, priority: i64, cpu: u32, more: &str, status: &str) -> Value {
     value(&format!(
         r#"{{"metadata":{{"name":"{name}","namespace":"ns","uid":"{name}","labels":{{"app":"{name}"}}}},"status":{{{status}}},

@@ -1,4 +1,4 @@
-//! Goal: InterPodAffinity and PodTopologySpread decide like a simple loop over all pods, whatever came and went before.
+//! Goal: InterPodAffinity and PodTopologySpread decide like a simple loop over all pods, after any sequence of changes.
 //! Method: random nodes, pods and terms with random changes. After each change the feasible nodes and their scores are
 //! computed from the pods alone, as kube-scheduler documents them.
 
@@ -17,7 +17,7 @@ fn value(text: &str) -> Value {
     json::parse(text.as_bytes()).expect("test JSON").value
 }
 
-/// A node with its zone, if it has one, and a taint that few pods tolerate.
+/// A test node. It may have a zone, and may have a taint that few pods tolerate.
 #[derive(Clone, Debug)]
 struct Node {
     zone: Option<u8>,
@@ -72,7 +72,7 @@ impl Term {
         )
     }
 
-    /// Whether this term of a pod in `own` selects the other pod. Namespace n is of team n % 2.
+    /// Whether this term selects `other`. `own` is the namespace of the term's pod. Namespace n belongs to team n % 2.
     fn selects(&self, own: u8, other: &Pod) -> bool {
         let here = self.team.map_or(own == other.namespace, |team| other.namespace % 2 == team);
         here && self.apps.contains(&other.app)
@@ -282,7 +282,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Only the two plugins score.
+/// Creates a scheduler in which only PodTopologySpread and InterPodAffinity score.
 fn scheduler() -> Scheduler {
     let mut profile = Profile::default();
     PLUGINS.iter().for_each(|(plugin, ..)| profile.set_weight(*plugin, 0));

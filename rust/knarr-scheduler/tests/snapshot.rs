@@ -1,5 +1,5 @@
-//! Goal: the scheduler as a library decides reproducibly, explains its decisions as they were, and changes nothing when it
-//! is only asked. Method: small clusters and seeds.
+//! Goal: a `Snapshot` decides reproducibly, explains a decision from the state at the time of that decision, and is not
+//! changed by queries. Method: small clusters and seeds.
 
 use knarr_scheduler::pod::Pod;
 use knarr_scheduler::{Options, Snapshot};

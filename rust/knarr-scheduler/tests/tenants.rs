@@ -1,4 +1,4 @@
-//! Goal: the pods of one namespace do not hold up those of others. Method: the order and the results of decisions.
+//! Goal: the pods of one namespace do not hold up those of others. Method: check the decisions and their order.
 
 use knarr_base::{Instant, SeededRng};
 use knarr_scheduler::{Options, Outcome, Pod, Scheduler, Snapshot};
@@ -19,7 +19,7 @@ fn pod(namespace: &str, number: usize) -> Value {
     value!({ "metadata": (metadata), "spec": { "schedulerName": "default-scheduler" } })
 }
 
-/// Returns `namespace/name` for each assigned pod, and the message for each other one.
+/// Returns `namespace/name` for each assigned pod, and the message for each unschedulable pod.
 fn schedule(scheduler: &mut Scheduler, second: u64, limit: usize) -> Vec<String> {
     let describe = |outcome| match outcome {
         Outcome::Assigned(pod) => format!("{}/{}", pod.namespace, pod.name),

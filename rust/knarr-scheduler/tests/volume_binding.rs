@@ -38,7 +38,8 @@ fn on_host(node: &str) -> Value {
     value!({ "matchExpressions": [{ "key": "host", "operator": "In", "values": [node] }] })
 }
 
-/// The nodes a, b and c, and the classes `static` and `dynamic`. Names are unique among all kinds.
+/// A test cluster with the nodes a, b and c, and the storage classes `static` and `dynamic`. Object names are unique
+/// across all kinds.
 struct World {
     scheduler: Scheduler,
     objects: BTreeMap<String, (WatchedKind, Value)>,
@@ -46,7 +47,7 @@ struct World {
     unseen: BTreeMap<String, WatchedKind>,
     version: u64,
     now: Instant,
-    /// The last whole message about a pod without a node.
+    /// The full text of the last message about an unschedulable pod.
     message: String,
 }
 
@@ -146,7 +147,7 @@ impl World {
         self.decide()
     }
 
-    /// Decides after the longest back-off, with what the scheduler has seen.
+    /// Advances the clock by the longest back-off, and runs the scheduler on the objects that it has seen so far.
     fn decide(&mut self) -> Vec<String> {
         self.now.0 += 10 * SECOND;
         let outcomes = self.scheduler.schedule(self.now, 100);
@@ -414,7 +415,7 @@ fn preemption_chooses_a_node_that_has_a_volume() {
     assert_eq!(world.delete("on-b").round(), ["p chose b data=v"]);
 }
 
-/// The pod p needs 2Gi from a driver that publishes its capacity.
+/// Creates a world in which pod p needs 2Gi from a driver that publishes its capacity.
 fn with_driver() -> World {
     let mut world = World::new();
     world.create(Driver, "driver", value!({ "spec": { "storageCapacity": true } }));

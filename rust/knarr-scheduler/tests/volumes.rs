@@ -11,7 +11,7 @@ fn value(text: &str) -> Value {
     json::parse(text.as_bytes()).expect("test JSON").value
 }
 
-/// Two nodes, a class that waits for pods, and one that binds at once.
+/// Creates a scheduler with two nodes and two storage classes: one WaitForFirstConsumer and one Immediate.
 fn scheduler() -> Scheduler {
     let mut made = Scheduler::new(Options::default(), Box::new(SeededRng::new(1)));
     for name in ["a", "b"] {

@@ -1,5 +1,5 @@
-//! The interface of admission plugins. A plugin is a [`Plugin`] in the Rust file of the kind that it is about, with
-//! Kubernetes' name. python/knarr/admission declares the kinds that it runs for, and its settings.
+//! The interface of admission plugins. Each plugin implements [`Plugin`], has the same name as in Kubernetes, and is in
+//! the Rust file of the kind that it concerns. python/knarr/admission declares each plugin's kinds and settings.
 //!
 //! From the request, the object and earlier reads, a plugin says which objects it needs: single objects, or all objects
 //! of a kind. The machinery reads them, the plugin decides, and the transaction checks that they have not changed.
@@ -87,7 +87,7 @@ pub struct Denial {
     pub message: String,
     /// Cause type, message and field.
     pub causes: Vec<(String, String, String)>,
-    /// The details of the Status: group, resource (Kubernetes calls it `kind` there) and name.
+    /// The `details` of the Status: group, resource and name. Kubernetes puts the resource in `details.kind`.
     pub group: Str,
     pub resource: Str,
     pub name: Str,
@@ -156,7 +156,7 @@ pub enum Pass {
     Mutate,
     /// Runs after validation has succeeded. Plugins may only reject the object.
     Validate,
-    /// Runs together with `Validate` and collects warnings. Objects read for it may change before the write.
+    /// Runs together with `Validate` and collects warnings. Objects read in this pass may change before the write.
     Warn,
     /// Runs last. Plugins report how much the object adds to each counter.
     Count,
@@ -165,7 +165,7 @@ pub enum Pass {
 /// An object's contribution to a limited counter, such as the number of pods in a namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CounterContribution {
-    /// The counter's name, below `alloc/`. The counter is released when its owning object is deleted
+    /// The counter's key, without the prefix `alloc/`. The counter is released when its owning object is deleted
     /// ([`crate::behavior::AllocationChanges`]).
     pub counter: String,
     pub amount: i64,
@@ -207,7 +207,7 @@ pub trait Plugin: Send + Sync {
     ) {
     }
 
-    /// Changes a decoded object that has its defaults, or refuses it.
+    /// Changes or rejects an object. The object is already decoded and defaulted.
     fn mutate(&self, _request: &AdmissionRequest<'_>, _object: &mut Value, _reads: Reads<'_>) -> Result<(), Denial> {
         Ok(())
     }
@@ -222,7 +222,8 @@ pub trait Plugin: Send + Sync {
         Vec::new()
     }
 
-    /// Annotations for the audit event, whether the object is admitted or not. It gets the same reads as `warnings`.
+    /// Returns annotations for the audit event, whether the object is admitted or not. The reads are the same as for
+    /// `warnings`.
     fn annotations(
         &self,
         _request: &AdmissionRequest<'_>,
@@ -239,20 +240,20 @@ pub trait Plugin: Send + Sync {
         Vec::new()
     }
 
-    /// Names a quota discount that this object asks for, and that only one object may get. In a recount of the stored
-    /// objects, the first object to ask for a discount is added to its own reads. That tells [`Self::counts`] to apply
-    /// the discount.
+    /// Returns the name of a quota discount that this object asks for. Only one object may get each discount. When the
+    /// stored objects are recounted, the first object that asks gets it. The machinery signals this to
+    /// [`Self::counts`] by including the object itself in the reads.
     fn shared_discount<'v>(&self, _request: &AdmissionRequest<'_>, _object: &'v Value) -> Option<&'v str> {
         None
     }
 
-    /// The counter of another kind, if the limit of this counter applies to the sum of both.
+    /// Returns the counter of another kind that shares this counter's limit, if any. The limit applies to their sum.
     fn sibling_counter(&self, _counter: &str) -> Option<KindCounter> {
         None
     }
 
-    /// The part of [`Self::counts`] that no longer applies to a terminating pod at the time `now`. It stays in the
-    /// counters until the pod is removed, and is subtracted when they are checked or shown.
+    /// Returns the part of a terminating pod's [`Self::counts`] that has expired at the time `now`. That part stays in
+    /// the stored counters until the pod is removed, so it is subtracted whenever a counter is checked or shown.
     fn expired_counts(
         &self,
         _request: &AdmissionRequest<'_>,

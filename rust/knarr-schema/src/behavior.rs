@@ -29,7 +29,7 @@ pub trait Cluster {
     fn random(&self) -> u64;
 }
 
-/// The keys that a write reserves and releases. This happens in the transaction that writes the object, so both always
+/// The keys that a write reserves and releases. The keys and the object are written in one transaction, so they always
 /// agree. If another writer takes a key first, the write is retried.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AllocationChanges {
@@ -37,7 +37,7 @@ pub struct AllocationChanges {
     pub holder: String,
     pub take: BTreeSet<String>,
     pub release: BTreeSet<String>,
-    /// Counters that the write adds to. If one would exceed its maximum, the write is decided again.
+    /// Counters that the write adds to. If a counter would exceed its maximum, the write is evaluated again.
     pub counts: Vec<crate::admission::CounterContribution>,
 }
 
@@ -139,7 +139,7 @@ pub trait Behavior: Send + Sync {
         None
     }
 
-    /// Whether an object that is being deleted is held by anything other than the finalizers in its metadata.
+    /// Whether anything other than `metadata.finalizers` blocks the removal of a terminating object.
     fn is_held(&self, _object: &Value) -> bool {
         false
     }

@@ -110,7 +110,7 @@ pub struct CompiledKind {
     pub virtual_kind: bool,
     pub feature_level: u32,
     pub gates: Gates,
-    /// The schema of a custom kind, which has no type of its own.
+    /// The schema, if this is a custom kind. A custom kind has no type of its own in the type table.
     pub custom: Option<CustomKind>,
     pub defined_by: Option<DefinedBy>,
     pub deprecation: String,
@@ -387,7 +387,7 @@ impl CompiledKind {
         warnings
     }
 
-    /// The values of the selectable fields, in declared order, with those of metadata first.
+    /// The values of the selectable fields: the metadata fields first, then the others in declared order.
     pub fn selectable_values(&self, value: &Value) -> Vec<(Str, Str)> {
         self.selectable
             .iter()

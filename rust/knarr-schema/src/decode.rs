@@ -12,8 +12,8 @@ use knarr_value::{Map, Value};
 /// The maximum number of reported unknown fields; the rest is removed silently, as in Kubernetes.
 const UNKNOWN_FIELDS_MAX: usize = 100;
 
-/// The maximum nesting of an object. It is less than a document's ([`knarr_value::json::DEPTH_MAX`]), so that the object
-/// can still be parsed with its managedFields, and inside a list or a review.
+/// The maximum nesting depth of an object. It is below the parser's limit ([`knarr_value::json::DEPTH_MAX`]), so that
+/// the object can still be parsed with its managedFields, or when it is wrapped in a list or a review.
 pub const OBJECT_DEPTH_MAX: usize = 500;
 /// The number of nesting levels that managedFields add to a field's own depth.
 const MANAGED_FIELDS_DEPTH: usize = 5;
@@ -26,7 +26,7 @@ pub struct DecodedObject {
     pub unknown: Vec<String>,
 }
 
-/// Reports the first value that has the wrong type.
+/// The error for the first value that has the wrong type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{decoder}")]
 pub struct DecodeError {
@@ -145,7 +145,7 @@ impl Decoder<'_> {
             ordered &= position >= last;
             last = position;
             let field = &struct_type.fields[position];
-            // Most fields are strings that stay as they are.
+            // Fast path: most fields are non-empty strings, which need no decoding.
             matches!((&field.shape, &*value), (Shape::Str, Value::Str(text)) if !text.is_empty())
                 || self.decode_field(field, value.take(), &here).map(|decoded| *value = decoded).is_some()
         });

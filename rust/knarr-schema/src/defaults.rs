@@ -1,7 +1,7 @@
 //! Defaults belong to types: they are set wherever a type occurs in an object, parents before children, as in
 //! Kubernetes' generated defaulting functions.
 //!
-//! A kind is compiled to the part of its type graph that has defaults, so nothing else is visited.
+//! Compiling a kind keeps only the part of its type graph that has defaults, so defaulting visits nothing else.
 
 use crate::doc::{parse_node_args, to_value};
 use crate::error::CompileError;

@@ -41,13 +41,13 @@ pub struct KindDoc {
     /// The defaults by type name. They apply wherever the type occurs, parents first.
     #[serde(default)]
     pub defaults: BTreeMap<String, Vec<Json>>,
-    /// Rule groups by name, for `apply`.
+    /// Rule groups by name. An `apply` rule calls a group.
     #[serde(default)]
     pub rules: BTreeMap<String, Vec<Json>>,
     /// Rules for a new object.
     #[serde(default)]
     pub create: Vec<Json>,
-    /// Rules for an updated object, which also see the old one. Subresources have their own in [`SubresourceDoc`].
+    /// Rules for an updated object. They also see the old object. Subresources have their rules in [`SubresourceDoc`].
     #[serde(default)]
     pub update: Vec<Json>,
     #[serde(default)]
@@ -74,10 +74,10 @@ pub struct KindDoc {
     #[serde(default)]
     pub unconditional_update: bool,
     /// The path of a heartbeat timestamp, such as a Lease's `spec.renewTime`. An update that changes only this field
-    /// skips validation, so rules may check only its format.
+    /// skips validation. So no rule may depend on the field, except to check its format.
     #[serde(default)]
     pub renewed: String,
-    /// The number of seconds after its last change at which an object is deleted. 0 disables expiry.
+    /// An object is deleted this many seconds after its last change. 0 disables expiry.
     #[serde(default)]
     pub lifetime_seconds: u64,
     /// Whether a delete returns the object instead of a Status (`ReturnDeletedObject`).
@@ -86,14 +86,15 @@ pub struct KindDoc {
     /// Whether clients may read and write objects in protobuf.
     #[serde(default = "default_true")]
     pub protobuf: bool,
-    /// If set, a create stores nothing and is forwarded to a subresource of the object that the body names.
+    /// If set, a create request stores nothing. Its body names another object, and the request is forwarded to a
+    /// subresource of that object.
     pub creates: Option<CreatesDoc>,
     #[serde(default)]
     pub dependents: DependentsPolicy,
     /// The warning to return if a delete request has no propagation policy.
     #[serde(default)]
     pub delete_warning: String,
-    /// Errors must not quote the objects, because they end up in logs.
+    /// Whether errors must not quote objects of this kind, because error messages end up in logs.
     #[serde(default)]
     pub confidential: bool,
     /// The kind is create-only and handled by a Python route. Nothing is stored.
@@ -161,15 +162,15 @@ pub struct StorageDoc {
 pub struct SubresourceDoc {
     pub name: String,
     pub verbs: Vec<String>,
-    /// Group, version and kind of its body if they differ from the parent's (Scale, Binding, TokenRequest).
+    /// Group, version and kind of the request body, if they differ from the parent's (Scale, Binding, TokenRequest).
     pub group: Option<String>,
     pub version: Option<String>,
     pub kind: Option<String>,
     /// Rules on update through this subresource.
     #[serde(default)]
     pub update: Vec<Json>,
-    /// Dotted paths of the fields, besides metadata, that this subresource may change. If empty, `status` may change
-    /// only the status, and other subresources everything else.
+    /// Dotted paths of the fields, besides metadata, that this subresource may change. If the list is empty, `status`
+    /// may change only the status, and any other subresource may change everything but the status.
     #[serde(default)]
     pub changes: Vec<String>,
     /// The steps that run before an update through this subresource is validated.

@@ -1,7 +1,7 @@
-//! Errors in a declaration, and errors in a field of an object, which have Kubernetes' texts.
+//! Errors in a kind's declaration, and errors in the fields of an object.
 //!
-//! The message is that of `field.Error.ErrorBody` in apimachinery. The machinery turns a list of field errors into the
-//! causes of a Status.
+//! A field error has the same message as `field.Error.ErrorBody` in Kubernetes' apimachinery. knarr-machinery turns a
+//! list of field errors into the causes of a Status.
 
 use crate::path::Path;
 use knarr_value::Value;

@@ -1,7 +1,7 @@
-//! Fields that a type has, but that may not be stored: either their feature gate is off, or a master does not know them
-//! yet. A field stays writable in an object that already has it.
+//! Gated fields: fields that exist in a type but may not be stored. Either their feature gate is off, or a master does
+//! not know them yet. A gated field stays writable in an object that already has it.
 //!
-//! A kind is compiled to the paths that lead to such fields, so nothing else is visited.
+//! Compiling a kind collects the paths that lead to its gated fields, so the check visits nothing else.
 
 use std::collections::BTreeMap;
 
@@ -15,7 +15,7 @@ use crate::path::Path;
 pub const NEEDS_UPGRADE: &str =
     "cannot be used until all masters have been upgraded and `knarr upgrade finish` has been run";
 
-/// The level of a field whose feature gate is off. No cluster reaches it.
+/// The feature level of a field whose feature gate is off. No cluster reaches this level.
 const NEVER: u32 = u32::MAX;
 
 /// What happens to a write of a gated field.
@@ -29,7 +29,7 @@ pub enum Action {
     RejectValue(&'static str),
 }
 
-/// A gated field, wherever its type occurs.
+/// A gated field of a type. The gate applies wherever that type occurs.
 #[derive(Clone, Copy, Debug)]
 pub struct GatedField {
     pub type_name: &'static str,
@@ -63,7 +63,7 @@ pub struct Gates {
     roots: Vec<Node>,
 }
 
-/// A field that is gated or leads to one.
+/// A field that is gated or contains a gated field.
 #[derive(Debug)]
 struct Node {
     name: Str,
@@ -97,9 +97,10 @@ impl Gates {
             self.find(&self.roots, level, old, &Path::ROOT, &mut stored);
             found.retain(|index, _| !stored.contains_key(index));
         }
-        // A workload that was stored with a gated field must keep running. So in the objects that it controls, only
-        // `RejectValue` causes an error. Other gated fields are dropped from pods. They are kept in a copy of the
-        // template, because the controller recognizes that copy by comparing it with the original.
+        // A workload that was stored with a gated field must keep running. So in the objects that the workload
+        // controls, only `RejectValue` causes an error. Other gated fields are dropped from pods, but are kept under
+        // `spec.template`, as in a Deployment's ReplicaSet. The controller recognizes such an object by comparing its
+        // template with the workload's, so the two templates must stay equal.
         let is_copy = is_controlled_by_workload(new);
         let mut errors = Vec::new();
         found.retain(|index, path| {

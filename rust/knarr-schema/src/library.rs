@@ -1,7 +1,8 @@
 //! Rust functions that declarations refer to by name, for logic that declarative rules cannot express.
 //!
-//! Each kind or family of kinds has one file or folder in knarr-kinds. Its functions are a [`Natives`], and all of them
-//! together a [`Library`]. Names are resolved when a kind is compiled, not while it is served.
+//! Each kind or family of kinds has one module in knarr-kinds, which lists its functions in a [`Natives`]. A
+//! [`Library`] combines the functions of all modules. Names are resolved when a kind is compiled, not while it is
+//! served.
 
 use std::fmt;
 
@@ -49,7 +50,7 @@ pub type MakeBehavior = fn(Json) -> BuildResult<dyn Behavior>;
 /// Sets the defaults in a value of the type for which it is declared.
 pub type Defaulter = fn(&mut Value);
 
-/// Changes an object before validation; on an update it also gets the old one.
+/// Changes an object before validation. On an update, the second argument is the old object.
 pub type Step = fn(&mut Value, Option<&Value>);
 
 /// Converts an object between a served version and the stored one, if they differ in more than the names of top-level
@@ -112,8 +113,8 @@ impl fmt::Debug for Library {
 }
 
 impl Library {
-    /// Collects the functions of these files and the common cells. Panics if two functions of one type have the same
-    /// name.
+    /// Collects the functions of these modules, and the table cell functions that all kinds share. Panics if two
+    /// functions of one type have the same name.
     pub fn from_natives(files: &[&Natives]) -> Self {
         fn add<T: Copy>(to: &mut NamedFunctions<T>, from: &[(&'static str, T)]) {
             for (name, function) in from {

@@ -29,7 +29,7 @@ pub fn remove(value: &mut Value, field: &str) {
     metadata(value).remove(field);
 }
 
-/// Sets a field of a struct at its position in the type's order, which is the canonical one.
+/// Sets a field of a struct, and keeps the fields in the type's canonical order.
 pub fn insert_in_order(types: &TypeTable, type_name: &str, map: &mut Map, field: &str, to: impl Into<Value>) {
     let order = types.id(type_name).map(|id| &types.get(id).fields);
     let rank = |name: &str| order.and_then(|fields| fields.iter().position(|field| field.name == name));

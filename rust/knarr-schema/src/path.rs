@@ -59,7 +59,7 @@ impl Path<'_> {
         name.map_or_else(|| self.text(), |name| self.child(name))
     }
 
-    /// The name of the field at the end of the path, or of the field that contains the item there. Empty for the root.
+    /// The last field name in the path, ignoring list indexes and map keys after it. Empty for the root.
     pub fn last_field_name(&self) -> &str {
         match (self.step, self.parent) {
             (Step::Field(name), _) => name,

@@ -90,7 +90,7 @@ pub fn set_or_remove(value: &mut Value, path: &[Str], new: Value) {
 
 impl PrepareSteps {
     pub fn build(doc: &PrepareDoc, subresources: &[SubresourceDoc], library: &Library) -> Result<Self, CompileError> {
-        // A last key that has dots stands in brackets: `metadata.annotations[example.com/a]`.
+        // If the last key contains dots, it is written in brackets: `metadata.annotations[example.com/a]`.
         let split = |path: &str| -> Vec<Str> {
             let (fields, key) =
                 path.split_once('[').map_or((path, None), |(fields, key)| (fields, key.strip_suffix(']')));

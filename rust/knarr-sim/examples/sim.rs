@@ -1,9 +1,9 @@
 //! Repeats the simulation of one seed, or runs many: `cargo run --release -p knarr-sim --example sim -- --seed N` or
 //! `-- --seeds COUNT [--from N]`.
 //!
-//! `--members 1` (the default) simulates a single store, `3` and `5` a group of that size, and `0` a group whose size
-//! depends on the seed. With one seed of a group, every step is printed. With many seeds, the progress is printed every
-//! 100 seeds: continue there with `--from`.
+//! `--members 1` (the default) simulates a single store, `3` and `5` a Raft group of that size, and `0` a group whose
+//! size depends on the seed. Simulating a group with `--seed` prints every step. With `--seeds`, the progress is
+//! printed every 100 seeds, so that you can resume a run with `--from`.
 
 use std::process::ExitCode;
 
@@ -28,7 +28,8 @@ fn main() -> ExitCode {
     let one = seeds.end - seeds.start == 1;
     let (mut failures, mut sum) = (0, GroupReport::default());
     if !one {
-        std::panic::set_hook(Box::new(|_| {})); // a failed group's error already includes the panic message
+        // Silence panics, because a failed group's error already includes the panic message.
+        std::panic::set_hook(Box::new(|_| {}));
     }
     for seed in seeds.clone() {
         let ended = if members == 1 {

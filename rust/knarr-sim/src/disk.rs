@@ -203,8 +203,8 @@ impl SimDisk {
         inner.names.get(name).map(|id| inner.data[*id].now.clone()).unwrap_or_default()
     }
 
-    /// Counts an operation, and returns false if the power is already off. The operation during which power is lost may
-    /// or may not take effect, and fails like all later operations.
+    /// Counts an operation, and returns false if the power is already off. If power is lost during an operation, that
+    /// operation may or may not take effect. It returns an error, as do all later operations.
     fn begin_operation(inner: &mut Inner) -> bool {
         inner.operations += 1;
         if inner.off {
@@ -287,7 +287,7 @@ impl Disk for SimDisk {
             return Err(disk_error("create", name, DiskErrorKind::Full));
         }
         if SimDisk::begin_operation(inner) {
-            // If power is lost during this, the file exists, but its zeros may not.
+            // If power is lost during the creation, the file exists, but may be shorter than `size`.
             let whole = vec![0; size as usize];
             let synced = if inner.off { whole[..inner.rng.below(size + 1) as usize].to_vec() } else { whole.clone() };
             inner.data.push(FileData { now: whole, synced, dirty: BTreeSet::new() });

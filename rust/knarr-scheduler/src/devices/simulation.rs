@@ -17,7 +17,7 @@ impl Devices {
         self.templates.insert((text("namespace"), text("name")), spec);
     }
 
-    /// Creates the pod's missing claims from their templates. Fails if a template is missing, too.
+    /// Creates the pod's missing claims from their templates. Fails if a template does not exist.
     pub(crate) fn create_claims(&mut self, pod: &mut Pod) -> Result<(), String> {
         let Some(mut devices) = pod.devices.clone().filter(|_| pod.node.is_empty()) else { return Ok(()) };
         for claim in &mut Arc::make_mut(&mut devices).claims {

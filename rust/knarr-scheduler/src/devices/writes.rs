@@ -9,8 +9,9 @@
 //! failed may still take effect. So an allocation that was sent holds its devices until the version changes. To get the
 //! devices back, the scheduler changes the version itself, by removing the finalizer.
 //!
-//! The same write fences a former leader. Its allocations in flight can only be for claims that have the finalizer
-//! and no allocation. A new leader allocates nothing until it has seen a new version of each such claim.
+//! Removing the finalizer also fences a former leader. That leader can have allocations in flight only for claims that
+//! have the finalizer and no allocation. So a new leader removes the finalizer from those claims, and allocates nothing
+//! until it has seen a new version of each.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -25,7 +26,7 @@ use crate::attachments::ClaimName;
 
 /// The pause before a write is repeated, if the claim still has the same version.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// The longest that a claim which cannot be written delays a new leader. It is twice an API server's request timeout.
+/// How long a new leader waits at most for its fencing writes to succeed: twice an API server's request timeout.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,7 +38,7 @@ pub struct ClaimVersion {
 #[derive(Clone, Debug)]
 pub struct ClaimWrite {
     pub target: ClaimVersion,
-    /// A pod, and a patch of its status that must succeed first.
+    /// A pod and a patch of its status. The patch must succeed before the claim is written.
     pub pod_status: Option<(Consumer, Value)>,
     pub action: ClaimAction,
 }
@@ -58,7 +59,7 @@ pub(super) struct WriteQueue {
     pub due: VecDeque<ClaimName>,
     /// Claims with a write whose result has not been seen.
     sent: HashSet<ClaimName>,
-    /// Writes that have returned, with the time to repeat them, in order.
+    /// Writes whose requests have finished, each with the time of its retry. Sorted by that time.
     retries: VecDeque<(Instant, ClaimVersion)>,
     /// Claims that a former leader may still allocate.
     inherited: BTreeSet<ClaimName>,
@@ -140,7 +141,7 @@ impl Devices {
         }
     }
 
-    /// Notes that a write has returned. A `refusal` ends the wait of the claim's pods.
+    /// Records that a write request has finished. With a `refusal`, the pods that wait for the claim stop waiting.
     pub(crate) fn finish_write(&mut self, target: ClaimVersion, refusal: Option<&str>, now: Instant) {
         let claim = self.claims.get_mut(&target.key).filter(|claim| claim.stored.version == target.version);
         let Some(claim) = claim else { return };
@@ -194,8 +195,8 @@ impl ClaimState {
         }
     }
 
-    /// The patch of a pod's status that must precede a write. The pod names its generated claim before the claim is
-    /// allocated, and stops naming it before the claim is deleted.
+    /// Returns the patch of a pod's status that must precede a write to the pod's generated claim. The status must name
+    /// the claim before the claim is allocated, and must stop naming it before the claim is deleted.
     fn pod_status_before(&self, action: &ClaimAction) -> Option<(Consumer, Value)> {
         let pod = self.stored.generated_for()?;
         let status = match action {

@@ -18,7 +18,7 @@ pub fn score(fit: &ScoringStrategy, nodes: &Nodes, at: Ordinal, constraints: &Sc
         weights += weight;
         let counted = match fit.most {
             true => requested.min(total),
-            // An overflowed sum may be negative.
+            // Check the lower bound too, because `requested` may be negative after an overflow.
             false if (0..=total).contains(&requested) => total - requested,
             false => 0,
         };

@@ -21,7 +21,7 @@ fn balance(nodes: &Nodes, at: Ordinal, milli_cpu: i64, memory: i64) -> i64 {
     let i = at.index();
     let cpu = fraction(nodes.milli_cpu[i], nodes.used_milli_cpu[i].saturating_add(milli_cpu));
     let memory = fraction(nodes.memory[i], nodes.used_memory[i].saturating_add(memory));
-    // the standard deviation of two values is half of their difference; that of one value is 0
+    // The standard deviation of two values is half of their difference. For a single value it is 0.
     let deviation = match (cpu, memory) {
         (Some(cpu), Some(memory)) => ((cpu - memory) / 2.0).abs(),
         _ => 0.0,

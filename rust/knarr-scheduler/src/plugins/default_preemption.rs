@@ -33,7 +33,8 @@ pub fn select_victims<'p>(
     mut lower: Vec<&'p Pod>,
     budgets: &Budgets,
 ) -> Result<Victims<'p>, Vec<RejectionReason>> {
-    // Save the generation: all pods are put back afterwards, so the node's cached scores stay valid.
+    // Restore the node's generation at the end, so that its cached scores stay valid. This is safe because all pods
+    // are put back.
     let generation = state.nodes.generation[at.index()];
     state.relations.is_simulating = true;
     lower.iter().for_each(|pod| state.add_pod_load(at, pod, -1));
@@ -73,8 +74,8 @@ fn sort_by_importance(pods: &mut [&Pod]) {
     pods.sort_by_key(|pod| (Reverse(pod.priority), pod.started));
 }
 
-/// The cost of a preemption; lower is better. It compares, in order: violated budgets, the highest victim priority, the
-/// sum of priorities, the number of victims, and the running time of the most important victims.
+/// The cost of a preemption; lower is better. Costs are compared by, in order: violated budgets, the highest victim
+/// priority, the sum of priorities, the number of victims, and the running time of the most important victims.
 pub type PreemptionCost = (usize, i64, i64, usize, Reverse<Option<i64>>);
 
 impl Victims<'_> {

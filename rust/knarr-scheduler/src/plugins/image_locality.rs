@@ -7,7 +7,7 @@ use super::SCORE_MAX;
 use crate::nodes::{Nodes, Ordinal};
 
 const MIB: i64 = 1024 * 1024;
-/// Images below this size (in total) do not matter (`minThreshold`).
+/// A node scores 0 if the weighted total size of the pod's images on that node is below this (`minThreshold`).
 const SIZE_MIN: i64 = 23 * MIB;
 /// The image size per container at which the score is highest (`maxContainerThreshold`).
 const SIZE_MAX: i64 = 1000 * MIB;

@@ -1,5 +1,5 @@
-//! InterPodAffinity: a pod may have to run in the same topology domain as certain other pods, or in a different one,
-//! or may prefer to.
+//! InterPodAffinity: a pod can require or prefer to run in the same topology domain as certain other pods (affinity),
+//! or in a different domain (anti-affinity).
 //!
 //! Anti-affinity works in both directions: a new pod must also respect the terms of existing pods. Preferences count in
 //! both directions, too.

@@ -20,12 +20,13 @@ pub fn passes(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -
         })
 }
 
-/// Whether DynamicResources checks the resource: a device class serves it, and the node has none of it.
+/// Whether DynamicResources checks the resource instead of this plugin. That is the case if a device class provides the
+/// resource and the node has no allocatable amount of it.
 fn is_left_to_claim(constraints: &SchedulingConstraints, resource: &Str, allocatable: i64) -> bool {
     allocatable == 0 && constraints.served.binary_search(resource).is_ok()
 }
 
-/// Whether the pod would fit on the node if it were empty.
+/// Whether the pod would fit on the node if no other pods ran there.
 pub fn fits_empty_node(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> bool {
     let (i, requests) = (at.index(), &constraints.requests);
     requests.milli_cpu <= nodes.milli_cpu[i]
@@ -40,7 +41,7 @@ pub fn fits_empty_node(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConst
 /// Limits the reasons collected per node, because a pod can request 100,000 resources.
 const REASONS_MAX: usize = 64;
 
-/// The first insufficient resources, in kube-scheduler's order.
+/// Returns up to `REASONS_MAX` resources of which the node has too little, in kube-scheduler's order.
 pub fn insufficient_resources(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> Vec<RejectionReason> {
     let (i, requests) = (at.index(), &constraints.requests);
     let mut found = Vec::new();

@@ -15,8 +15,8 @@ use crate::relations::{
 use crate::tally::Skew;
 use crate::topology::NO_DOMAIN;
 
-/// Returns the pod's spread constraints. A pod without any gets the default constraints, which then select the pods
-/// that match both its Services and its controller.
+/// Returns the pod's spread constraints, or the default constraints if it has none. The defaults count the pods that
+/// match the selectors of both this pod's Services and its controller.
 fn constraints_of(relations: &Relations, settings: &InterPodSettings, pod: &FamilyKey) -> Vec<SpreadConstraint> {
     let own = &pod.inter_pod.spread;
     let defaults = &settings.default_constraints;

@@ -8,7 +8,7 @@ pub fn passes(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -
     constraints.placement.tolerates_all(&nodes.taints[at.index()], &["NoSchedule", "NoExecute"])
 }
 
-/// The number of untolerated PreferNoSchedule taints; to be normalized in reverse.
+/// The number of untolerated PreferNoSchedule taints. The caller normalizes and inverts it, so fewer is better.
 pub fn score(nodes: &Nodes, at: Ordinal, constraints: &SchedulingConstraints) -> i64 {
     let prefer = nodes.taints[at.index()].iter().filter(|taint| taint.effect == "PreferNoSchedule");
     prefer.filter(|taint| !constraints.placement.tolerates(&taint.key, &taint.value, &taint.effect)).count() as i64

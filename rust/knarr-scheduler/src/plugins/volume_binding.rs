@@ -42,7 +42,7 @@ pub fn score(shape: &[(i64, i64)], volumes: &Volumes, unbound: &[ClaimName], hos
     (sum as f64 / percents.len().max(1) as f64).round() as i64
 }
 
-/// The value at `x` of the line through the points. It is constant before the first and after the last.
+/// Interpolates linearly between the points at `x`. The result is constant before the first point and after the last.
 fn interpolate(points: &[(i64, i64)], x: i64) -> i64 {
     let (before, after) = points.split_at(points.partition_point(|(each, _)| *each < x));
     match (before.last(), after.first()) {

@@ -1,6 +1,6 @@
-//! VolumeZone: a volume with a label for its zone or region is used only by nodes that have the same one.
+//! VolumeZone: a volume with a zone or region label can be used only on nodes in that zone or region.
 //!
-//! Nodes without any such label are taken to be in a cluster that has no zones.
+//! A node without any zone or region label passes the filter, on the assumption that its cluster has no zones.
 
 use knarr_value::{Str, Value};
 
@@ -21,7 +21,7 @@ const LABELS: [(&str, &str); 4] = [
 pub fn parse_zone_labels(labels: &Value) -> Vec<(Str, Vec<Str>)> {
     let zone = |(key, _): &(&str, &str)| {
         let value = labels.get(key)?.as_str()?;
-        // Volumes that are replicated over several zones list them.
+        // The label of a replicated volume lists several zones, separated by `__`.
         let zones: Vec<Str> = value.split("__").map(|zone| Str::from(zone.trim())).collect();
         // A label with an empty zone is malformed, and restricts nothing.
         zones.iter().all(|zone| !zone.is_empty()).then(|| (Str::from(*key), zones))

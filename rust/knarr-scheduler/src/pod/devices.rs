@@ -7,7 +7,7 @@ use knarr_value::{Map, Str, Value};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PodDevices {
     pub claims: Vec<ClaimReference>,
-    /// The requests for extended resources, in container order. A device class may serve these resources.
+    /// The requests for extended resources, in container order. A device class may provide these resources.
     pub extended: Vec<ExtendedRequest>,
 }
 
@@ -15,9 +15,9 @@ pub struct PodDevices {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimReference {
     pub entry: Str,
-    /// Empty until the claim has been created from its template.
+    /// The claim's name. Empty until the claim has been created from its template.
     pub name: Str,
-    /// Empty if the pod names the claim itself.
+    /// The name of the claim's template. Empty if the pod refers to a claim directly.
     pub template: Str,
 }
 
@@ -34,7 +34,8 @@ pub struct ExtendedRequest {
 }
 
 impl PodDevices {
-    /// Reads a pod's device requests. Returns None if it cannot need any devices. `requests` are its total requests.
+    /// Reads a pod's device requests. Returns None if the pod has no claims and requests no scalar resources.
+    /// `requests` are the pod's total resource requests.
     pub fn from_pod(pod: &Value, spec: &Value, requests: &Resources) -> Option<Self> {
         let entries = spec.list_at(&["resourceClaims"]);
         if entries.is_empty() && requests.scalar.is_empty() {

@@ -8,7 +8,7 @@ use super::controller_reference;
 pub const GROUP: &str = "scheduling.x-k8s.io/pod-group";
 /// The annotation with the number of pods that must get nodes together.
 pub const MIN_AVAILABLE: &str = "scheduling.x-k8s.io/min-available";
-/// The annotation with the time that a group may hold nodes without being complete.
+/// The annotation that says how long an incomplete group may hold nodes.
 pub const TIMEOUT: &str = "scheduling.x-k8s.io/schedule-timeout-seconds";
 /// The timeout for groups without the annotation. Long enough for waiting pods to be retried at least once.
 const TIMEOUT_DEFAULT_SECONDS: u64 = 300;

@@ -1,4 +1,4 @@
-//! Pods that have a node, and wait there until their claims have volumes and devices.
+//! Handles pods whose node has been chosen, but which cannot be bound until their claims have volumes and devices.
 
 use std::time::Duration;
 
@@ -79,7 +79,7 @@ impl Scheduler {
         Ok(reserved)
     }
 
-    /// Takes an assigned pod out of the queue. With `gang_binding`, it is bound only when its gang is.
+    /// Takes an assigned pod out of the queue. With `gang_binding`, the pod is bound only together with its gang.
     pub(super) fn assign(
         &mut self,
         key: Key,
@@ -116,7 +116,7 @@ impl Scheduler {
         self.binding.contains_key(&pod_key(&assignment.namespace, &assignment.name))
     }
 
-    /// Whether the pod waits for its volumes, and not as a member of a gang.
+    /// Whether the pod waits for its volumes and is not bound together with a gang.
     pub fn is_binding_alone(&self, assignment: &Assignment) -> bool {
         let binding = self.binding.get(&pod_key(&assignment.namespace, &assignment.name));
         binding.is_some_and(|binding| binding.gang_binding.is_none())
@@ -163,7 +163,7 @@ impl Scheduler {
         Some(binding)
     }
 
-    /// Ends the wait of a pod, and frees the volumes that are only reserved for it.
+    /// Ends a pod's wait, and frees the volumes whose reservations for the pod are not stored yet.
     pub(super) fn cancel_binding(&mut self, key: &Key) -> Option<PendingBinding> {
         let binding = self.remove_binding(key)?;
         self.state.volumes.cancel(&binding.choice.reservations);

@@ -1,4 +1,4 @@
-//! The steps of the scheduling cycle that only pods with devices take.
+//! The steps of the scheduling cycle that apply only to pods with devices.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -19,11 +19,13 @@ use crate::profile::Plugin;
 use crate::queue::{Key, Queue};
 use crate::state::SchedulingRequest;
 
-/// A namespace earns one pod's device search budget per period. Using up that budget takes about a fifth of a period.
+/// In each period, a namespace earns as many device search steps as one pod may use. Running that many steps takes
+/// about a fifth of a period.
 const BUDGET_PERIOD: Duration = Duration::from_millis(500);
-/// How much search budget a namespace may borrow before its pods are postponed, as the time needed to earn it back.
+/// How many search steps a namespace may borrow before its pods are postponed. The amount is given as the time that
+/// the namespace needs to earn the steps back.
 const CREDIT: Duration = Duration::from_millis(400);
-/// The credit for the members of one gang, which are placed in one call.
+/// The `CREDIT` for a gang. It is larger, because all members of a gang are placed in one call.
 const GANG_CREDIT: Duration = Duration::from_secs(5);
 
 /// Limits the share of the scheduler's time that one namespace spends on searching for devices.
@@ -55,12 +57,13 @@ fn is_queued(queue: &Queue, namespace: &str, pod: &Consumer) -> bool {
 }
 
 impl Scheduler {
-    /// Sets the time of day, which allocations record and binding conditions are measured against.
+    /// Sets the wall-clock time. It is used for the timestamps of allocations and the timeouts of binding conditions.
     pub fn set_wall_time(&mut self, time: WallTime) {
         self.state.devices.wall_time = time;
     }
 
-    /// Must be called when this scheduler begins to lead, once it has seen all claims as they are now.
+    /// Drops pending device decisions, and fences the claim writes of former leaders. Call it when this scheduler
+    /// becomes the leader, after it has seen the current state of all claims.
     pub fn take_over(&mut self, now: Instant) {
         let with_devices = self.binding.values().filter(|binding| binding.devices.is_some());
         let assignments: Vec<_> = with_devices.map(|binding| binding.choice.assignment.clone()).collect();
@@ -77,8 +80,8 @@ impl Scheduler {
         self.state.devices.take_writes(now, limit, |namespace, pod| is_queued(&self.queue, namespace, pod))
     }
 
-    /// Notes that a write has returned. With a `refusal`, the claim's pods report it and are scheduled anew. Without a
-    /// refusal, the write is repeated until the claim changes.
+    /// Records that a write request has finished. With a `refusal`, the claim's pods report the refusal and are
+    /// scheduled again. Without a refusal, the write is repeated until the claim changes.
     pub fn finish_claim_write(&mut self, target: ClaimVersion, refusal: Option<&str>, now: Instant) {
         if refusal.is_some() {
             self.wake_users(&target.key);
@@ -96,7 +99,8 @@ impl Scheduler {
         self.state.devices.put_claim(&key, object);
     }
 
-    /// Retries the pods that use a claim, which is about to change. If the claim is new, the pods skip their back-off.
+    /// Retries the pods that use a claim. Call it before the claim changes. If the claim is new, the pods skip their
+    /// back-off.
     fn wake_users(&mut self, claim: &ClaimName) {
         for name in self.state.devices.users_of(claim) {
             let key = pod_key(&claim.0, name);

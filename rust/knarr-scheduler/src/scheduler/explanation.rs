@@ -44,7 +44,7 @@ impl Scheduler {
     pub(super) fn record_explanation(&mut self, request: &SchedulingRequest, found: &Result<Ordinal, String>) {
         let mut feasible = self.scratch.feasible.clone();
         if let (Ok(at), true) = (found, feasible.is_empty()) {
-            feasible.push(*at); // the nominated node was taken without looking at others
+            feasible.push(*at); // the nominated node was chosen, and no other node was checked
         }
         let columns = self.scores_by_plugin(request, &feasible);
         let nodes = &self.state.nodes;

@@ -42,8 +42,7 @@ impl Scheduler {
         }
     }
 
-    /// Removes the pods of a node, except those of DaemonSets, and returns the ones that need another node. No further
-    /// pods are placed there.
+    /// Cordons a node and removes its pods, except DaemonSet pods. Returns the removed pods that need another node.
     pub fn drain(&mut self, node: &str) -> Vec<Pod> {
         let Some(at) = self.state.nodes.ordinal(node) else { return Vec::new() };
         self.state.nodes.cordon(at);

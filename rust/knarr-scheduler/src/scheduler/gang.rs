@@ -59,7 +59,7 @@ impl Scheduler {
             return Vec::new(); // each member is retried when its claim is created
         }
         let (mut placed, mut lacking, mut why) = (Vec::new(), waiting, String::new());
-        // Repeat, because a member may have affinity to one that is placed later.
+        // Retry the unplaced members while that makes progress, because a member may have affinity to a later member.
         let mut before = usize::MAX;
         while !lacking.is_empty() && lacking.len() < before {
             before = lacking.len();
@@ -152,7 +152,7 @@ impl Scheduler {
         outcomes
     }
 
-    /// Requeues the other members after the binding of one has failed.
+    /// Requeues the rest of a gang after one member's binding has failed.
     pub(super) fn requeue_gang(&mut self, gang_binding: &GangBinding, now: Instant) {
         let of_gang =
             |binding: &PendingBinding| binding.gang_binding.as_ref().is_some_and(|each| each.name == gang_binding.name);

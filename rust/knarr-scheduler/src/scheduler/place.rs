@@ -36,7 +36,8 @@ impl Scheduler {
     /// Selects the best node for a pod, or returns why no node fits.
     ///
     /// `first` is the pod's nominated node, which is tried first. `is_cacheable` allows caching a failure for the whole
-    /// class. Set it only if the pod has no nomination or volumes of its own, and must respect all other nominations.
+    /// class. Set it only if the pod has no nomination or volumes of its own, and no nominated pod has a lower
+    /// priority than this pod.
     pub(super) fn select_node(
         &mut self,
         request: &SchedulingRequest,
@@ -170,7 +171,7 @@ impl Scheduler {
         }
         if !prefer_no_schedule {
             let all = profile.weight(Plugin::TaintToleration) * plugins::SCORE_MAX;
-            scores.iter_mut().for_each(|score| *score = score.wrapping_add(all)); // both fit into 32 bits
+            scores.iter_mut().for_each(|score| *score = score.wrapping_add(all)); // no overflow: both fit into 32 bits
         }
         let mut add = |weight: i64, column: &[i64]| {
             scores.iter_mut().zip(column).for_each(|(score, each)| *score += weight * each);
@@ -316,8 +317,8 @@ impl Iterator for WrappingOnes<'_> {
     }
 }
 
-/// kube-scheduler's message: the number of nodes, and how many were excluded for each reason. Also returns the node
-/// that came closest to having the pod's devices.
+/// Builds kube-scheduler's message for an unschedulable pod: the number of nodes, and how many were excluded for each
+/// reason. Also returns the node that came closest to satisfying the pod's device requests.
 fn unschedulable_message(state: &ClusterState, request: &SchedulingRequest) -> (String, Option<Ordinal>) {
     if state.nodes.is_empty() {
         return ("no nodes available to schedule pods".into(), None);
@@ -338,7 +339,7 @@ fn unschedulable_message(state: &ClusterState, request: &SchedulingRequest) -> (
     (message, devices.and_then(|needs| state.devices.closest_node(needs, &state.nodes, &without_devices)))
 }
 
-/// Appends which devices are missing. That part names the pod's own claim, so it is not cached.
+/// Appends the missing devices to a failure message. The appended text is not cached, because it names the pod's claim.
 fn add_shortage(state: &ClusterState, request: &SchedulingRequest, failure: &(String, Option<Ordinal>)) -> String {
     let (message, closest) = failure;
     let Some((needs, at)) = request.devices.as_ref().zip(*closest) else { return message.clone() };

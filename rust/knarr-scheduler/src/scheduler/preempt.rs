@@ -172,7 +172,8 @@ impl Scheduler {
                     }
                     continue;
                 }
-                // The first filter that refuses the node decides, and ports are checked before resources.
+                // The first filter that rejects the node decides whether preemption can help. Ports are checked before
+                // resources, so a port conflict makes the node a candidate even if the pod is too large for it.
                 let port_taken = state.profile.is_enabled(Plugin::NodePorts)
                     && !node_ports::passes(&state.nodes, at, &request.constraints);
                 let helps = port_taken
@@ -180,7 +181,7 @@ impl Scheduler {
                         && (request.rules.is_empty()
                             || !passes_load_filters(state, at, request)
                             || state.relations.may_allow_after_preemption(&request.rules, at.index()));
-                // Skip nodes that lack a volume, a feature or devices: pods are not evicted for these.
+                // Skip nodes that lack a volume, a feature or devices, because preemption does not free those.
                 let is_unresolvable = (volume_binding::unbound_claims_rejection(state, at, request).is_some()
                     || request.devices.is_some()
                     || !node_declared_features::passes(&state.nodes, at, &request.constraints))
@@ -236,7 +237,7 @@ fn has_enough_candidates(found: &[(Ordinal, PreemptionCost)], wanted: usize) -> 
     found.len() >= wanted && found.iter().any(|(_, cost)| cost.0 == 0)
 }
 
-/// The pods on a node with a lower priority.
+/// Returns the node's pods whose priority is lower than the given priority.
 fn lower_priority_pods<'p>(
     nodes: &Nodes,
     pods: &'p HashMap<Key, PodEntry>,

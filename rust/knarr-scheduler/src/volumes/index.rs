@@ -71,8 +71,8 @@ impl StorageIndex {
         }
     }
 
-    /// The name of the smallest entry of at least this size that `fits`. The index only narrows the search, so `fits` must
-    /// check the affinity.
+    /// Returns the name of the smallest entry that has at least this size and passes `fits`. The index only narrows the
+    /// search, so `fits` must check the affinity.
     pub fn find_smallest_fit(
         &self,
         class: &Str,

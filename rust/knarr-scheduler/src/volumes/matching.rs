@@ -1,6 +1,6 @@
 //! Which volume each claim of a pod would get on a node.
 //!
-//! A claim takes the volume that names it, otherwise the smallest free one that fits, otherwise a new one.
+//! A claim gets its pre-bound volume if it has one. Otherwise it gets the smallest free volume that fits, or a new one.
 //! Source: kube-scheduler's `FindPodVolumes`, and `FindMatchingVolume` of component-helpers.
 
 use std::collections::BTreeMap;
@@ -53,14 +53,14 @@ impl Volumes {
         bytes.into_values().map(|each| percent(each).clamp(0, 100) as i64).collect()
     }
 
-    /// The node for which the claim's volume is being provisioned. Ignored for classes without a provisioner: earlier
-    /// releases set the annotation for those too, and nothing would ever clear it.
+    /// The node for which the claim's volume is being provisioned. None if the claim's class has no provisioner:
+    /// earlier releases set the `selected-node` annotation on such claims too, and nothing would ever clear it.
     pub(super) fn selected_node<'c>(&self, claim: &'c Claim) -> Option<&'c Str> {
         let node = claim.assumed.as_ref().or(claim.selected_node.as_ref())?;
         self.classes.get(&claim.class).is_some_and(Class::has_provisioner).then_some(node)
     }
 
-    /// Finds an existing volume for a claim. `taken` are those that the pod's other claims have chosen.
+    /// Finds an existing volume for a claim. `taken` are the volumes chosen for the pod's other claims.
     fn find_existing_volume(
         &self,
         key: &ClaimName,

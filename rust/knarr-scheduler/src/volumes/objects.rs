@@ -37,7 +37,7 @@ impl ObjectVersion {
 #[derive(Clone, Debug)]
 pub struct Claim {
     pub id: ObjectVersion,
-    /// The uid of its controller.
+    /// The uid of the claim's controlling owner.
     pub controller: Str,
     pub volume: Str,
     /// Whether the binder has completed the binding. The phase may still be Pending.
@@ -197,7 +197,7 @@ pub struct Capacity {
     pub terms: Option<Vec<NodeSelectorTerm>>,
     /// The largest volume that can be created.
     pub limit: Quantity,
-    /// The free storage in all, if the driver reports it.
+    /// The total free storage, if the driver reports it.
     pub total: Option<Quantity>,
 }
 

@@ -6,8 +6,9 @@
 //!                    '--> cancel: the patch failed, or the pod is gone
 //! ```
 //!
-//! A patch succeeds only on the version that the decision was based on. So every later version either contains the patch
-//! or has undone it, and replaces the assumption. That holds even if the versions between are never seen.
+//! A patch succeeds only on the version that the decision was based on. So any later version shows the outcome: either
+//! it contains the patch, or the patch failed or was undone. A later version therefore replaces the assumption, even if
+//! the scheduler never sees the versions in between.
 //! Source: kube-scheduler's `AssumePodVolumes` and `checkBindings`.
 
 use knarr_value::{Str, Value, value};
@@ -27,12 +28,13 @@ pub struct Reservation {
     pub volume: Option<ObjectVersion>,
     /// Whether a patch is needed. False if the choice is stored, or is being written for another pod.
     writes: bool,
-    /// Whether the scheduler chose the volume, which was not pre-bound to the claim.
+    /// True if the scheduler chose the volume, false if the volume was pre-bound to the claim.
     by_controller: bool,
 }
 
 impl Reservation {
-    /// The merge patch for the volume, or for the claim if there is none. None: there is nothing to write.
+    /// Returns the merge patch for the chosen volume, or for the claim if a volume must be provisioned. Returns None if
+    /// there is nothing to write.
     pub fn patch(&self, node: &str) -> Option<Value> {
         if !self.writes {
             return None;
@@ -129,7 +131,7 @@ impl Volumes {
         if let Some(why) = claim.unusable_reason() {
             return Err(why);
         }
-        // The claim may be bound to a different volume than was chosen, which may not be known here yet.
+        // The claim may be bound to a volume other than the chosen one. That volume may not be in the cache yet.
         if !claim.volume.is_empty() {
             let Some(volume) = self.volumes.get(&claim.volume) else { return Ok(false) };
             check_affinity(volume, host)?;

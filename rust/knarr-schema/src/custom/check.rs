@@ -16,7 +16,8 @@ use super::node::{AdditionalProperties, ChildSchema, Constraints, List, Node, Sc
 use super::old_items::OldItems;
 use crate::error::{FieldError, Reason, quote};
 
-/// Validation stops after this many bytes of errors. Each item of a long list may repeat a long part of the schema.
+/// Validation stops after this many bytes of errors, because the error for each item of a long list may quote a long
+/// part of the schema.
 pub(super) const ERROR_BYTES_MAX: usize = 1 << 20;
 
 /// The errors of a value, and the number of checks that it passed.
@@ -234,7 +235,7 @@ impl Validator<'_> {
         if let Some(named) = &checks.format {
             let is_numeric = wanted.contains("integer") || wanted == "number";
             match value {
-                // Kubernetes reports these mismatches in the format check.
+                // As in Kubernetes, report no type error here. A string is checked against the format later.
                 Value::Str(_) | Value::List(_) if !is_numeric => return None,
                 Value::Str(_) | Value::List(_) => {}
                 _ if !fits => return refused(&named.name, format),

@@ -13,8 +13,8 @@ impl CustomKind {
         self.webhook.as_ref()
     }
 
-    /// The version from which the webhook must convert a record with the schema tag `form`; None if no conversion is
-    /// needed.
+    /// Returns the version of a record with the schema tag `form`, if the webhook must convert the record. Returns None
+    /// if no conversion is needed.
     pub fn conversion_source<'a>(&'a self, form: &'a str) -> Option<&'a str> {
         self.webhook.as_ref()?;
         let version = form.split('@').next().filter(|version| !version.is_empty());

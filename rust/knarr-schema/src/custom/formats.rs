@@ -1,6 +1,6 @@
-//! The formats that schemas can name. Kubernetes ignores all others.
+//! The supported values of a schema's `format`. Kubernetes ignores any other value.
 //!
-//! Source: kube-openapi `pkg/validation/strfmt`, which documents each.
+//! Source: kube-openapi `pkg/validation/strfmt`, which documents each format.
 
 use std::sync::LazyLock;
 
@@ -9,7 +9,7 @@ use knarr_value::{Pattern, Value};
 
 use crate::formats::{parse_ip_sloppy, validate_cidr, validate_dns1123_label, validate_dns1123_subdomain};
 
-/// A supported format, with its name as written in the schema and its check of strings.
+/// A supported format: its name as written in the schema, and the function that validates a string.
 #[derive(Clone, Debug)]
 pub struct Format {
     pub name: String,
@@ -67,7 +67,8 @@ impl Format {
     }
 }
 
-/// Checks that a number fits a schema's type and format. If not, returns their description for the error message.
+/// Checks that a number fits a schema's type and format. If it does not, returns the expected type and format as text
+/// for the error message.
 pub fn exceeded_type(is_integer: bool, format: Option<&Format>, number: &Value) -> Option<&'static str> {
     let float = number.as_f64()?;
     let is_int64 = matches!(number, Value::Int(_)) || (float.fract() == 0.0 && float.abs() < i64::MAX as f64);

@@ -206,7 +206,8 @@ impl Evaluator {
         right: &'v Path,
     ) -> Result<bool, Error<'v>> {
         if sign.is_empty() {
-            // As in client-go, an existence test fails only on a missing field, not on other errors.
+            // As in client-go, a missing field makes an existence test false, but an index or filter error makes
+            // it true.
             return match self.eval_path(left, vec![item]) {
                 Err(Error::Other(_)) => self.count_visits(1).map(|()| false),
                 found => Ok(found.map_or(true, |found| !found.is_empty())),

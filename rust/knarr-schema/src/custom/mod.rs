@@ -1,7 +1,7 @@
 //! Custom kinds, compiled from CustomResourceDefinitions.
 //!
 //! A built-in kind has a type in the table; a custom one has a schema ([`Node`]) for each version. A schema says which
-//! fields an object has, what their defaults are, what is valid, and how the owners of fields share lists and maps.
+//! fields an object has, what their defaults are, what is valid, and how server-side apply merges lists and maps.
 //! Everything else (metadata, subresources, admission, columns) works as for built-in kinds.
 //!
 //! Objects are pruned and stored in one version. Each record has a schema tag, which names the version and the schema
@@ -48,7 +48,7 @@ pub struct VersionSchema {
     tag: Str,
     root: Node,
     rules: Option<Rules>,
-    /// Whether the status, which is dropped on create, has a default that must be applied again.
+    /// Whether the status has a default. A create drops the status, so that default must be applied again afterwards.
     defaults_status: bool,
     expensive: bool,
 }
@@ -86,7 +86,7 @@ impl CustomKind {
         let meta = types.id(META).ok_or_else(|| CompileError::new("custom", format!("{META} is not in the table")))?;
         let (root, rules) = (Node::build(&schema, true), Rules::build(&schema));
         let defaults_status = status && root.property("status").is_some_and(|status| status.default.is_some());
-        // The suffix changes the tag, so that older records, which may lack the default status, get it on read.
+        // Older records may lack the default status. The suffix changes the tag, so that they are defaulted on read.
         let suffix = if defaults_status { "s" } else { "" };
         let own = Arc::new(VersionSchema {
             defaults_status,
@@ -155,8 +155,8 @@ impl CustomKind {
         form == self.own.tag || (form.is_empty() && self.is_storage_version() && !self.own.defaults_status)
     }
 
-    /// Decodes the metadata of a body and prunes the rest. Only type errors in metadata fail here; validation finds the
-    /// others.
+    /// Decodes the metadata of a body and prunes the other fields. A wrong type in the metadata is an error here. Wrong
+    /// types in other fields are found later, by validation.
     pub fn decode(&self, types: &TypeTable, kind: &str, value: Value) -> Result<DecodedObject, DecodeError> {
         let Value::Map(mut map) = value else {
             return crate::decode::decode(types, types.id(TYPE).unwrap_or(self.meta), kind, value);

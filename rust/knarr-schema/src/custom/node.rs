@@ -154,14 +154,14 @@ impl Node {
     }
 }
 
-/// The maximum size that defaults may add to an object. Each item of a long list can get a large default.
+/// Limits the bytes that defaults may add to an object, because each item of a long list can get a large default.
 pub const DEFAULT_BYTES_MAX: usize = 3 << 20;
 
 pub(super) fn needs_default(value: Option<&Value>, node: &Node) -> bool {
     value.is_none_or(|value| value.is_null() && !node.nullable)
 }
 
-/// Counts the bytes that defaulting would add to a value, up to just above [`DEFAULT_BYTES_MAX`].
+/// Counts the bytes that defaulting would add to a value. Stops counting once they exceed [`DEFAULT_BYTES_MAX`].
 pub fn default_growth_bytes(value: &Value, node: &Node) -> usize {
     fn capped_sum(mut parts: impl Iterator<Item = usize>) -> usize {
         let add = |sum: usize, bytes| Some(sum + bytes).filter(|sum| *sum <= DEFAULT_BYTES_MAX);

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use knarr_value::{Str, Value, json};
 
-/// The items of the old list by the values of their keys.
+/// The items of the old list, indexed by the values of their key fields.
 pub struct OldItems<'a> {
     keys: &'a [Str],
     items: BTreeMap<Vec<Option<Vec<u8>>>, &'a Value>,

@@ -15,7 +15,7 @@ pub fn is_resource_field(name: &str) -> bool {
     matches!(name, "apiVersion" | "kind" | "metadata")
 }
 
-/// Removes unknown fields and adds their paths to `unknown`. `preserves_unknown` is inherited from a list.
+/// Removes unknown fields and adds their paths to `unknown`. List items inherit `preserves_unknown` from their list.
 pub fn prune(
     value: &mut Value,
     node: Option<&Node>,
@@ -92,8 +92,9 @@ pub fn drop_nulls(value: &mut Value, node: &Node) {
     }
 }
 
-/// Sets the defaults of missing fields and of non-nullable null fields. It sets none if they are too large: such an
-/// object is rejected on write, but may have been stored before its schema got these defaults.
+/// Sets the defaults of missing fields and of non-nullable null fields. Does nothing if the defaults would add more
+/// than `DEFAULT_BYTES_MAX`. Such an object is rejected on write, but may have been stored before its schema got these
+/// defaults.
 pub fn apply_defaults(value: &mut Value, node: &Node) {
     if default_growth_bytes(value, node) <= DEFAULT_BYTES_MAX {
         apply_defaults_unchecked(value, node);

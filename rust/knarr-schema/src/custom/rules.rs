@@ -86,7 +86,7 @@ impl Rule {
         self.expression.as_ref().is_ok_and(|expression| expression.uses_variable(1))
     }
 
-    /// The rule's name in errors: its message, or else its expression.
+    /// The text that identifies the rule in errors: its message, or its expression if it has no message.
     fn display_name(&self) -> &str {
         let message = self.texts.message.trim();
         if self.texts.message.is_empty() { self.texts.rule.trim() } else { message }

@@ -1,4 +1,5 @@
-//! Goal: objects are fitted to their schema as by Kubernetes. Method: small tables, and laws for generated objects.
+//! Goal: objects are pruned, defaulted and converted as in Kubernetes. Method: small table tests, and property tests on
+//! generated objects.
 
 use proptest::prelude::*;
 
@@ -137,7 +138,7 @@ fn anything() -> impl Strategy<Value = Value> {
 }
 
 proptest! {
-    /// A second pass changes nothing, finds nothing unknown, and no input panics.
+    /// A second pass changes nothing and finds no unknown fields. No input causes a panic.
     #[test]
     fn pruning_is_idempotent(spec in anything(), status in anything()) {
         let kind = custom(schema(), "v1", true);

@@ -16,7 +16,8 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
         .with_decode_padding_mode(DecodePaddingMode::RequireCanonical),
 );
 
-/// Canonicalizes a special scalar. Returns None if the value has the wrong JSON type.
+/// Canonicalizes a quantity, time, byte string or int-or-string. Returns None for any other shape, and for a byte
+/// string that has the wrong JSON type.
 pub fn decode_special_scalar(shape: &Shape, value: &Value) -> Option<Result<Value, String>> {
     match (shape, value) {
         (Shape::Quantity, Value::Str(s)) => Some(decode_quantity(s)),

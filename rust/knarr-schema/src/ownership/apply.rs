@@ -152,7 +152,7 @@ impl Applier<'_> {
                 let mut owned = BTreeMap::new();
                 owned.insert(own, set.clone());
                 for (who, theirs) in &sets {
-                    // Versions that are not served are read as the request's version.
+                    // If a manager's version is not served, read its fields in the request's version.
                     let version =
                         self.schema.other_version(own, &who.api_version).map_or(own, |_| who.api_version.as_str());
                     let together = owned.remove(version).unwrap_or_default().union(theirs);
@@ -281,8 +281,8 @@ fn conflict_error(conflicts: ConflictsByManager) -> ApplyError {
     ApplyError::Conflicts { message, causes }
 }
 
-/// The fields that kubectl's client-side apply wrote and that the object still has. This apply may take those paths
-/// from the old manager without force.
+/// The fields that kubectl's client-side apply wrote and that still have the same values. A server-side apply may take
+/// over these fields from their old manager without force.
 fn fields_from_last_applied(schema: Schema<'_>, live: &Value, api_version: &str) -> Option<Set> {
     let (types, type_ref) = (schema.types, schema.root_type());
     let text = live.path(&["metadata", "annotations", LAST_APPLIED])?.as_str()?;

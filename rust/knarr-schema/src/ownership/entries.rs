@@ -1,7 +1,7 @@
-//! `metadata.managedFields` of an object: a list of entries, of which only the changed ones are touched.
+//! Reads and edits the entries of an object's `metadata.managedFields`. Entries that do not change are not touched.
 //!
 //! An entry is identified by manager, operation and subresource, and for updates also by its apiVersion. Entries stay
-//! values, so a field set that an operation does not change is never parsed. Source: apimachinery
+//! in their JSON form, so a field set is parsed only if an operation changes it. Source: apimachinery
 //! `managedfields/internal/{managedfields,capmanagers}.go`.
 
 use std::collections::BTreeMap;

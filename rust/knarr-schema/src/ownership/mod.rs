@@ -1,9 +1,9 @@
 //! Server-side apply and `metadata.managedFields`, with the semantics of structured-merge-diff.
 //!
 //! Every field of an object may have owners. [`update`] is called after any write except apply: the writer becomes the
-//! owner of the fields that it changed. [`apply`] merges a configuration. The writer becomes the owner of the fields in
-//! it. If it would change fields that others own, this is a conflict, unless it uses force. Fields that it applied
-//! earlier but not this time are removed if nobody else owns them.
+//! owner of the fields that it changed. [`apply`] merges a configuration, and the writer becomes the owner of the
+//! configuration's fields. Changing a field that another manager owns is a conflict, unless the writer uses force.
+//! Fields that the writer applied earlier but omits this time are removed if nobody else owns them.
 //!
 //! Knows: the type table (list types, keys, atomic parts), the entries of managedFields. Does not know: stores, HTTP,
 //! defaults (the caller sets them on the result of [`apply`]), how versions are converted ([`Versions`] does that).
@@ -77,16 +77,17 @@ pub enum ApplyError {
     Internal(String),
 }
 
-/// Limits the bytes of conflicts or invalid fields that an error lists. Each repeats its path, which may be as long as
-/// the request.
+/// The maximum size in bytes of an error's list of conflicts or invalid fields. The limit is needed because each item
+/// includes a path, and a path may be as long as the request.
 const LISTED_BYTES_MAX: usize = 256 << 10;
 
 const MANAGED_FIELDS: &[&str] = &["metadata", "managedFields"];
 
 /// Update the managedFields of `new` after a create (`live` is None), or after an update or patch other than apply.
 ///
-/// `new` and `live` are decoded and have defaults. Entries in `new` are used if they are well formed and this is not a
-/// subresource. An empty list, or one empty entry, removes all owners. Never fails, like in Kubernetes.
+/// `new` and `live` are decoded and have defaults. The managedFields in `new` replace the stored ones if they are well
+/// formed and the write is not to a subresource. An empty list, or one empty entry, removes all owners. As in
+/// Kubernetes, this function never fails.
 pub fn update(schema: Schema<'_>, live: Option<&Value>, mut new: Value, manager: &Manager, now: WallTime) -> Value {
     let given = new.remove_path(MANAGED_FIELDS);
     let stored = live.and_then(|l| l.path(MANAGED_FIELDS)).and_then(Value::as_list);
@@ -106,8 +107,8 @@ pub fn update(schema: Schema<'_>, live: Option<&Value>, mut new: Value, manager:
     new
 }
 
-/// Make the writer the owner of all differences between `old` and `new`, and remove them from the others. Entries
-/// without fields are removed.
+/// Makes the writer the owner of the fields that differ between `old` and `new`, and removes those fields from the
+/// other managers' entries. Entries without fields are removed.
 fn take_ownership(
     schema: Schema<'_>,
     old: &Value,
@@ -139,7 +140,7 @@ fn take_ownership(
     if taken_set.is_empty() {
         return;
     }
-    // Scale entries get no timestamp, because Kubernetes loses it when converting through the Scale object.
+    // Scale entries get no timestamp, because Kubernetes loses the timestamp when converting through the Scale object.
     let time = (writer.subresource != "scale").then_some(now);
     match (list.iter_mut().find(|e| writer.matches(e)), time) {
         (Some(entry), Some(now)) => entries::set_time(entry, now),

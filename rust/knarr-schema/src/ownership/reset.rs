@@ -1,5 +1,5 @@
-//! Fields that a request can never own: those that the server manages, which are removed from every set, and those that
-//! a kind resets when it is written through a certain subresource.
+//! Fields that a request can never own. Server-managed fields are removed from every field set. A request also cannot
+//! own the fields that its kind resets, which depend on the subresource.
 //!
 //! Source: apimachinery `managedfields/internal/stripmeta.go`; `GetResetFields` of the strategies in kubernetes
 //! `pkg/registry`.

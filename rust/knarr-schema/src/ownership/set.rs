@@ -6,8 +6,8 @@
 //! {"f:spec":{"f:ports":{"k:{\"port\":80}":{".":{}}},"f:replicas":{}}}
 //! ```
 //!
-//! A path that is owned and has owned paths below it contains `.`; one without any below it is `{}`. Elements are in
-//! canonical order: fields, keys, values, indices. Source: structured-merge-diff v6
+//! An owned path without owned descendants is encoded as `{}`. An owned path with owned descendants is marked by the
+//! key `.`. Elements are in canonical order: fields, keys, values, indices. Source: structured-merge-diff v6
 //! `fieldpath/{element,set,serialize}.go`.
 
 use std::cmp::Ordering;
@@ -32,7 +32,7 @@ impl Ord for PathElement {
     fn cmp(&self, other: &PathElement) -> Ordering {
         match (self, other) {
             (PathElement::Field(a), PathElement::Field(b)) => {
-                // The first byte usually decides, without a call of `memcmp`.
+                // Fast path: the first bytes usually differ, which saves a call of `memcmp`.
                 a.as_bytes().first().cmp(&b.as_bytes().first()).then_with(|| a.cmp(b))
             }
             (PathElement::Key(a), PathElement::Key(b)) => compare_keys(a, b),
@@ -305,7 +305,7 @@ impl Set {
         Value::Map(self.encode(false))
     }
 
-    /// `is_member`: whether the path that leads to this set is a member too.
+    /// Encodes this subtree as FieldsV1. `is_member` says whether the path that leads to the subtree is a member too.
     fn encode(&self, is_member: bool) -> Map {
         let mut map = Map::with_capacity(self.0.len() + usize::from(is_member));
         if is_member {

@@ -48,8 +48,8 @@ impl<'a> DeclaredFields<'a> {
         }
     }
 
-    /// Returns the default of an optional key field in an associative list, such as a port's `protocol`. If none is
-    /// declared and Go always writes the field, returns the zero value, which OpenAPI lists as the field's default.
+    /// Returns the default of an optional key field in an associative list, such as a port's `protocol`. If the field
+    /// has no declared default but Go always writes it, returns the zero value, as the OpenAPI schema does.
     fn key_default(self, types: &TypeTable, key: &str) -> Option<Value> {
         match self {
             DeclaredFields::None => None,

@@ -1,6 +1,6 @@
-//! Goal: fields have the same owners as with a real kube-apiserver. Method: recorded sequences of requests
-//! (testdata/transcripts.json, from testdata/record.py) are repeated step by step, each on the recorded object before
-//! it. Then property tests on generated objects.
+//! Goal: fields have the same owners as with a real kube-apiserver. Method: replay recorded sequences of requests
+//! (testdata/transcripts.json, from testdata/record.py). Each request is applied to the object as it was recorded
+//! before that request. Property tests on generated objects follow.
 
 use std::sync::LazyLock;
 
@@ -18,7 +18,7 @@ static TYPES: LazyLock<TypeTable> = LazyLock::new(|| {
     TypeTable::load(table).expect("a sound table")
 });
 
-/// Later than any recorded time, to distinguish times that the replay set from those that it kept.
+/// The replay's clock. It is later than any recorded time, so new timestamps can be told apart from recorded ones.
 const NOW: WallTime = WallTime(4_000_000_000_000_000);
 
 fn value(text: &str) -> Value {
@@ -35,7 +35,7 @@ fn managed(object: &Value) -> Value {
     object.path(MANAGED_FIELDS).cloned().unwrap_or_default()
 }
 
-/// The entries, with each time replaced by whether it is unchanged.
+/// Returns the managedFields entries, each with a mark instead of its timestamp: "none", "kept" or "set".
 fn entries_with_marked_times(object: &Value, live: Option<&Value>) -> Vec<(Value, &'static str)> {
     let old = live.map(managed).unwrap_or_default();
     let old = old.as_list().unwrap_or_default().to_vec();
@@ -56,7 +56,8 @@ fn entries_with_marked_times(object: &Value, live: Option<&Value>) -> Vec<(Value
             (entry, mark)
         })
         .collect();
-    // Within a second, Kubernetes sorts by name. The replay's clock differs, so a separate test compares the order.
+    // Sort by manager, because the order of entries depends on the clock, and the replay's clock differs. (Kubernetes
+    // sorts by time, and by name within one second.) A separate test checks the order.
     out.sort_by_key(|(e, _)| ManagerIdentity::from_entry(e).sort_key());
     out
 }

@@ -13,8 +13,8 @@ use crate::custom::CustomKind;
 
 /// The served versions of a kind.
 pub trait Versions {
-    /// Returns a version's schema, or None if it is not served. The fields of such a version's managers are read in the
-    /// request's version.
+    /// Returns a version's schema, or None if the version is not served. If a manager's version is not served, its
+    /// fields are read in the request's version.
     fn schema(&self, api_version: &str) -> Option<Schema<'_>>;
     /// Convert an object from one served version to another.
     fn convert(&self, object: &Value, from: &str, to: &str) -> Value;

@@ -380,7 +380,7 @@ pub(super) fn remove(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value, go
 }
 
 /// The value of a field whose contents were all removed. Kubernetes leaves null, which built-in kinds decode as unset.
-/// Validation would reject that null in a custom object, so it gets an empty value instead.
+/// In a custom object, validation would reject that null, so the field gets an empty map or list instead.
 fn empty_value(type_ref: TypeRef<'_>, value: &Value) -> Value {
     match (type_ref, value) {
         (TypeRef::Node(..) | TypeRef::Deduced, Value::Map(_)) => Value::Map(Map::default()),

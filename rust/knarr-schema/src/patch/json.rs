@@ -28,7 +28,7 @@ pub fn json_patch(mut doc: Value, patch: &Value) -> Result<Value, PatchError> {
 }
 
 impl PatchError {
-    /// Whether a `test` operation found another value.
+    /// Whether a `test` operation failed because the value was not the expected one.
     pub fn is_failed_test(&self) -> bool {
         self.detail().starts_with("testing value ") && self.detail().ends_with(TEST_FAILED)
     }
@@ -239,7 +239,8 @@ fn add(parent: &mut Value, key: &str, value: Value, path: &str) -> Result<(), Op
     insert(parent, key, value)
 }
 
-/// Checks the depth of a value that moves deeper. The check reads the whole value, so it counts against the copy limit.
+/// Checks the nesting depth if a `move` puts a value at a deeper path. The check reads the whole value, so the value's
+/// size counts against the copy limit.
 fn check_move_depth(from: &str, path: &str, value: &Value, copied: &mut usize) -> Result<(), OperationError> {
     if path.matches('/').count() <= from.matches('/').count() {
         return Ok(());

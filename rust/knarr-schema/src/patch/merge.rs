@@ -29,7 +29,7 @@ pub fn merge_patch(doc: Value, patch: Value) -> Value {
     Value::Map(doc)
 }
 
-/// Removes the keys that the patch sets to null in one pass. Removing them one by one would take quadratic time.
+/// Removes the keys that the patch sets to null. Uses one pass, because removing them one by one takes quadratic time.
 pub(super) fn remove_keys_set_to_null(doc: &mut Map, patch: &Map) {
     if patch.values().any(Value::is_null) {
         doc.retain(|key, _| !patch.get(key).is_some_and(Value::is_null));

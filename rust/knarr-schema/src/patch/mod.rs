@@ -26,7 +26,7 @@ pub use strategic::strategic;
 /// The maximum number of operations in a JSON patch. Each may copy data, so this limits the work per request
 /// (kube-apiserver has the same limit).
 pub const JSON_PATCH_OPERATIONS_MAX: usize = 10_000;
-/// The maximum number of bytes that all `copy` operations of a JSON patch may add: the limit of a request body.
+/// The maximum number of bytes that all `copy` operations of a JSON patch may add. It equals the request body limit.
 pub const JSON_PATCH_COPY_BYTES_MAX: usize = 3 << 20;
 
 /// Why a patch was refused, with one variant for each kind of Status.
@@ -36,7 +36,7 @@ pub enum PatchError {
     /// 400 BadRequest with this message: the patch itself is malformed.
     BadRequest(String),
     /// 422 Invalid: the patch does not fit the object. Kubernetes always sends the message `the server rejected our
-    /// request due to an error in our request` (reason Invalid), and does not disclose the text.
+    /// request due to an error in our request` (reason Invalid). The client never sees this variant's text.
     Unprocessable(String),
     /// 413 RequestEntityTooLarge; the message is `Request entity too large: ` and this text.
     TooLarge(String),

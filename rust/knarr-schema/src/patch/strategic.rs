@@ -34,7 +34,7 @@ fn internal_error<T>(text: impl Into<String>) -> PatchResult<T> {
 /// Applies `patch` to `doc`, an object of type `id`.
 ///
 /// Errors: `BadRequest` for malformed directives, `Unprocessable` for lists of lists, `Internal` (a 500, as in
-/// kube-apiserver) for errors that it does not classify: a missing merge key, a field that the type does not have.
+/// kube-apiserver) for unclassified errors: a missing merge key, or a field that the type does not have.
 pub fn strategic(types: &TypeTable, id: TypeId, doc: Value, patch: Value) -> PatchResult<Value> {
     let patch = match patch {
         Value::Map(map) => map,
@@ -200,7 +200,8 @@ fn unknown_directive_error<T>(directive: &Value, map: &Map) -> PatchResult<T> {
     internal_error(format!("unknown patch type: {shown} in map: {}", format_go_map(map)))
 }
 
-/// Sets a key, or makes it null and adds it to `removed`. Removing keys one by one would take quadratic time.
+/// Sets a key. If `value` is None, sets the key to null and adds it to `removed`. The caller removes those keys in one
+/// pass, because removing them one by one would take quadratic time.
 fn set_or_remove(original: &mut Map, key: Str, value: Option<Value>, removed: &mut BTreeSet<Str>) {
     if value.is_none() {
         removed.insert(key.clone());

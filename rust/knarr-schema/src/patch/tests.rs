@@ -121,7 +121,7 @@ fn any_json() -> impl Strategy<Value = Value> {
     })
 }
 
-/// The merge patch that turns one value into another, if there is one (for a value without nulls).
+/// Returns the merge patch that turns `old` into `new`. Such a patch exists if `new` contains no nulls.
 fn difference(old: &Value, new: &Value) -> Value {
     let (Value::Map(old), Value::Map(new)) = (old, new) else { return new.clone() };
     let mut out = knarr_value::Map::default();

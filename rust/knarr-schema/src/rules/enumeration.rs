@@ -13,7 +13,7 @@ pub struct Enumeration {
     values: Vec<String>,
     #[serde(default)]
     pub(super) optional: bool,
-    /// An absent value is reported as missing, not as unsupported.
+    /// Report an absent value as missing, not as unsupported.
     #[serde(default)]
     required: bool,
     /// If set, report an Invalid error with this detail instead of listing the supported values.

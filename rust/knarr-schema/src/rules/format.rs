@@ -1,5 +1,5 @@
-//! `format`: the string must have a named format ([`crate::formats`]). Each message is an Invalid error. An absent
-//! value is checked only with `empty`.
+//! `format`: the string must have a named format ([`crate::formats`]). Each violation becomes an Invalid error. An
+//! absent value is checked only if the option `empty` is set.
 
 use super::Scope;
 use crate::error::{CompileError, FieldError};
@@ -14,7 +14,7 @@ pub struct FormatRule {
     pub(super) empty: bool,
     /// The child field that errors are reported on.
     at: Option<Str>,
-    /// The name is a prefix that may end in a dash.
+    /// Whether the value is a name prefix, which may end in a dash.
     prefix: bool,
     /// A prefix for every message.
     before: String,

@@ -1,5 +1,5 @@
-//! `meta`: rules for ObjectMeta, on create (names and everything else), on update (fields that must not change), or of
-//! a template (labels, annotations).
+//! `meta`: validates ObjectMeta. On create it checks the names and all other fields. On update it checks the fields
+//! that must not change. In a template it checks the labels and annotations.
 
 use super::immutable::semantic_eq;
 use super::{NULL, Scope, selector};
@@ -127,7 +127,7 @@ fn validate_common_metadata(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_owner_references(scope.get("ownerReferences"), &scope.path.field("ownerReferences"), errors);
 }
 
-/// Validates the lowercased keys and the total size of annotations.
+/// Validates the keys and the total size of annotations. Keys are lowercased before the check.
 pub fn validate_annotations(value: &Value, path: &Path<'_>, errors: &mut Vec<FieldError>) {
     for (key, _) in value.entries() {
         for message in formats::validate_qualified_name(&key.to_lowercase()) {

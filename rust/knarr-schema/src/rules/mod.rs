@@ -1,4 +1,5 @@
-//! Rules as trees of nodes: one enum, and one file per node type, which is built from JSON and run on a value.
+//! Validation rules as trees of nodes. A node is built from JSON and run on a value. All node types are variants of one
+//! enum, and each type has its own file.
 //!
 //! A node is applied to one place in an object ([`Scope`]): it gets the value there (null if absent), on an update the
 //! old value, the path, and the group that called it. It adds errors in the same order as Kubernetes, and never changes
@@ -160,7 +161,7 @@ impl<'d> Builder<'d> {
     }
 
     pub fn build_nodes(&mut self, at: &str, docs: &[Json]) -> Result<Vec<Node>, CompileError> {
-        // Most lists have one node. `collect` would reserve four, which adds up to megabytes.
+        // Reserve the exact size. Most lists have one node, but `collect` would reserve four, which wastes megabytes.
         let mut nodes = Vec::with_capacity(docs.len());
         for (index, doc) in docs.iter().enumerate() {
             nodes.push(self.build_node(&format!("{at}[{index}]"), doc)?);
@@ -208,7 +209,7 @@ impl<'d> Builder<'d> {
         })
     }
 
-    /// Builds every group that is used, and those that they use.
+    /// Builds every group that is used, directly or through another group.
     pub fn finish(mut self) -> Result<RuleGroups, CompileError> {
         let mut built = Vec::new();
         while built.len() < self.names.len() {

@@ -1,5 +1,5 @@
 //! `ratchet`: applies rules, but on an update drops the errors that the stored value has too. So an object stays
-//! writable after its rules have become stricter. It is allowed only at the root of an object or a group.
+//! writable after its rules have become stricter. `ratchet` is allowed only at the root of an object or a group.
 
 use std::collections::{BTreeMap, BTreeSet};
 

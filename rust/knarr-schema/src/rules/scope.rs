@@ -27,7 +27,7 @@ pub struct Frame<'a> {
     pub value: &'a Value,
     pub old: Option<&'a Value>,
     pub parent: Option<&'a Frame<'a>>,
-    /// For each long list that was searched, the positions of its items by name.
+    /// A cache for `find_by_name`. For each long list that was searched, it maps the items' names to their positions.
     names: RefCell<BTreeMap<&'static [&'static str], BTreeMap<Str, usize>>>,
 }
 

@@ -1,5 +1,5 @@
 //! `union`: exactly one of several fields must be set, as for the members of a Go union: volume sources, probe
-//! handlers. The rules of the first member that is set are applied; each further one is forbidden.
+//! handlers. Only the first field that is set is validated. Each additional field gets a Forbidden error.
 
 use super::text::MessageTemplate;
 use super::{Builder, Node, Scope};

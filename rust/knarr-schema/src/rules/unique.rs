@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Unique {
     by: Vec<Str>,
-    /// The field of the item that errors name; if empty, the item itself.
+    /// The item's field that errors are reported on. If None, they are reported on the item itself.
     report: Option<Str>,
     /// Ignore items whose (first) key is empty.
     skip_empty: bool,
@@ -19,7 +19,7 @@ pub struct Unique {
     invalid: Option<MessageTemplate>,
     /// Do not report duplicates of an item that already has other errors.
     sound: bool,
-    /// Show the whole item, or only the key fields as an object.
+    /// Which part of a duplicate item the error shows.
     show: DuplicateDisplay,
 }
 

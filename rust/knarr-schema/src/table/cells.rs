@@ -1,5 +1,5 @@
-//! The table cells that all kinds have, and helpers for the cells of single kinds. They are computed like in the
-//! printers of kube-apiserver.
+//! The table cells that all kinds share, and helpers for kind-specific cells. Cells are computed as in kube-apiserver's
+//! printers.
 
 use knarr_value::Value;
 

@@ -1,8 +1,10 @@
 //! Tables, which `kubectl get` prints. The server computes them, like kube-apiserver
 //! (`pkg/printers/internalversion/printers.go`).
 //!
-//! A column is declared with its kind: as a dotted path or, if that is not enough, as a named function. [`CELLS`] has
-//! the functions for all kinds; others are in the Rust file of a kind. Knows: values, and the time, which is passed in.
+//! A kind's declaration lists its columns. A column is a dotted path or, if that is not enough, a named function.
+//! [`CELLS`] has the functions that all kinds share. Kind-specific functions are in the kind's Rust file.
+//!
+//! Knows: values, and the time, which is passed in.
 //! Does not know: requests, encodings. A kind without declared columns gets Name and Created At.
 
 pub mod cells;
@@ -67,7 +69,7 @@ impl Columns {
             let source = if !doc.cell.is_empty() {
                 CellSource::Cell(find(&format!("columns/{}", doc.name), &doc.cell)?)
             } else if !doc.json_path.is_empty() {
-                // Like Kubernetes, show only the columns before one with an invalid path.
+                // As in Kubernetes, an invalid path drops this column and all later columns.
                 let Some(path) = JsonPath::parse(&doc.json_path) else { break };
                 CellSource::Json(path)
             } else {

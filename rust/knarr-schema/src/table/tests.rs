@@ -1,5 +1,4 @@
-//! Goal: ages, and the columns of a kind without declared ones, are as in kube-apiserver. The cells of single kinds are
-//! tested in knarr-kinds.
+//! Goal: ages and default columns are the same as in kube-apiserver. Kind-specific cells are tested in knarr-kinds.
 
 use knarr_value::json;
 use proptest::prelude::*;

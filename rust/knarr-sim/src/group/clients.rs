@@ -10,7 +10,7 @@ use crate::invariants::{Verdict, reads, watches};
 
 const SPACE: KeySpace = KeySpace::Cluster;
 
-/// A write that its client may repeat: it is guarded, so that it happens only once.
+/// A write that its client may retry. The write is conditional on a revision (`guard`), so it takes effect only once.
 #[derive(Clone, Debug)]
 pub(super) struct RetryableWrite {
     write: u64,
@@ -48,7 +48,7 @@ pub(super) struct Call {
     what: Operation,
 }
 
-/// A watcher of all changes, which switches between members.
+/// A client that watches all changes, and sometimes switches to another member.
 #[derive(Default)]
 pub(super) struct Watcher {
     /// The watched member, its incarnation, and the position in its change log.
@@ -120,7 +120,7 @@ impl GroupSimulation {
             return (Operation::Compact, Some(Command::Compact { space: SPACE, revision }));
         }
         let guard = self.clients[index].known.filter(|_| self.rng.chance(0.5));
-        // Fence some writes to the leader's term, as controllers do.
+        // Make some writes conditional on the leader's term (fencing), as controllers do.
         let term = self.leader_term_of(member).filter(|_| self.rng.chance(0.3));
         (
             Operation::Write { write: number, guard, again: false },
@@ -214,7 +214,7 @@ impl GroupSimulation {
         }
     }
 
-    /// Ends the calls that waited for a process that has ended.
+    /// Aborts the pending calls to a member whose process has ended.
     pub(super) fn abort_calls(&mut self, member: MemberId) {
         let lost: Vec<u64> =
             self.calls.iter().filter(|(_, call)| call.member == member).map(|(number, _)| *number).collect();

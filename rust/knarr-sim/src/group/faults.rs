@@ -82,7 +82,8 @@ impl GroupSimulation {
         }
     }
 
-    /// Cuts links for a while: it isolates one host or splits the group in two, in one or both directions.
+    /// Partitions the network for a while, by isolating one host or splitting the group in two. Traffic is blocked in
+    /// one direction or in both.
     fn partition(&mut self, id: MemberId) {
         let longest = if self.rng.chance(0.3) { 10_000 } else { 1_500 };
         let until = self.now + 1 + self.rng.below(longest);
@@ -113,7 +114,7 @@ impl GroupSimulation {
         }
     }
 
-    /// Asks a member to add another one; `sync_hosts_with_membership` creates its host.
+    /// Asks a member to add a new member. `sync_hosts_with_membership` creates the new member's host.
     fn add_member(&mut self, asked: MemberId) {
         if self.members.members.len() < *VOTER_COUNT_RANGE.end() {
             let id = MemberId(self.members.last.0 + 1);

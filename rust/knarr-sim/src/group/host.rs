@@ -12,12 +12,12 @@ use parking_lot::Mutex;
 
 use crate::disk::SimDisk;
 
-/// The inputs of a process, from others and from its own threads.
+/// An input of a process. It comes from other members, from clients, or from the process's own threads.
 pub(super) enum ProcessInput {
     /// This number of ticks has passed.
     Tick(u64),
     Message(Bytes),
-    /// A snapshot with the message that offers it, and the transfer that delivered it.
+    /// A received snapshot: the Raft message that offers it, the snapshot itself, and the id of its transfer.
     Snapshot(Bytes, ReceivedSnapshot, u64),
     /// A member has connected, and supports this feature level.
     Level(MemberId, u32),
@@ -29,7 +29,7 @@ pub(super) enum ProcessInput {
     TransferLeadership,
     Read(u64),
     Submit(u64, Vec<u8>),
-    /// The snapshot is durable, in a file of this size; None: the disk is full.
+    /// Writing a snapshot has ended. The last field is the size of the durable file, or None if the disk is full.
     Written(Snapshot, SnapshotPin, Option<u64>),
 }
 
@@ -42,7 +42,7 @@ pub(super) enum ProcessExit {
     Broken(String),
 }
 
-/// A message that a process sent, and the delay since it woke up.
+/// A message that a process sent. `after_ms` is the time from the process's wake-up to the sending.
 pub(super) struct OutgoingMessage {
     pub to: MemberId,
     pub message: Bytes,
@@ -227,7 +227,8 @@ impl Host {
             step_output.answers.extend(output.answers);
             if output.gap { Err(ProcessExit::Planned) } else { Ok(()) }
         };
-        let can_wait = commands.iter().all(|(call, _)| call % 8 == 7); // these calls stand for renewals of Leases
+        // Every eighth call simulates a Lease renewal, which may be deferred.
+        let can_wait = commands.iter().all(|(call, _)| call % 8 == 7);
         for (call, command) in commands {
             if process.replica.submit(command, Some(call)) {
                 work(&mut process.replica)?;
@@ -263,7 +264,7 @@ impl Host {
         Ok(())
     }
 
-    /// Maintains the history and the next segment, as the maintenance thread would.
+    /// Maintains the store's history and prepares a spare log segment, as the maintenance thread would.
     pub fn maintain(&mut self) -> Result<(), ProcessExit> {
         let Some(process) = &self.process else { return Ok(()) };
         let machine = process.replica.machine();
