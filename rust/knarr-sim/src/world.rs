@@ -32,8 +32,8 @@ pub struct Report {
     pub trace: u64,
     /// The next random number of the simulation.
     pub next_random: u64,
-    /// Counters: `losses` for power losses and killed processes, `flips` for detected bit flips, then the snapshots and
-    /// the written revisions.
+    /// `losses` counts power losses and killed processes, and `flips` counts detected bit flips. `snapshots` and
+    /// `revisions` count the snapshots and the written revisions.
     pub losses: u64,
     pub flips: u64,
     pub snapshots: u64,
@@ -112,8 +112,9 @@ pub fn run_with_bug(seed: u64, bug: Bug) -> Result<Report, String> {
     Ok(world.report)
 }
 
-/// Cuts the power in disk operation `at` (from 1) of the first process, and in operation `again` of the second. The
-/// third process must serve. Returns whether the first reached `at`; fails if an invariant is violated.
+/// Runs three processes in a row on one disk. The first loses power in its disk operation number `at` (counted from 1),
+/// and the second in its operation number `again`. The third process must start and serve.
+/// Returns whether the first process got as far as operation `at`. Fails if an invariant is violated.
 pub fn run_losing_power_at(seed: u64, at: u64, again: u64) -> Result<bool, String> {
     let mut world = SingleStoreSimulation::new(seed, Bug::None);
     for (incarnation, after) in [Some(at), Some(again), None].into_iter().enumerate() {
@@ -276,8 +277,8 @@ impl SingleStoreSimulation {
         Command::Txn(Txn { space, compare: Vec::new(), then, otherwise: Vec::new() })
     }
 
-    /// Flips a bit in log or snapshot: the store must refuse to start, and name the file. After flipping it back,
-    /// nothing has changed.
+    /// Flips a bit in the log or the snapshot, and checks that the store refuses to start and names the file. Then
+    /// flips the bit back, so that the simulation can continue.
     fn check_bit_flip_detected(&mut self) -> Result<(), String> {
         // First let the store start once, so that torn data is cleared and everything on the disk is synced.
         self.disk.cancel_failure();

@@ -25,7 +25,8 @@ fn nothing_acknowledged_is_lost_in_thousands_of_lives() {
 fn power_is_lost_at_every_point() {
     let mut points = 0;
     for seed in 0..40 {
-        // Each recovery is interrupted too, at a different point each time. Opening takes about sixteen operations.
+        // Also cut the power during each recovery, at a different point each time. Opening the store takes about
+        // sixteen disk operations.
         for at in 1.. {
             match run_losing_power_at(seed, at, 1 + at % 17) {
                 Ok(true) => points += 1,
@@ -41,7 +42,7 @@ fn power_is_lost_at_every_point() {
 #[test]
 fn seeds_of_found_bugs_hold() {
     let text = include_str!("../../../tests/sim/seeds.toml");
-    // `tests/group.rs` runs the seeds with `members`.
+    // Skip the seeds that have a `members` key, because `tests/group.rs` runs them.
     let alone = text.split("[[bug]]").filter(|bug| !bug.contains("members = "));
     for seed in alone.flat_map(str::lines).filter_map(|line| line.strip_prefix("seed = ")?.parse().ok()) {
         assert_eq!(run(seed).err(), None);

@@ -31,7 +31,8 @@ use crate::sharing::HeldRecord;
 use crate::types::Record;
 use crate::wire::{Malformed, Reader, put_bytes, put_varint};
 
-/// A middle part that is shorter than this is not compressed: zstd would take microseconds to save a few bytes.
+/// The middle of a version is what remains without the prefix and suffix that it shares with its successor. A middle
+/// that is shorter than this is not compressed, because zstd would take microseconds to save a few bytes.
 const UNCOMPRESSED_MIDDLE_BYTES_MAX: usize = 256;
 /// A run of differing bytes ends after this many equal bytes; skipping fewer would cost more than repeating them.
 const RUN_GAP: usize = 4;
@@ -64,13 +65,13 @@ pub(crate) struct PackedVersion {
     pub mod_revision: Revision,
     pub version: u64,
     pub lease: u64,
-    /// The number of leading and trailing bytes that equal those of the next newer version; both are 0 if it is
-    /// independent.
+    /// `prefix` and `suffix` count the leading and trailing bytes that this version shares with the next newer version.
+    /// Both are 0 if this version is not a delta.
     pub prefix: u32,
     pub suffix: u32,
-    /// The length of the part in between; `middle` is compressed if it is shorter than this.
+    /// The uncompressed length of the part between prefix and suffix. A shorter `middle` holds compressed data.
     pub middle_len: u32,
-    /// Whether a newer version is needed to decode it.
+    /// Whether decoding this version needs the next newer version.
     pub delta: bool,
     /// Whether `middle` contains only the runs that differ from the newer version's middle.
     pub runs: bool,
@@ -122,8 +123,8 @@ impl Version {
         matches!(self, Self::Deleted(_))
     }
 
-    /// The bytes that this version adds to its key space's usage. A shared value counts at its full size, because it
-    /// may hold the last reference to its base.
+    /// The bytes that this version adds to its key space's usage. A value that is stored as edits to a shared base
+    /// counts at its full size, because the value may hold the last reference to that base.
     pub fn heap_bytes(&self) -> usize {
         match self {
             Self::Live(record) => RECORD_BYTES + record.value_len(),
@@ -163,7 +164,7 @@ impl VersionChain {
         self.older.get_or_insert_default().push(old);
     }
 
-    /// The position of the version that is visible at `at`: `older().len()` is the head.
+    /// The position of the version that is visible at revision `at`. The head has position `older().len()`.
     fn index_at(&self, at: Revision) -> Option<usize> {
         if self.head.revision() <= at {
             return Some(self.older().len());
@@ -243,7 +244,7 @@ impl VersionChain {
     }
 
     /// Whether a version must be stored without a delta: every [`DELTA_CHAIN_MAX`]th version, and the last before a
-    /// deletion. It goes by the version number, because compaction changes positions in the chain.
+    /// deletion. This uses the version number, not the position in the chain, because compaction shifts positions.
     fn needs_full_copy(record: &Record, next: &Version) -> bool {
         record.version.is_multiple_of(DELTA_CHAIN_MAX as u64) || next.is_deleted()
     }
@@ -272,7 +273,7 @@ impl VersionChain {
     }
 }
 
-/// Packs a replaced record as a delta to its successor's value (None: independently).
+/// Packs a replaced record as a delta to `newer`, its successor's value. Without `newer`, the record is packed alone.
 pub(crate) fn pack_version<'a>(zstd: &mut Compressor<'a>, record: &Record, newer: Option<&'a [u8]>) -> PackedVersion {
     let value: &[u8] = &record.value;
     let newer_value = newer.unwrap_or(&[]);

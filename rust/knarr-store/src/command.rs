@@ -20,7 +20,8 @@ const VERSION: u8 = 1;
 pub enum Command {
     /// Executes a transaction.
     Txn(Txn),
-    /// Drops history up to and including a revision. Ignored if that is already done; limited to the current revision.
+    /// Drops history up to and including a revision. Does nothing if that history is already compacted.
+    /// A revision in the future counts as the current revision.
     Compact { space: KeySpace, revision: Revision },
     /// Creates a lease of `seconds`. Keys of all spaces can be attached to it.
     LeaseGrant { lease: u64, seconds: i64 },

@@ -8,14 +8,14 @@
 
 /// The maximum size of a value or base. It keeps offsets within 16 bits, and a search below a tenth of a millisecond.
 pub(crate) const VALUE_BYTES_MAX: usize = 32 << 10;
-/// The shortest piece that is looked for.
+/// The length of a word: the shortest common piece that the search can find.
 const WORD_BYTES: usize = 16;
 const INDEX_BITS: u32 = 11;
 const EDIT_HEAD_BYTES: usize = 6;
 
 type Word = [u8; WORD_BYTES];
 
-/// Where in a base each word occurs first. Words with equal hashes displace each other.
+/// Maps each word of a base to the offset of its first occurrence. Words with equal hashes overwrite each other.
 #[derive(Debug)]
 pub(crate) struct WordIndex(Box<[u16; 1 << INDEX_BITS]>);
 
@@ -64,7 +64,7 @@ pub(crate) fn find(value: &[u8], base: &[u8], words: &WordIndex, bytes_max: usiz
     let (mut described, mut copied) = (0, 0);
     let mut at = 0;
     while let Some(word) = word_at(value, at) {
-        // Most differences keep the length, so look first where the base would continue.
+        // Most differences replace bytes without changing the length, so first try the matching offset in the base.
         let candidates = [copied + (at - described), usize::from(words.0[hash(word)])];
         let Some(found) = candidates.into_iter().find(|offset| word_at(base, *offset) == Some(word)) else {
             at += 1;
@@ -91,7 +91,7 @@ fn push_edit(edits: &mut Vec<u8>, own: &[u8], offset: usize, copied: usize) {
     edits.extend_from_slice(own);
 }
 
-/// Returns the value, of length `len`, that [`find`] has described.
+/// Rebuilds a value of length `len` from `base` and the edits that [`find`] returned.
 pub(crate) fn apply(mut edits: &[u8], base: &[u8], len: usize) -> Vec<u8> {
     let mut value = Vec::with_capacity(len);
     while let Some((head, rest)) = edits.split_first_chunk::<EDIT_HEAD_BYTES>() {

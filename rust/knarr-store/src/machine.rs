@@ -1,8 +1,8 @@
 //! The state machine: key spaces, leases, and the ids of applied commands. Only the entries of a log change it.
 //!
 //! One thread applies entries ([`Machine::apply`]); any number of threads read. A reader locks a space for some 50 us
-//! at most ([`RANGE_KEYS_PER_LOCK`]) and copies only references. A long range releases the lock in between and
-//! continues at the next key, at the same revision, which the history preserves.
+//! at most ([`RANGE_KEYS_PER_LOCK`]) and copies only references. A long range read releases the lock between
+//! batches of keys. It then continues at the next key and the same revision, since the history keeps the old versions.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -83,8 +83,8 @@ impl Machine {
     /// Applies the entry at `index` of `term` with the data `data`, and returns the outcome of each of its commands
     /// that was not applied before.
     ///
-    /// Entries must be passed in order, each once, which is checked. All sinks have received the changes when this
-    /// returns. Errors: the entry cannot be decoded; then nothing has changed, and nothing more can be applied.
+    /// Panics unless the entries are passed in order, each once. All sinks have received the changes when this returns.
+    /// Errors: the entry cannot be decoded. In that case nothing has changed, and no later entry can be applied.
     pub fn apply(&self, index: LogIndex, term: Term, data: Bytes) -> Result<Vec<ProposalResult>, Malformed> {
         let mut state = self.apply_state.lock();
         assert_eq!(index.0, state.applied.0 + 1, "entries are applied in order");
@@ -184,7 +184,7 @@ impl Machine {
         self.apply_state.lock().proposers.get(&member).map_or(0, |proposer| proposer.incarnation)
     }
 
-    /// Whether a proposal was applied. Only those that its proposer still waits for are remembered.
+    /// Whether a proposal was applied. The machine remembers a proposal only while the proposer awaits its outcome.
     #[must_use]
     pub fn has_applied(&self, id: ProposalId) -> bool {
         let state = self.apply_state.lock();
@@ -192,14 +192,14 @@ impl Machine {
         proposer.is_some_and(|proposer| proposer.applied.contains(&id.sequence))
     }
 
-    /// The feature level that all members have agreed on; a version that does not support it cannot read this state.
+    /// The feature level that all members have agreed on. A knarr release below this level cannot read this state.
     #[must_use]
     pub fn level(&self) -> u32 {
         self.apply_state.lock().level
     }
 
-    /// Replaces this state by `newer`, a later state of the same log from another member. Sinks receive the changes in
-    /// between, from its history.
+    /// Replaces this state by `newer`, a later state of the same log from another member. The sinks receive the
+    /// changes between the two states. These changes are read from the history of `newer`.
     ///
     /// Returns false if some of those changes are compacted. The caller must then restart the sinks.
     #[must_use]
@@ -342,8 +342,8 @@ impl Machine {
         }
     }
 
-    /// Drops compacted history, and packs versions that were replaced in revision `until` of their space or before.
-    /// Works in steps that hold a lock only briefly, on a thread that nobody waits for.
+    /// Drops compacted history, and packs the versions that were replaced at or before revision `until(space)`.
+    /// The work is done in steps, and each step holds a lock only briefly. Call this on a background thread.
     pub fn maintain(&self, until: impl Fn(KeySpace) -> Revision) {
         for space in KeySpace::ALL {
             let lock = self.space(space);
@@ -467,7 +467,7 @@ impl ApplyState {
     }
 }
 
-/// The deadlines of leases. They are not part of the state machine, but kept by the leader with its own clock.
+/// The deadlines of leases. They are not part of the state machine. The leader tracks them with its own clock.
 #[derive(Debug, Default)]
 pub struct Lessor {
     deadlines: HashMap<u64, knarr_base::Instant>,

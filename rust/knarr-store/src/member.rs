@@ -13,8 +13,8 @@ use crate::memory::MemoryStore;
 use crate::store::Store;
 use crate::types::{Change, KeySpace, Lease, Op, Sink, Standing, StoreError, Txn, TxnOutcome};
 
-/// A member whose group is a [`MemoryStore`], which others may also write to. Their writes are applied here only at
-/// this member's next barrier or transaction.
+/// A member for tests. A [`MemoryStore`] stands in for its group, and other writers may use that store too. This member
+/// applies their writes only at its next barrier or transaction.
 pub struct MemoryMember {
     group: Arc<MemoryStore>,
     own: Arc<MemoryStore>,
@@ -79,7 +79,7 @@ impl MemoryMember {
         }
     }
 
-    /// Resolves once `ready` returns something; it is called again whenever the state has changed.
+    /// Calls `ready` now and after each change of the state. Resolves as soon as `ready` returns a value.
     fn wait_for<T: Send + 'static>(&self, ready: impl Fn(&mut State) -> Option<T> + Send + 'static) -> BoxFuture<T> {
         let state = Arc::clone(&self.state);
         Box::pin(poll_fn(move |cx| {

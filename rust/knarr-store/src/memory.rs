@@ -42,7 +42,7 @@ impl MemoryStore {
         self.term()
     }
 
-    /// Executes any command. It is encoded for the log first, like in a real store.
+    /// Executes a command of any kind. The command is first encoded as a log entry, as in a real store.
     pub fn execute(&self, command: &Command) -> Result<CommandOutcome, StoreError> {
         let encoded = encode_command(command)?;
         let mut next = self.next.lock();

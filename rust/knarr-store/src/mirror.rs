@@ -1,5 +1,5 @@
-//! A machine that follows another store and takes over its revisions. The other store decides on transactions; this one
-//! shows their results to readers and sinks, and keeps the history.
+//! Lets a machine mirror another store, with the same revision numbers. The other store executes the transactions. The
+//! mirror serves their results to readers and sinks, and keeps the history.
 
 use std::sync::Arc;
 
@@ -25,7 +25,7 @@ impl Machine {
 
     /// Ends the initial load of the other store's state at `revision`. There is no history before it.
     pub fn finish_load(&self, revision: Revision) {
-        // Set an index although a mirror has no log, so that a new log can start from its snapshots.
+        // A mirror has no log. Set an applied index anyway, so that a new log can start from a snapshot of the mirror.
         self.apply_state.lock().applied = LogIndex(1);
         for space in KeySpace::ALL {
             let mut space = self.space(space).write();
@@ -33,8 +33,8 @@ impl Machine {
         }
     }
 
-    /// Applies one revision of the other store, which must be greater than all before. The sinks are told even if
-    /// nothing has changed in this space, so that they know the revision.
+    /// Applies one revision of the other store. `revision` must be greater than all earlier revisions. The sinks are
+    /// notified even if nothing has changed in this space, so that they know the revision.
     pub fn mirror_revision(&self, space: KeySpace, revision: Revision, changed: Vec<MirroredChange>) {
         // Hold the apply lock, so that no sink is added in the middle of a revision.
         let _state = self.apply_state.lock();
@@ -67,7 +67,7 @@ impl Machine {
         Ok(compare.iter().all(|compare| space.evaluate_at(compare, revision)))
     }
 
-    /// The results that a transaction of reads had at `revision`; other operations are skipped.
+    /// Runs the range reads among `ops` at `revision`, and returns their results. Other operations are skipped.
     ///
     /// Errors: [`StoreError::Compacted`].
     pub fn read(&self, space: KeySpace, ops: &[Op], revision: Revision) -> Result<Vec<OpResult>, StoreError> {

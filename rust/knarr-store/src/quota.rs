@@ -7,13 +7,13 @@ use crate::chain::{KEY_BYTES, RECORD_BYTES};
 use crate::machine::Machine;
 use crate::types::{KeySpace, Op, StoreError, Txn};
 
-/// The lower bound of `history_bytes_max`, which is enough for several versions of the largest value.
+/// The lower bound of `history_bytes_max`. It leaves room for several versions of the largest value.
 const HISTORY_BYTES_MIN: usize = 16 << 20;
 
-/// The limits of a store that may change while it runs.
+/// The size limits of a store. They can be changed while the store runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StoreLimits {
-    /// The live bytes at which a key space rejects writes that make it larger.
+    /// The quota of a key space. Once its live records take this many bytes, it rejects writes that make it larger.
     pub live_bytes_max: usize,
     /// Bytes of superseded versions beyond which history is compacted early.
     pub history_bytes_max: usize,

@@ -7,8 +7,8 @@ use crate::types::KeySpace;
 
 impl Machine {
     /// Adds `count` to the revision of each space, and drops all history, like etcd's `--bump-revision` with
-    /// `--mark-compacted`. Clients that saw writes after a backup then cannot continue their watches, and list again.
-    /// Only for a state that no other member shares.
+    /// `--mark-compacted`. A client may have seen writes that the restored backup lacks. The bump stops such a client
+    /// from resuming its watches, so it must relist. Call this only on a state that no other member shares.
     pub fn skip_revisions(&self, count: u64) {
         for space in KeySpace::ALL {
             let mut guard = self.space(space).write();

@@ -1,12 +1,13 @@
-//! Keeps values that are nearly equal, such as the replicas of a Deployment, as their differences to one of them.
+//! Saves memory on values that are nearly equal, such as the replicas of a Deployment. One value serves as the base,
+//! and the others are stored as edits to that base.
 //!
 //! ```text
 //!   base    {"name":"web-b7x2k","uid":"1f0c..","spec":{ ...3 kB... },"podIP":"10.0.3.7"}
 //!   edits   (copy 13) "q9d4m" (copy 9) "e41a.." (copy 3,000) "8.21" (copy 2)
 //! ```
 //!
-//! Only memory has this form: the log, snapshots, the quota and all readers see whole values. Reading one copies a few
-//! dozen pieces, which takes about as long as fetching a whole value that is not in the processor's cache.
+//! This form exists only in memory: the log, snapshots, the quota and all readers see whole values. Reading a shared
+//! value copies a few dozen pieces. That takes about as long as fetching a whole value that is not in the CPU cache.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -20,12 +21,12 @@ use crate::types::Record;
 
 /// The minimum size of a shared value. Sharing a smaller value would save too little.
 const VALUE_BYTES_MIN: usize = 512;
-/// The minimum size for sharing a value after its first version. A small value that changes is most likely a heartbeat,
-/// so it is stored whole.
+/// The minimum size of a shared value if its key has been updated. A small value that changes is most likely a
+/// heartbeat, so it is stored whole.
 const CHANGED_VALUE_BYTES_MIN: usize = 2 << 10;
 /// Values are grouped by length into buckets of this many bytes, and compared only within a bucket.
 const LENGTH_STEP: usize = 128;
-/// The number of families whose base is remembered. Each takes a value and an index of 4 KiB.
+/// The maximum number of cached bases, one per family of similar values. Each base needs its value plus a 4 KiB index.
 const FAMILIES_MAX: usize = 512;
 
 /// A record as the store holds it. Keeping a clone takes no extra memory, unlike keeping the result of [`Self::read`].
@@ -101,7 +102,7 @@ pub(crate) struct Bases {
 struct Base {
     family: u64,
     value: Arc<Bytes>,
-    /// Built for the family's second value, because most families have only one.
+    /// The search index of the base. It is built only when a second value arrives, because most families have just one.
     words: Option<WordIndex>,
 }
 
@@ -137,8 +138,9 @@ impl Base {
     }
 }
 
-/// Hashes what similar values have in common: their approximate length, and their key up to its last hyphen or slash,
-/// where a generated suffix begins. The length separates the stages of an object's life.
+/// Returns the id of a value's family: a hash of the value's approximate length and of its key up to the last hyphen or
+/// slash. The rest of the key is left out because it may be a generated suffix. The length is included so that objects
+/// at different stages of their life get different bases.
 fn family_of(key: &[u8], value_len: usize) -> u64 {
     let stem_len = key.iter().rposition(|byte| matches!(byte, b'-' | b'/')).unwrap_or(0);
     mix(u64::from(crc32fast::hash(&key[..stem_len])) << 32 | (value_len / LENGTH_STEP) as u64)
@@ -155,7 +157,7 @@ mod tests {
         Arc::new(Record { value: value.into(), create_revision, mod_revision, version, lease: 0 })
     }
 
-    /// Holds ten records, checks that they read back, and returns how many are whole.
+    /// Passes ten records to `hold`, and checks that they read back unchanged. Returns how many are stored whole.
     fn count_whole(key: impl Fn(u64) -> String, record: impl Fn(u64) -> Arc<Record>) -> usize {
         let mut bases = Bases::default();
         let is_whole = |number: &u64| {

@@ -1,7 +1,7 @@
 //! Writes the whole state as pages, while the state keeps changing.
 //!
-//! [`Machine::pin`] records a revision of each space. From then on, everything visible at that revision and its history
-//! is kept, so the pages can be read later, with a short lock for each. The pages, in order:
+//! [`Machine::pin`] records a revision of each space. From then on, the store keeps the state and the history as of
+//! that revision. So the pages can be encoded later, and each page needs only a short lock. The pages, in order:
 //!
 //! ```text
 //! head     applied index; per space revision and compaction; leases; proposers; feature level
@@ -42,7 +42,7 @@ const PACKED_VERSION_TAG: u8 = 2;
 const TRAILING_BYTES: Malformed = Malformed("snapshot: bytes left over");
 const MISSING_SUCCESSOR: Malformed = Malformed("snapshot: a packed version without its successor");
 
-/// Calls a function with each number below the first argument, in any order, possibly on several threads at once.
+/// Runs jobs. `runner(count, work)` calls `work(i)` for each `i` in `0..count`, in any order and possibly in parallel.
 pub type JobRunner = fn(usize, &(dyn Fn(usize) + Sync));
 
 /// Runs the jobs in order on the calling thread.
@@ -58,7 +58,7 @@ pub struct SnapshotPin {
     revisions: Vec<(KeySpace, Revision, Revision)>,
     head: Vec<u8>,
     digest: u64,
-    /// Whether old versions are written as they are packed in memory ([`LEVEL_PACKED`]).
+    /// Whether old versions are written in the packed form that they have in memory ([`LEVEL_PACKED`]).
     packed: bool,
 }
 
@@ -163,7 +163,8 @@ impl Machine {
         let mut page = vec![CHANGES_PAGE, space.number()];
         let mut last: Option<(Revision, usize)> = None;
         let (revision, skip) = after;
-        // `skip` changes of the revision are already written; the changes of the compacted revision are not needed.
+        // Start after the `skip` changes of `revision` that are already written. On the first page `skip` is 0 and
+        // `revision` is the compacted revision. None of its changes are needed, so start after all of them.
         let start = if skip == 0 {
             guard.changes.partition_point(|(of, _)| *of <= revision)
         } else {
@@ -183,7 +184,7 @@ impl Machine {
         (page, last)
     }
 
-    /// Restores the machine from its pages. `run_jobs` may unpack them in parallel, which takes most of the time.
+    /// Restores the machine from its pages. Unpacking them takes most of the time, so `run_jobs` may do it in parallel.
     ///
     /// Errors: the pages were not written by [`Machine::write_pages`].
     pub fn restore(pages: &[Bytes], run_jobs: JobRunner) -> Result<Self, Malformed> {
@@ -256,7 +257,7 @@ impl Machine {
         if reader.is_empty() { Ok(()) } else { Err(TRAILING_BYTES) }
     }
 
-    /// Adds a page's keys to the usage, the digest and their leases.
+    /// Adds a page's keys to the space's usage and digest, and attaches the keys to their leases.
     fn count_keys(&self, keys: &KeysPage) {
         let mut state = self.apply_state.lock();
         let mut guard = self.space(keys.space).write();

@@ -28,13 +28,13 @@ pub(crate) struct Space {
     /// Every change after `dropped`, in order.
     pub changes: VecDeque<(Revision, Bytes)>,
     pub revision: Revision,
-    /// Reads at a revision below this are refused. The log decides it, so it is the same on all members.
+    /// Reads at a revision below this are refused. Compactions go through the log, so all members have the same value.
     pub compacted: Revision,
     /// The revision up to which history has been freed. It lags behind `compacted` while a snapshot is being read.
     pub dropped: Revision,
     /// While a snapshot is being written, the revision after which no history may be freed.
     pub pinned: Option<Revision>,
-    /// The sum of the hashes of all current records, which is independent of their order of insertion.
+    /// The sum of the hashes of all current records. A sum does not depend on the order of insertion.
     pub digest: u64,
     /// The versions that were replaced up to this revision are packed.
     pub packed: Revision,
@@ -59,8 +59,8 @@ impl Default for Space {
     }
 }
 
-/// The hash of one current record. The checksum covers key and value; mixing spreads it and the numbers over 64 bits.
-/// It detects damage and divergence, not attacks.
+/// The 64-bit hash of one current record. It mixes a CRC of the key and value with the record's length, revisions,
+/// version and lease. The hash detects damage and divergence, not attacks.
 pub(crate) fn record_hash(key: &[u8], record: &Record) -> u64 {
     let mut crc = crc32fast::Hasher::new();
     crc.update(key);
@@ -109,8 +109,8 @@ impl Space {
         Some(self.head(key)?.read().into_owned())
     }
 
-    /// Visits the keys from `from` on as of `at`, and checks at most `keys_max` chains; a large record counts as
-    /// several. Returns the key to continue from; None at the end, or if `visit` ended it.
+    /// Calls `visit` with the records of a range as of revision `at`. Stops after `keys_max` keys; a large record
+    /// counts as several. Returns the key to continue from, or None if the range has ended or `visit` returned false.
     pub fn visit(
         &self,
         from: &[u8],
@@ -328,7 +328,7 @@ impl Space {
     }
 
     /// Drops versions of `key` that were replaced at `end` or before, and the key itself if it was deleted at `revision`
-    /// or before. It drops many at once, because each call moves all remaining versions.
+    /// or before. One call drops many versions, because each removal shifts all remaining versions in the vector.
     fn drop_old_versions(&mut self, key: &Bytes, revision: Revision, end: Revision) {
         const VERSIONS_MAX: usize = 64;
         let Some(chain) = self.index.get_mut(key) else { return };
@@ -352,7 +352,8 @@ impl Space {
         }
     }
 
-    /// Changes after `packed` whose replaced version is not packed yet: about `count`, whole revisions only.
+    /// Returns the changes after revision `packed`, up to `until`. The versions that they replaced are not packed yet.
+    /// Stops after about `count` changes, but never in the middle of a revision.
     pub fn unpacked_changes(&self, until: Revision, count: usize) -> Vec<(Revision, Bytes)> {
         let start = self.changes.partition_point(|(revision, _)| *revision <= self.packed);
         let mut found: Vec<(Revision, Bytes)> = Vec::new();
@@ -373,8 +374,8 @@ impl Space {
     }
 
     /// Adds to `found` the changes of keys that begin with `prefix`, from revision `from` up to `to`, whole revisions
-    /// only. Stops after about `count` matches, or many times as many skipped changes. Returns the revision to continue
-    /// from, None at the end.
+    /// only. Stops after about `count` matches, where [`SKIPS_PER_READ`] skipped changes count as one match.
+    /// Returns the revision to continue from, or None at the end.
     pub fn collect_history(
         &self,
         (from, to): (Revision, Revision),

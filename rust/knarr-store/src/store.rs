@@ -8,7 +8,7 @@ use crate::machine::Machine;
 use crate::sharing::{HeldRecord, VisitHeld};
 use crate::types::{Change, KeySpace, Lease, Page, Record, Sink, Standing, StoreError, Txn, TxnOutcome, Usage, Visit};
 
-/// A store of keys with several versions. Reads never wait for a disk. Writes return once they are durable and applied.
+/// A multi-version key-value store. Reads never wait for a disk. Writes return once they are durable and applied.
 pub trait Store: Send + Sync {
     /// The state in memory, which the reads below use by default. Its values are as stored, so they may be encrypted. A
     /// store that transforms values must override every method that returns records or changes.
@@ -71,7 +71,8 @@ pub trait Store: Send + Sync {
         self.visit_held(space, from, to, at, &mut |key, record| visit(key, &record.read()))
     }
 
-    /// Like [`Store::visit`], but does not expand shared values. Use it to read only some records, or to keep many.
+    /// Like [`Store::visit`], but does not expand shared values. This is cheaper if the caller reads only
+    /// some of the records, or keeps many of them.
     fn visit_held(
         &self,
         space: KeySpace,
@@ -112,14 +113,14 @@ pub trait Store: Send + Sync {
     fn standing_after(&self, _known: Standing) -> BoxFuture<Standing> {
         Box::pin(std::future::pending())
     }
-    /// Whether the store can be rolled back by restoring a backup. If so, a future revision may have existed before,
-    /// and clients cannot resume from it.
+    /// Whether the store can be rolled back by restoring a backup. If so, a client may know a revision from before a
+    /// restore that is higher than the current revision. The client must not resume from such a revision.
     fn can_roll_back(&self) -> bool {
         false
     }
     /// Drops history up to and including `revision` early.
     fn compact(&self, space: KeySpace, revision: Revision) -> BoxFuture<Result<(), StoreError>>;
-    /// Creates a lease of `seconds`, which `Op::Put` can attach keys to. They are deleted when it ends.
+    /// Creates a lease that lasts `seconds`. `Op::Put` can attach keys to it. The keys are deleted when the lease ends.
     fn lease_grant(&self, lease: u64, seconds: i64) -> BoxFuture<Result<(), StoreError>>;
     /// Ends a lease and deletes its keys.
     fn lease_revoke(&self, lease: u64) -> BoxFuture<Result<(), StoreError>>;

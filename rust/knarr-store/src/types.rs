@@ -59,7 +59,7 @@ pub struct Record {
     pub lease: u64,
 }
 
-/// The operator of a comparison. The record's value is its left side.
+/// The operator of a comparison. The left operand comes from the stored record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cmp {
     Equal,
@@ -68,8 +68,8 @@ pub enum Cmp {
     NotEqual,
 }
 
-/// A condition of a transaction. A missing key has revision, version and lease 0. As in etcd, no comparison of its
-/// value succeeds.
+/// A condition of a transaction. A missing key has revision, version and lease 0. As in etcd, every comparison with the
+/// value of a missing key fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Compare {
     /// Compares the revision of the last change.
@@ -82,12 +82,12 @@ pub enum Compare {
     Value { key: Bytes, op: Cmp, value: Bytes },
     /// Compares the lease.
     Lease { key: Bytes, op: Cmp, lease: u64 },
-    /// No key from `from` to `to` (exclusive; empty: to the end) was written or deleted after revision `since`. False
-    /// if history beyond `since` is compacted, because it is then unknown. Members support it from feature level
-    /// [`LEVEL_UNCHANGED`] on.
+    /// True if no key from `from` to `to` (exclusive; empty: to the end) was written or deleted after revision `since`.
+    /// False if history after `since` is compacted, because the answer is then unknown. Requires feature level
+    /// [`LEVEL_UNCHANGED`].
     Unchanged { from: Bytes, to: Bytes, since: Revision },
-    /// The counter at `key` would be at most `max` after `add`: see [`Op::Add`]. Members support it from
-    /// [`LEVEL_COUNTERS`] on.
+    /// True if the counter at `key` plus `add` is at most `max`; see [`Op::Add`]. Requires feature level
+    /// [`LEVEL_COUNTERS`].
     CounterFits { key: Bytes, add: i64, max: i64 },
     /// Fences a transaction to the leader of `term`. If its log entry has another term, nothing happens and the result
     /// is [`StoreError::Superseded`]. So a deposed leader cannot write concurrently with its successor.
@@ -107,15 +107,15 @@ pub const LEVEL_ENCRYPTION: u32 = 5;
 /// The highest feature level that this build understands. `knarr_replica::LEVEL` lists what each level added.
 pub const LEVEL_LATEST: u32 = 7;
 
-/// An operation of a transaction. `to` None means the one key `from`; an empty `to` means to the end; otherwise it is
-/// exclusive.
+/// An operation of a transaction. A range starts at `from` and ends before `to`. If `to` is None, the range is the
+/// single key `from`. If `to` is empty, the range has no upper bound.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Op {
     /// Writes a key.
     Put { key: Bytes, value: Bytes, lease: u64 },
     /// Adds to a counter: a key whose value is a decimal number; a missing key counts as 0. Concurrent additions do not
-    /// conflict, and with [`Compare::CounterFits`] they never exceed a limit. Members support it from
-    /// [`LEVEL_COUNTERS`] on.
+    /// conflict, and with [`Compare::CounterFits`] they never exceed a limit. Requires feature level
+    /// [`LEVEL_COUNTERS`].
     Add { key: Bytes, add: i64 },
     /// Deletes the keys of a range.
     Delete { from: Bytes, to: Option<Bytes> },
@@ -140,7 +140,7 @@ pub struct Txn {
 /// The result of one operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpResult {
-    /// The new record and the one it replaced; also for an addition.
+    /// The result of [`Op::Put`] or [`Op::Add`]: the new record, and the record that it replaced.
     Put { record: Arc<Record>, previous: Option<Arc<Record>> },
     /// The records deleted, with their keys.
     Delete { deleted: Vec<(Bytes, Arc<Record>)> },
@@ -151,7 +151,7 @@ pub enum OpResult {
 /// The result of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TxnOutcome {
-    /// The space's revision afterwards: a new one if it changed anything.
+    /// The space's revision after the transaction. It is a new revision if the transaction changed anything.
     pub revision: Revision,
     /// Whether `then` was executed.
     pub succeeded: bool,
@@ -177,8 +177,8 @@ pub struct Page {
     pub records: Vec<(Bytes, Arc<Record>)>,
     /// Whether the limit excluded some keys.
     pub more: bool,
-    /// The number of keys in the whole range, including those beyond the limit. This is exact only in a transaction: a
-    /// `Store::range` stops at the first key beyond the limit, so with `more`, this is the number that it saw.
+    /// The number of keys in the whole range, including those beyond the limit. This is exact only in a transaction.
+    /// `Store::range` stops at the first key beyond the limit, so if `more` is set, the count ends at that key.
     /// `Store::count` returns the exact number.
     pub count: u64,
 }

@@ -31,7 +31,7 @@ enum Step {
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let short = || proptest::collection::vec(any::<u8>(), 0..40);
-    // Such values differ in one place, so they share their memory.
+    // Each value is the same text with one insertion, so the store keeps these values as edits to a shared base.
     let replica = (0usize..2_100, short()).prop_map(|(at, own)| {
         let mut value: Vec<u8> = (0..2_100).map(|at| knarr_base::rng::mix(at) as u8).collect();
         value.splice(at..at, own);
@@ -217,7 +217,7 @@ proptest! {
         prop_assert_eq!(again.digest(), store.machine().digest());
         again.maintain(|_| Revision(u64::MAX));
         check(&again, &states);
-        // The accounting is the same, whichever way the state was reached.
+        // The original and the restored store must report the same usage.
         store.machine().maintain(|_| Revision(u64::MAX));
         let (one, other) = (store.machine().usage(SPACE), again.usage(SPACE));
         prop_assert_eq!((one.keys, one.live_bytes, one.changes), (other.keys, other.live_bytes, other.changes));
@@ -350,8 +350,8 @@ fn transactions_have_etcds_semantics() {
 
 #[test]
 fn five_versions_of_a_pod_cost_well_under_eight_kilobytes() {
-    // A Pod's life: constant text, and a status that changes in the middle. It compresses as badly as uids and hashes
-    // do.
+    // Imitate the versions of a Pod: constant text, with a changing status in the middle. The text is random, so it
+    // compresses as badly as uids and hashes do.
     let mut text: Vec<u8> = (0..2_200u32).map(|at| b'a' + (knarr_base::rng::mix(u64::from(at)) % 26) as u8).collect();
     let store = MemoryStore::new();
     let keys = 500u32;

@@ -1,5 +1,5 @@
-//! Goal: replicas stay shared however they are held, and after a restore. Method: reading a shared record makes a
-//! copy, and reading a whole record does not.
+//! Goal: replicas are still in their shared form when `visit_held` or `get_held` returns them, and after a restore.
+//! Method: a record counts as shared if reading it makes a copy. Reading a whole record makes no copy.
 
 use std::borrow::Cow;
 

@@ -61,7 +61,8 @@ impl Protocol {
         matches!(self, Self::V4Base64 | Self::V1Base64)
     }
 
-    /// Parses one message. None for a message without a meaning in this protocol (an empty one is valid and ignored).
+    /// Parses one message. Returns None if the message has no meaning in this protocol. An empty message is valid but
+    /// is to be ignored, so it gives None too.
     pub fn decode(self, message: &Bytes) -> Option<ClientChannelMessage> {
         let (&first, _) = message.split_first()?;
         if self.is_base64() {

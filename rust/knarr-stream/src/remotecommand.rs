@@ -14,7 +14,7 @@ pub struct RequestedStreams {
 }
 
 impl RequestedStreams {
-    /// The header `streamtype` of each SPDY stream, in the order that servers expect.
+    /// Returns the `streamtype` header and the channel number of each SPDY stream, in the order that servers expect.
     pub fn types(self) -> Vec<(&'static str, u8)> {
         use crate::channel::{ERROR, RESIZE, STDERR, STDIN, STDOUT};
         let streams = [

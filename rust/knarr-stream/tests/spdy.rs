@@ -1,6 +1,6 @@
-//! Goal: sessions understand what Go's spdystream writes, and each other, wherever the bytes are split. No input makes
-//! them panic or grow without limit. Method: recorded bytes of a real peer, two sessions that talk to each other, and
-//! random input.
+//! Goal: a session can read the output of Go's spdystream and of another session, no matter where the bytes are split.
+//! No input makes a session panic or grow without limit. Method: recorded bytes of a real peer, two sessions that talk
+//! to each other, and random input.
 
 use bytes::Bytes;
 use knarr_stream::spdy::{Error, Event, HEADER_BLOCK_BYTES_MAX, Headers, RESET_CANCEL, Role, Session};
@@ -71,7 +71,7 @@ fn a_server_reads_what_spdystream_wrote() {
                 Event::GoAway { last: 0, status: 0 },
             ]
         );
-        // The response to the client's ping has the same bytes.
+        // The server echoes the client's ping byte for byte.
         assert_eq!(server.take_output().as_ref(), [0x80, 3, 0, 6, 0, 0, 0, 4, 0, 0, 0, 1]);
     }
 }
@@ -85,7 +85,7 @@ fn a_client_reads_what_spdystream_answered() {
     client.reset(5, RESET_CANCEL);
     let events = receive(&mut client, &written_by("server"), 5);
     let replies = events.iter().filter(|event| matches!(event, Event::Reply { .. })).count();
-    // The reply to the third stream arrived after its reset, so the stream is not announced.
+    // The client reset the third stream before the reply arrived, so that reply produces no event.
     assert_eq!(replies, 2);
     assert!(events.contains(&Event::Data { stream: 3, data: Bytes::from_static(b"echo:hello stdin") }));
     assert!(events.contains(&Event::Pong { id: 1 }));

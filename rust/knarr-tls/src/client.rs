@@ -45,7 +45,7 @@ impl ClientVerifier {
     }
 
     /// True if the chain leads to a CA, is meant for clients, and is currently valid. A certificate of version 1, or
-    /// one that is marked as a CA, must be signed by the CA itself.
+    /// a certificate that is marked as a CA, must be signed directly by a trusted CA, without intermediates.
     pub fn verify(&self, chain: &[CertificateDer<'_>]) -> bool {
         let Some((leaf, intermediates)) = chain.split_first() else { return false };
         let now = UnixTime::now();

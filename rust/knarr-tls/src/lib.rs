@@ -1,8 +1,13 @@
 //! Certificate checks for the gateway and the client.
 //!
-//! rustls follows the rules of the public web. Kubernetes' programs use Go's library, which also accepts a self-signed
-//! certificate that is its own CA, a peer's certificate that is marked as a CA, and client certificates of X.509
-//! version 1. OpenSSL creates all three by default. This crate adds them, and leaves the rest to rustls.
+//! rustls follows the rules of the public web. Kubernetes' programs use Go's library, which accepts three more kinds of
+//! certificate:
+//!
+//! - a self-signed certificate that is its own CA;
+//! - a peer's certificate that is marked as a CA;
+//! - a client certificate of X.509 version 1.
+//!
+//! OpenSSL creates all three by default. This crate accepts them too, and leaves all other checks to rustls.
 //!
 //! Knows: certificates and keys. Does not know: connections, users. Start reading at [`ServerVerifier`].
 
@@ -21,11 +26,11 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::ExtendedKeyUsage;
 use x509_parser::x509::X509Version;
 
-/// The cryptography of all the core's TLS connections.
+/// Returns the crypto provider for all TLS connections of knarr's Rust code.
 ///
 /// The provider is AWS-LC, because it has the post-quantum key exchange X25519MLKEM768. If either side lacks that key
-/// exchange, a rustls server chooses P-384. rustls' other provider, ring, lacks it, so with ring every handshake would
-/// use P-384, for which ring takes milliseconds.
+/// exchange, a rustls server chooses P-384. rustls' other provider, ring, lacks X25519MLKEM768. So with ring every
+/// handshake would use P-384, and ring needs milliseconds for P-384.
 pub fn crypto_provider() -> CryptoProvider {
     rustls::crypto::aws_lc_rs::default_provider()
 }

@@ -1,5 +1,5 @@
-//! Measures reading and writing a Pod of 2 kB, the same with its field owners, and one of 30 kB: with this crate, with
-//! serde_json and sonic-rs into their own value types, as protobuf and as YAML.
+//! Measures reading and writing three Pods: a 2 kB Pod, the same Pod with managedFields, and a 30 kB Pod. It covers
+//! this crate's JSON, protobuf and YAML codecs. serde_json and sonic-rs are measured too, with their own value types.
 //!
 //! `cargo bench -p knarr-value`; best of 15 rounds, in microseconds. The Pods are generated here: one with a single
 //! container, and one with forty.
@@ -39,7 +39,7 @@ fn pod(containers: usize) -> Value {
     })
 }
 
-/// The Pod of one container as it is stored: with the owners of its fields, which are half of its keys.
+/// The single-container Pod as it is stored, including managedFields. They make up half of the Pod's keys.
 fn owned_pod() -> Value {
     let condition =
         || value!({".": {}, "f:lastProbeTime": {}, "f:lastTransitionTime": {}, "f:status": {}, "f:type": {}});

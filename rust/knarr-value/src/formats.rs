@@ -9,12 +9,12 @@ pub type Format = fn(&str) -> Vec<String>;
 const LABEL_1123: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?";
 const QUALIFIED: &str = "([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]";
 
-/// Finds a format by its name in declarations.
+/// Finds a format by the name that declarations use for it.
 pub fn by_name(name: &str) -> Option<Format> {
     FORMATS.iter().find(|(known, _)| *known == name).map(|(_, format)| *format)
 }
 
-/// Every format with its name in declarations.
+/// All formats, each with the name that declarations use for it.
 pub const FORMATS: &[(&str, Format)] = &[
     ("dns1123Label", validate_dns1123_label),
     ("dns1123Subdomain", validate_dns1123_subdomain),

@@ -1,10 +1,11 @@
 //! A fast JSON reader and writer, compatible with Go's encoding/json as apimachinery uses it.
 //!
 //! The reader first validates all bytes as UTF-8, then parses them in one pass. Strings without escapes are copied
-//! once, directly into their [`Str`](crate::Str). Syntax errors have Go's texts, because users see them. sonic-rs with
-//! serde is not faster for [`Value`] (138 us against 95 us for a 30 kB Pod, `benches/codec.rs`), because building the
-//! value takes most of the time. It also lacks Go's error texts, duplicate keys with their paths, Go's replacement of
-//! invalid surrogates, and a configurable depth limit.
+//! once, directly into their [`Str`](crate::Str). Syntax errors have Go's texts, because users see them.
+//!
+//! sonic-rs with serde would not be faster, because building the [`Value`] takes most of the time. For a 30 kB Pod it
+//! needs 138 us, and this reader needs 95 us (`benches/codec.rs`). sonic-rs also lacks Go's error texts, duplicate keys
+//! with their paths, Go's replacement of invalid surrogates, and a configurable depth limit.
 
 mod read;
 mod write;
@@ -13,12 +14,13 @@ use crate::{Error, Value};
 pub use write::{write_f64, write_str};
 
 /// The maximum nesting of objects and arrays. Kubernetes' own decoder stops at 10,000, which no schema reaches. The
-/// deepest are the JSONSchemaProps of a CustomResourceDefinition, with two levels per property. The limit protects the
-/// stack, because each level needs some 300 bytes.
+/// deepest values are the JSONSchemaProps of a CustomResourceDefinition, with two levels per property. This lower limit
+/// protects the stack, because each level needs some 300 bytes.
 pub const DEPTH_MAX: usize = 512;
 
-/// The maximum nesting of a stored object. Earlier releases stored objects that nest deeper than their requests did:
-/// managedFields are five levels deeper than the fields, and protobuf messages may contain JSON.
+/// The maximum nesting of a stored object. It exceeds [`DEPTH_MAX`], because earlier releases stored objects that were
+/// nested deeper than their requests. managedFields are five levels deeper than the fields that they describe, and a
+/// protobuf message may contain JSON with its own nesting.
 const STORED_DEPTH_MAX: usize = 2 * DEPTH_MAX + 8;
 
 /// The maximum number of reported duplicates, as in sigs.k8s.io/json.
@@ -105,7 +107,7 @@ pub fn to_vec(value: &Value) -> Vec<u8> {
     out
 }
 
-/// Appends a JSON text indented by `indent` spaces per level, like Go's `json.MarshalIndent(v, "", "    ")` with 4.
+/// Appends JSON with `indent` spaces per level. An indent of 4 matches Go's `json.MarshalIndent(v, "", "    ")`.
 pub fn write_pretty(value: &Value, indent: usize, out: &mut Vec<u8>) {
     write::write_pretty(value, indent, 0, out);
 }

@@ -2,8 +2,9 @@
 //!
 //! Knows: [`Value`] and [`Map`], the codecs JSON, YAML and protobuf, Kubernetes' quantities and times, label and field
 //! selectors, the type table that defines protobuf encoding and canonical order, and the stored form of an object
-//! (header + JSON with a gap). Does not know: kinds, defaults, validation, verbs, HTTP, disks, clocks. This crate names
-//! no kind; everything special about a type is in the type table. It is pure: the same input gives the same output.
+//! (a header, then JSON with a gap for the revision). Does not know: kinds, defaults, validation, verbs, HTTP, disks,
+//! clocks. This crate names no kind; everything special about a type is in the type table. The crate is pure: the same
+//! input gives the same output.
 //!
 //! Start reading at [`value`](Value), then [`json`], then [`types`] and [`protobuf`].
 

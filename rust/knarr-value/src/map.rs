@@ -391,7 +391,7 @@ impl<K: Into<Str>, V: Into<Value>> Extend<(K, V)> for Map {
 
 impl PartialEq for Map {
     fn eq(&self, other: &Self) -> bool {
-        // Equal maps usually have the same order, which saves the lookups.
+        // Equal maps usually have the same key order, so try the same position before looking a key up.
         let (ours, theirs) = (self.entries(), other.entries());
         ours.len() == theirs.len()
             && ours.iter().zip(theirs).all(|((key, value), (their_key, their_value))| {
@@ -412,8 +412,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Goal: the map behaves like a simple list of pairs, also when its form changes. Method: random operations on
-    /// both.
+    /// Goal: the map behaves like a simple list of pairs, with and without its hash index. Method: the same random
+    /// operations are applied to the map and to the list.
     fn model_remove(model: &mut Vec<(String, i64)>, key: &str) -> Option<i64> {
         let p = model.iter().position(|(k, _)| k == key)?;
         Some(model.remove(p).1)

@@ -196,7 +196,7 @@ fn named_class_len(rest: &[char]) -> Option<usize> {
     (length > 0 && name[length..].starts_with(&[':', ']'])).then_some(length + 3)
 }
 
-/// Whether a brace is followed by `2}`, `2,}` or `2,3}`.
+/// Whether `rest`, the text after an opening brace, completes a repetition such as `{2}`, `{2,}` or `{2,3}`.
 fn is_repetition(rest: &[char]) -> bool {
     let digits = |part: &[char]| part.iter().take_while(|c| c.is_ascii_digit()).count();
     let (least, rest) = rest.split_at(digits(rest));

@@ -91,7 +91,8 @@ pub fn unwrap(bytes: &[u8]) -> Result<Envelope<'_>> {
     Ok(unknown)
 }
 
-/// Returns the envelope's bytes before and after a message of `raw_len` bytes, so that a list need not be copied.
+/// Returns the bytes of the envelope that go before and after a message of `raw_len` bytes. With them, a caller can
+/// wrap a large message, such as a list, without copying it.
 pub fn envelope_parts(api_version: &str, kind: &str, raw_len: usize) -> (Vec<u8>, &'static [u8]) {
     let mut meta = Vec::with_capacity(48);
     wire::put_bytes(&mut meta, 1, api_version.as_bytes());
@@ -131,7 +132,8 @@ pub fn write_item_header(item_len: usize, out: &mut Vec<u8>) {
     wire::put_varint(out, item_len as u64);
 }
 
-/// Encodes a WatchEvent after its big-endian u32 length. `kind` is e.g. `ADDED`; `object` includes its envelope.
+/// Encodes a WatchEvent, prefixed with its length as a big-endian u32. `kind` is the event type, such as `ADDED`.
+/// `object` must include its envelope.
 pub fn encode_watch_event(kind: &str, object: &[u8]) -> Vec<u8> {
     let mut raw = Vec::with_capacity(object.len() + 8);
     wire::put_bytes(&mut raw, 1, object);

@@ -116,8 +116,8 @@ fn saturate(nanos: i128) -> i128 {
 
 /// Computes `digits` * 2^`binary` * 10^`decimal` in nanos. The result is rounded up, and saturates.
 fn scale_to_nanos(digits: impl Iterator<Item = u8>, decimal: i64, binary: u32) -> i128 {
-    // Process digits until i128 is nearly full. After more than 36 digits, the rest only affects the exponent, but a
-    // non-zero digit still rounds up.
+    // Accumulate digits until the i128 is nearly full, which takes more than 36 digits. Each further digit only raises
+    // the exponent. If such a digit is not zero, the result is rounded up.
     let (mut value, mut exponent, mut rest) = (0i128, decimal + 9, false);
     for d in digits {
         if value < 10i128.pow(36) {
@@ -135,8 +135,8 @@ fn scale_to_nanos(digits: impl Iterator<Item = u8>, decimal: i64, binary: u32) -
         let scaled = factor.and_then(|f| value.checked_mul(f)).and_then(|v| v.checked_mul(1 << binary));
         return saturate(scaled.unwrap_or(NANOS_MAX));
     }
-    // Divide by 10^e and multiply by 2^b: (v div d) * 2^b + ceil((v mod d) * 2^b / d); d and the remainder may be
-    // large.
+    // Compute v * 2^b / d, where v is `value`, b is `binary` and d is 10^-exponent. To avoid an overflow, split it as
+    // (v div d) * 2^b + ceil((v mod d) * 2^b / d). Both d and the remainder may still be large.
     let Some(divisor) = u32::try_from(-exponent).ok().and_then(|e| 10i128.checked_pow(e)) else { return 1 };
     let (whole, part) = (value / divisor, value % divisor);
     let Some(whole) = whole.checked_mul(1i128 << binary) else { return NANOS_MAX };
@@ -299,7 +299,7 @@ pub fn canonicalize(text: &str) -> Result<Str> {
     let last =
         |n: usize| p.num.bytes().chain(p.denom.bytes()).skip(length.saturating_sub(n)).map(|b| u32::from(b - b'0'));
     let kept = match format {
-        // The lowest three bits of the value depend only on its last three digits.
+        // The fast path keeps the text only if the number is not a multiple of 8. Its last three digits decide that.
         Format::BinarySi => {
             p.denom.is_empty()
                 && length + (binary as usize) * 3 / 10 < 15

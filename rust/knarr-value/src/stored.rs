@@ -5,14 +5,16 @@
 //!         format  flags  json_at  hole    fields_at  owners_at  uid     version, labels, then fields, then owners    {"metadata":{...
 //! ```
 //!
-//! Numbers are little-endian u32. The version is a LEB128 length + bytes, labels and fields are pairs of these, and owners are
-//! 16 bytes each. The version is the API version that the object is stored in. Records of format 1 have none.
+//! Numbers are little-endian u32. A string is a LEB128 length followed by its bytes. Labels and fields are pairs of
+//! strings, and owners are 16 bytes each. The version is a string: the API version that the object is stored in.
+//! Records of format 1 have no version.
 //!
-//! The gap is for the revision, which is not known before the write is committed. It would also be the only difference
-//! in a write that changes nothing. So the JSON contains `"resourceVersion":""`, and `hole` is the offset of the empty
-//! value from `json_at`. A response consists of a head, the part before the gap, the revision, and the part after it.
-//! The JSON begins with `{"metadata":{` and contains neither kind nor apiVersion. They are in the head, in the
-//! requested version.
+//! The gap is for the revision, which is not known before the write is committed. A stored revision would also make a
+//! write that changes nothing look like a change. So the JSON contains `"resourceVersion":""`, and `hole` is the offset
+//! of the empty value from `json_at`.
+//!
+//! The stored JSON begins with `{"metadata":{` and contains neither kind nor apiVersion. A response starts with the
+//! kind and the requested apiVersion. Then come the JSON before the gap, the revision, and the JSON after the gap.
 
 use crate::{Error, Result, Str, Value, json, selector::Labels};
 use std::borrow::Cow;
@@ -44,8 +46,8 @@ pub struct Header {
     pub finalizers: bool,
 }
 
-/// Packs a uid into 16 bytes. A canonical UUID is parsed. Any other string, which an owner reference may have, is
-/// hashed in the same way in every process.
+/// Packs a uid into 16 bytes. A canonical UUID is parsed. An owner reference may contain any other string as its uid.
+/// Such a string is hashed, with the same result in every process.
 pub fn uid_bytes(text: &str) -> [u8; 16] {
     fn parse_uuid(text: &[u8]) -> Option<[u8; 16]> {
         let mut out = [0; 16];

@@ -54,7 +54,8 @@ impl Timestamp {
         self.format(true)
     }
 
-    /// Fills in the digits directly, because `format!` is five times slower and every write formats several timestamps.
+    /// Formats the time as RFC 3339. It writes the digits directly, because `format!` is five times slower and every
+    /// write formats several timestamps.
     fn format(&self, micros: bool) -> Str {
         let (year, month, day) = civil_from_days(self.seconds.div_euclid(86_400));
         let (s, us) = (self.seconds.rem_euclid(86_400), i64::from(self.nanos / 1000));

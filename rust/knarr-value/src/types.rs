@@ -88,7 +88,7 @@ impl PatchStrategy {
     }
 }
 
-/// One field of a type in JSON, including those of embedded structs.
+/// One JSON field of a type. The fields of an embedded struct count as fields of the outer type.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Field {
     pub name: Str,

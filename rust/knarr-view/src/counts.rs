@@ -7,7 +7,8 @@
 //!                                                      {app=web} Pending -           1
 //! ```
 //!
-//! Only a group's records keep its interned texts alive, so the group must be removed with its last record.
+//! A group holds no references of its own to its interned texts. Only its records keep those texts alive, so the group
+//! must be removed together with its last record.
 
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;

@@ -1,4 +1,5 @@
-//! Lists of objects within a field: an index by one member of their items, and a copy with only some members.
+//! Support for fields whose value is a list of JSON objects. [`ItemIndex`] indexes records by one member of the list's
+//! items. [`keep_members`] copies such a list, and keeps only some members of each item.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,7 @@ use crate::scan::{Cursor, unquote_json};
 /// A member's value, the atom of the record's namespace, and the record's id.
 type Entry = (Box<str>, u32, u32);
 
-/// Finds the records whose list in `slot` has an item with a given string in `member`.
+/// An index of the list field in `slot`. Given a string, it finds the records in which some item's `member` equals it.
 pub(crate) struct ItemIndex {
     pub slot: usize,
     pub member: Box<str>,

@@ -38,7 +38,7 @@ struct TrackedKind {
     finalizers_slot: usize,
 }
 
-/// Changed objects with the same namespace and owners, so that their owners are checked only once.
+/// Changed objects that have the same namespace and owners. They are grouped so that the owners are checked only once.
 struct Siblings {
     namespace: String,
     owners: Vec<Owner>,
@@ -161,7 +161,7 @@ impl Ownership {
         to_check
     }
 
-    /// Whether an owner exists and is not being deleted: in the dependent's namespace, or cluster-scoped.
+    /// Whether an owner exists and is not being deleted. A namespaced owner must be in the dependent's `namespace`.
     fn is_live_owner(&self, owner: &Owner, namespace: &str) -> bool {
         let group = owner.api_version.rsplit_once('/').map_or("", |(group, _)| group);
         let kind = |tracked: &&TrackedKind| *tracked.kind == *owner.kind && *tracked.group == *group;

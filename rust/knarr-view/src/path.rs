@@ -17,7 +17,7 @@ use crate::Error;
 use crate::items::keep_members;
 use crate::scan::{Cursor, unquote_json};
 
-/// The slots of every projection; the declared fields follow.
+/// Every projection starts with these fixed slots. The slots of the declared fields come after them.
 pub(crate) const LABELS: usize = 0;
 pub(crate) const OWNERS: usize = 1;
 pub(crate) const FIXED_SLOTS: usize = 2;
@@ -47,7 +47,7 @@ struct TrieNode {
 pub struct Projection {
     root: TrieNode,
     paths: Vec<String>,
-    /// The slots of the paths with `{members}`, each with these members.
+    /// For each path that ends in `{members}`: its slot, and the names of the members to keep.
     kept_members: Vec<(usize, Vec<Box<str>>)>,
 }
 
@@ -73,7 +73,7 @@ pub struct Change {
     pub field_ranges: FieldRanges,
 }
 
-/// Changes, with the bytes that they refer to.
+/// Parsed changes, together with the JSON text that their ranges point into.
 #[derive(Debug)]
 pub struct Batch {
     pub text: Box<[u8]>,

@@ -118,7 +118,7 @@ impl TextPool {
         self.table.is_empty()
     }
 
-    /// Parses the atom's text as labels, once. A text that is not a map of strings has none.
+    /// Parses the atom's text as labels, and caches the result. A text that is not a map of strings gives no labels.
     pub(crate) fn prepare_labels(&mut self, atom: Atom) {
         self.parse_once(atom, |text| Parsed::Labels(parse_labels(text)));
     }

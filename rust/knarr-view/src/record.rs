@@ -12,6 +12,7 @@ pub struct Record {
     pub revision: u64,
     /// The interned field values: labels, owners, then the declared fields in order.
     pub slots: Box<[Atom]>,
-    /// The list generation in which the object was last seen. Finishing a newer list removes the record.
+    /// The generation of the last list in which the object was seen. If a newer list finishes without the object, the
+    /// record is removed.
     pub(crate) list_generation: u32,
 }

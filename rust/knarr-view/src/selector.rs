@@ -70,7 +70,8 @@ impl Selector {
                 }),
                 b"matchLabels" | b"matchExpressions" => at.skip().map(drop),
                 _ => {
-                    // Probably a map of labels. Ignoring its keys would select everything.
+                    // An unknown key: the text is probably a plain map of labels. Match nothing, because ignoring the
+                    // key would select everything.
                     requirements.push(Requirement::Never);
                     at.skip().map(drop)
                 }

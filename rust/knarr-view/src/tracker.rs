@@ -1,4 +1,4 @@
-//! Finds the records that have changed since a reader last looked, so that it converts only those.
+//! Finds the records that have changed since a reader's last call, so that the reader converts only those records.
 
 use std::hash::{BuildHasher, Hash, Hasher};
 
@@ -12,7 +12,7 @@ use crate::uid::Uid;
 #[derive(Default)]
 struct Seen {
     revision: u64,
-    /// A hash of the compared fields, or the revision if all of the object counts.
+    /// A hash of the compared fields. If the reader wants every change of the object, this is the revision instead.
     fingerprint: u64,
     round: u64,
 }

@@ -37,7 +37,7 @@ enum PendingStep {
     SetRevision(u64),
 }
 
-/// Changes of ownership in a view since the last call.
+/// The changes of ownership in a view since the last call of `take_ownership_changes`.
 #[derive(Debug, Default)]
 pub(crate) struct OwnershipChanges {
     pub objects: BTreeSet<Uid>,
@@ -72,7 +72,7 @@ pub struct View {
     /// The number of updates that changed each slot.
     slot_changes: Map<usize, u64>,
     generation: u32,
-    /// Whether a reader waits for its own write, so that every change is urgent.
+    /// Whether a reader is waiting to see its own write. While this is set, every change is reported at once.
     is_awaited: bool,
     masks_token_volumes: bool,
     held: u32,
@@ -194,7 +194,7 @@ impl View {
         found.map(|(_, index)| index).ok_or_else(|| Error::NotIndexed { field: path.to_owned() })
     }
 
-    /// Starts indexing the records by a member of the items of a list. Returns the number to pass to `with_item`.
+    /// Starts indexing the list field `path` by the `member` of its items. Returns the number to pass to `with_item`.
     /// Errors: the view does not store the field.
     pub fn index_items(&mut self, path: &str, member: &str) -> Result<usize, Error> {
         let slot = self.slots(&[path])?[0];
@@ -209,7 +209,8 @@ impl View {
         Ok(self.by_item.len() - 1)
     }
 
-    /// Records with an item that has this string; namespace None: all namespaces. `number` comes from `index_items`.
+    /// Returns the records in which the indexed member of some list item equals `value`. `number` comes from
+    /// `index_items`. If `namespace` is None, all namespaces are searched.
     pub fn with_item(&self, number: usize, value: &str, namespace: Option<&str>) -> Vec<&Record> {
         let namespace = namespace.map(|name| self.namespace_atom(name).unwrap_or(Atom::ABSENT));
         self.by_item[number].find(value, namespace).filter_map(|id| self.record(id)).collect()
@@ -264,7 +265,7 @@ impl View {
 
     /// Records with this controller that do not match the selector.
     pub fn controlled_not_matching(&self, uid: &Uid, selector: &Selector) -> Vec<&Record> {
-        // Fast path: usually all records match, which the groups show without visiting each record.
+        // Fast path: usually all records match. Checking the labels of each group proves that without visiting records.
         if let Some(counts) = self.counts.first()
             && counts.groups(uid).all(|group| selector.matches(self.pool.labels(group.labels)))
         {
@@ -275,8 +276,8 @@ impl View {
         self.owned_by(uid).filter(stray).collect()
     }
 
-    /// Starts counting the records of each controller with equal values in these fields. Returns the number to pass to
-    /// `groups`. Errors: the view does not store a field.
+    /// Starts counting each controller's records, grouped by their values in these fields. Returns the number to pass
+    /// to `groups`. Errors: the view does not store a field.
     pub fn count_by(&mut self, fields: &[&str]) -> Result<usize, Error> {
         let slots = self.slots(fields)?;
         if let Some(known) = self.counts.iter().position(|counts| counts.fields() == slots) {
@@ -394,7 +395,7 @@ impl View {
                 && let Some(old) = self.slab[id as usize].as_mut()
                 && old.revision >= revision
             {
-                old.list_generation = self.generation; // keep the record: this list page is not newer than it
+                old.list_generation = self.generation; // keep the stored record, which is at least as new
                 self.pool.release(namespace);
                 continue;
             }

@@ -1,4 +1,4 @@
-//! Goal: every index of a view gives the same result as a scan over simple records, whatever it is fed and in whatever
+//! Goal: every index of a view gives the same result as a scan over simple records, for any changes in any
 //! order. Method: comparison with a simple model.
 
 use std::collections::BTreeMap;
@@ -129,7 +129,7 @@ proptest! {
                     feed(&mut view, "DELETED", &plain);
                     model.remove(&key);
                 }
-                2 => { // a relist that names only this object and those of one app
+                2 => { // a relist that contains only this object and the objects of app "x"
                     model.retain(|_, p| p.app == "x");
                     model.insert(key, plain);
                     let items: Vec<_> = model.values().map(Plain::json).collect();

@@ -1,5 +1,5 @@
-//! Watches that care about a few fields only. Every agent watches all Nodes for their addresses, and would otherwise
-//! receive every status report of every other node.
+//! Lets a watch skip modifications that change none of the fields that it names. Every agent watches all Nodes for
+//! their addresses. Without this filter, each agent would receive every status report of every other node.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -62,7 +62,8 @@ impl FieldComparison {
     }
 }
 
-/// Parses a record. Returns None if it is large, since parsing blocks writes; the change is then delivered.
+/// Parses a record. Returns None for a large record, because parsing blocks writes. The change is then delivered
+/// without comparing its fields.
 fn parse_if_small(record: &Record) -> Option<Value> {
     let is_small = record.value.len() <= INLINE_BYTES_MAX;
     is_small.then(|| stored::to_value(&record.value, record.mod_revision.0).ok()).flatten()

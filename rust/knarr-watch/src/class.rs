@@ -133,12 +133,13 @@ impl<'a> Key<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct WatcherSlot {
     pub waker: Option<Waker>,
-    /// The second of the hub's clock in which the stream ends.
+    /// When the stream ends, in seconds of the hub's clock.
     pub deadline: u32,
-    /// Selects the second in which bookmarks are sent. Equal for all watches of a connection.
+    /// The offset of this watcher's bookmarks within the bookmark interval, in seconds (modulo the interval).
+    /// All watches of a connection have the same offset.
     pub turn: u32,
     pub owner: u32,
-    /// The second of the watcher's next bookmark or timeout.
+    /// When the watcher's next bookmark or timeout is due, in seconds of the hub's clock.
     pub next: u32,
     pub taken: bool,
     pub bookmarks: bool,

@@ -20,7 +20,8 @@ pub struct Change {
 
 pub type ConvertedEvent = (Kind, Arc<Record>);
 
-/// One result per change, in order; None if the watch filters it out. The error is the watch's final frame.
+/// One result per change, in order. The result is None if the watch filters the change out. On failure, the error
+/// holds the frame that ends the watch.
 pub type ConversionResult = Result<Vec<Option<ConvertedEvent>>, Bytes>;
 
 /// Converts a watch's objects, and then filters them by its selectors.

@@ -1,4 +1,4 @@
-//! Encodes large events outside the thread that polls the watcher, which also serves other connections.
+//! Encodes large events on a worker thread, because the thread that polls the watcher also serves other connections.
 
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -12,7 +12,7 @@ pub type EncodeJob = Box<dyn FnOnce() -> Vec<Bytes> + Send>;
 /// Runs a job on another thread. Yields None if the job failed, which ends the watch.
 pub type EncodeWorker = Arc<dyn Fn(EncodeJob) -> BoxFuture<Option<Vec<Bytes>>> + Send + Sync>;
 
-/// A job in progress, and then its frames.
+/// The state of an encoding job: still running, or finished with frames to deliver.
 pub(crate) enum EncodeJobState {
     Running(BoxFuture<Option<Vec<Bytes>>>),
     Done(std::vec::IntoIter<Bytes>),

@@ -87,13 +87,13 @@ impl RingEntry {
         Self { revision, key, record, previous, at, compared: OnceLock::new(), frames: OnceLock::new() }
     }
 
-    /// The estimated memory of this entry when it arrives. A frame is about as long as its object.
+    /// Estimates the memory of this entry. The new object counts twice, to allow for one frame of about the same size.
     pub fn memory_bytes(&self) -> usize {
         let size = |record: &Option<Arc<Record>>| record.as_ref().map_or(0, |record| record.value.len());
         size(&self.record) * 2 + size(&self.previous) + self.key.len() + size_of::<Self>()
     }
 
-    /// The size of the object, in the larger of its states.
+    /// The size of the object before or after the change, whichever is larger.
     pub fn object_bytes(&self) -> usize {
         self.record.iter().chain(&self.previous).map(|record| record.value.len()).max().unwrap_or(0)
     }

@@ -1,8 +1,9 @@
-//! Indexes the store's history by object name or field value, for watches that resume from before the ring.
+//! Indexes the store's history by object name or field value, for watches that resume from a revision that the ring
+//! buffer no longer covers.
 //!
-//! A node's last bookmark can be a minute old. The ring of a busy resource is shorter, and a restarted server's ring is
-//! empty. The nodes that resume share one pass over the history, and each then reads only its own changes. The index
-//! holds no objects, and is built when a watch asks, so writes pay nothing for it.
+//! A node's last bookmark can be a minute old. The ring of a busy resource covers less than a minute, and a restarted
+//! server's ring is empty. With this index, all resuming nodes share one pass over the history. Each node then reads
+//! only its own changes. The index holds no objects. It is built on demand, so it does not slow down writes.
 
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
@@ -32,15 +33,16 @@ pub(crate) struct HistoryIndex {
 #[derive(Default)]
 pub(crate) struct Revisions {
     covered: Range<u64>,
-    /// The hash of a value before or after a change, and the change's revision.
+    /// Pairs of (hash of the field's value, revision). Each change is listed under both its old and its new value.
     by_hash: BTreeSet<(u64, u64)>,
     hasher: DefaultHashBuilder,
     used: u32,
 }
 
 impl HistoryIndex {
-    /// Returns the changes in a range of revisions in which a field has this value, and possibly some others. None if
-    /// too much of the range is not indexed yet. `now` is in seconds of the hub's clock.
+    /// Looks in the revisions `wanted` for changes whose old or new object has `value` in `field`. The result may also
+    /// contain changes that do not match. Returns None if too much of the range is not indexed yet. `now` is in seconds
+    /// of the hub's clock.
     pub fn changes(
         &self,
         store: &dyn Store,

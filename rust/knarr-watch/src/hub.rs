@@ -171,7 +171,7 @@ impl Hub {
         let Some(resource) = &resources.all[resource.0 as usize] else { return };
         let mut end = resource.prefix.to_vec();
         if let Some(last) = end.last_mut() {
-            *last += 1; // a prefix ends in a slash
+            *last += 1; // this cannot overflow, because a prefix ends in a slash
         }
         let index = FieldValueIndex::scan(&*self.shared.store, (&resource.prefix, &end), Str::from(field));
         // Go without the index if the store is unreadable. Lists fail in that case anyway.
@@ -234,8 +234,8 @@ impl Hub {
         EncodingId(index as u16)
     }
 
-    /// The keys of a resource that changed after `from`, possibly with duplicates, and the revision up to which they
-    /// are complete. None for the keys if the ring does not reach back far enough.
+    /// Returns a revision, and the resource's keys that changed after `from`. The list is complete up to that revision,
+    /// and may contain duplicates. The list is None if the ring does not reach back to `from`.
     pub fn changed_keys(&self, resource: ResourceId, from: Revision) -> (Revision, Option<Vec<Bytes>>) {
         let resource = self.shared.resource(resource);
         // Read the revision before the ring, so that the ring has all changes up to that revision.
@@ -249,8 +249,9 @@ impl Hub {
         self.shared.seen_revision()
     }
 
-    /// Runs the periodic tasks; call it once a second. Ends expired streams, marks due bookmarks (in the same
-    /// second for one connection, spread over a minute for all) and removes old events from the rings.
+    /// Runs the periodic tasks; call it once a second. Ends expired streams, marks bookmarks as due, and removes old
+    /// events from the rings. The watches of one connection get their bookmarks in the same second. Different
+    /// connections are spread over a minute.
     pub fn tick(&self) {
         let now = self.shared.now_seconds();
         let mut due = Vec::new();
@@ -468,8 +469,8 @@ impl Sink for Shared {
                 resource.push(self, change, now, &mut wake);
             }
         }
-        // Set after the pushes and before the wakers, so that a reader of `seen` finds every change up to it in the
-        // rings.
+        // Update `seen` after pushing the changes and before waking the watchers. A reader of `seen` then finds every
+        // change up to that revision in the rings.
         self.seen.fetch_max(revision.0, Ordering::AcqRel);
         drop(resources);
         self.wakes.add(wake.into_iter().map(PendingWake::Change));

@@ -1,6 +1,7 @@
 //! Caches which ring entries match a class, so that resuming watchers share the work.
 //!
-//! All agents watch all Nodes with the same selection, which few changes match. After a failover they resume at once.
+//! All agents watch all Nodes with the same selection, and few changes match that selection. After a failover, all
+//! agents resume at the same time. Without the cache, each of their watchers would check the same ring entries.
 
 use std::collections::VecDeque;
 use std::ops::Range;

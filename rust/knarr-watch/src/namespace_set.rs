@@ -1,4 +1,4 @@
-//! The parameter `namespaces`, with which one list or watch covers several namespaces, but not all.
+//! The `namespaces` parameter, which restricts a list or watch to a chosen set of namespaces.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Indexes ring positions by object name or field value.
 //!
-//! A kubelet's watches end every few minutes and start again, and after a failover the watches of thousands of nodes do
-//! so at once. Each would otherwise look at every change of the last minute, of which there may be tens of thousands.
-//! The index is built when a watch asks, so writes pay nothing for it.
+//! A kubelet restarts its watches every few minutes. After a failover, thousands of nodes restart their watches at the
+//! same time. Without this index, each watch would check every change of the last minute, and there may be tens of
+//! thousands of changes. The index is built on demand, so it does not slow down writes.
 
 use std::collections::BTreeSet;
 use std::hash::BuildHasher;
@@ -28,11 +28,11 @@ pub(crate) struct PositionIndex {
 #[derive(Debug, Default)]
 struct Positions {
     covered: Range<u64>,
-    /// The hash of a value before or after a change, and the change's position.
+    /// Pairs of (hash of the field's value, ring position). Each change is listed under both its old and its new value.
     by_hash: BTreeSet<(u64, u64)>,
 }
 
-/// Visits the values that a field has in the two states of a change.
+/// Visits the values that a field has before and after a change.
 pub(crate) fn for_each_value(
     field: &str,
     key: Key<'_>,
@@ -48,8 +48,8 @@ pub(crate) fn for_each_value(
 }
 
 impl PositionIndex {
-    /// Returns the sorted positions, from `start` on, of the changes in which a field has this value. Hash collisions
-    /// may add others. `prefix` is the length of the resource's key prefix.
+    /// Looks from position `start` on for changes whose old or new object has `value` in `field`, and returns their
+    /// sorted positions. Hash collisions may add false matches. `prefix` is the length of the resource's key prefix.
     pub fn since(&mut self, ring: &Ring, prefix: usize, start: u64, field: &str, value: &str) -> Vec<u64> {
         if start == ring.end_position() {
             return Vec::new();

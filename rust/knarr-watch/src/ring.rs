@@ -6,9 +6,10 @@
 //!   r=40 | evicted | r=41 r=44 r=47 ...              r=90  |
 //! ```
 //! The ring contains every change with a revision greater than `floor`. Classes and watchers refer to entries by
-//! position (`u64`, never reused); entries before `first` were evicted. Positions start in the middle of their range.
-//! So after a restart, when all clients reconnect and the ring is empty, older changes can be added in front from the
-//! store's history.
+//! position (a `u64`); entries before `first` were evicted. Appending never reuses a position.
+//!
+//! Positions start in the middle of the `u64` range, so that older changes from the store's history can be prepended.
+//! This is needed after a restart, when all clients reconnect and the ring is empty.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -78,8 +79,8 @@ impl Ring {
         self.floor = floor;
     }
 
-    /// Drops entries beyond `bytes_max` or from before `oldest` (nanoseconds). The newest entry stays as long as it is
-    /// young enough, however large it is.
+    /// Drops the oldest entries until the ring fits in `bytes_max`, and all entries that arrived before `oldest`
+    /// (nanoseconds). The newest entry is dropped only for its age, never for its size.
     pub fn evict(&mut self, bytes_max: usize, oldest: u64) {
         while let Some(entry) = self.entries.front() {
             if (self.bytes <= bytes_max || self.entries.len() == 1) && entry.at >= oldest {
@@ -95,7 +96,8 @@ impl Ring {
         }
     }
 
-    /// The position of the first change with a revision greater than `from`, or the end. `None` if some were evicted.
+    /// The position of the first change after revision `from`, or the end position if there is no such change. Returns
+    /// `None` if some changes after `from` were evicted.
     pub fn position_after(&self, from: Revision) -> Option<u64> {
         (from >= self.floor).then(|| self.first + self.entries.partition_point(|entry| entry.revision <= from) as u64)
     }

@@ -1,8 +1,9 @@
-//! A watcher: a cursor. While idle, it is only an entry and a waker in its class, without a task, timer or buffer.
+//! A watcher is a cursor over the changes of a resource. An idle watcher is only an entry and a waker in its class. It
+//! has no task, timer or buffer.
 //!
 //! It delivers, in this order: the initial objects (if requested), the changes between its start revision and the
 //! moment when it joined its class (`backlog`), then the log of its class. If the ring no longer has the next change,
-//! it continues from the store's history, at the last delivered revision. If that has been compacted too, or is too
+//! it continues from the store's history, at the last delivered revision. If that history has been compacted, or is too
 //! long to index at once, the stream ends with a 410.
 
 mod resume;
@@ -58,10 +59,11 @@ pub struct WatchSpec {
     pub from: Revision,
     pub initial: Option<InitialObjects>,
     pub encoding: EncodingId,
-    /// Another encoding for the first frame only (a Table contains its column definitions once).
+    /// A different encoding for the first frame. A Table needs it, because only that frame has the column definitions.
     pub first_encoding: Option<EncodingId>,
     pub bookmarks: bool,
-    /// Watches with the same turn get their bookmarks in the same second, so that one write can send them all.
+    /// The watch's offset within the bookmark interval. Watches with the same offset get their bookmarks in the same
+    /// second, so that one write can send all these bookmarks.
     pub turn: u32,
     /// The hash of the user's name, from [`hash_user`].
     pub owner: u32,
@@ -201,7 +203,7 @@ impl Watcher {
         self.converting = Some(Box::new(Conversion::new(by)));
     }
 
-    /// Lets a worker encode large objects, and the initial objects unless they are few.
+    /// Sets a worker to encode large objects. The worker also encodes the initial objects, unless there are only a few.
     pub fn set_worker(&mut self, worker: EncodeWorker) {
         self.worker = Some(worker);
     }
@@ -216,8 +218,8 @@ impl Watcher {
         self.job.is_some() || !self.pending.is_empty()
     }
 
-    /// Estimates the memory of the undelivered initial objects, plus two frames. The records count although they are
-    /// shared, because a slow watch keeps them alive after the store has dropped them.
+    /// Estimates the memory of the undelivered initial objects, plus two frames. The watch shares the records with the
+    /// store. They are counted anyway, because a slow watch keeps them alive after the store has dropped them.
     pub fn initial_bytes(&self) -> usize {
         self.initial.as_ref().map_or(0, |initial| initial.objects.len() * INITIAL_OBJECT_BYTES + 2 * initial.largest)
     }
@@ -389,7 +391,7 @@ impl Watcher {
                         lost = true;
                         break;
                     };
-                    // Skip events up to the start revision, which may have been in the future.
+                    // Skip events up to the start revision. They occur if the watch started at a future revision.
                     if entry.revision > self.last || (entry.revision == self.last && self.last_count > 0) {
                         self.pending.push((Arc::clone(entry), kind));
                     }
@@ -417,7 +419,7 @@ impl Watcher {
         }
         let slot = &mut class.slots[self.slot as usize];
         if std::mem::take(&mut slot.bookmark_due) {
-            // All watchers of a tick get the same revision, except those that already have a newer one.
+            // Give all bookmarks of a tick the same revision, unless this watcher is already past that revision.
             return ReadOutcome::Bookmark(if *bookmarked >= delivered { *bookmarked } else { self.last });
         }
         slot.waker = Some(cx.waker().clone());

@@ -33,12 +33,12 @@ use network::{Network, SnapshotTransfer};
 use upgrade::Upgrade;
 pub use upgrade::run_upgrade;
 
-/// The time after the last fault until all members must serve again.
+/// All members must serve again within this time after the last fault.
 const HEALING_MS: u64 = 8_000;
 /// The time for the members to reach the same state after the clients have stopped.
 const SETTLING_MS: u64 = 2_000;
-/// The maximum duration of a call. Callers are promised a result after five seconds, unless the process is paused (for
-/// up to five more).
+/// The maximum duration of a call. A caller must get a result within five seconds. A pause of the process can add up to
+/// five more seconds.
 const CALL_TIMEOUT_MS: u64 = 12_000;
 
 /// A bug that is injected to check that the group simulation finds it.
@@ -50,7 +50,7 @@ pub enum GroupBug {
     LyingSync,
     /// Writers get their response before the write is committed.
     EarlyAnswer,
-    /// Followers sometimes propose a write again with another id.
+    /// Followers sometimes propose the same write a second time, under a new id.
     SecondProposal,
 }
 
@@ -160,8 +160,8 @@ struct GroupSimulation {
     report: GroupReport,
 }
 
-/// Simulates `seed` with a group that starts with this number of members (0: chosen by the seed). Errors: an invariant
-/// is violated, or something panicked; the message says what.
+/// Runs the group simulation for `seed`. `members` is the initial size of the group; with 0, the seed chooses the size.
+/// Errors: an invariant is violated, or something panicked; the message says what.
 pub fn run_group(seed: u64, members: u64, bug: GroupBug) -> Result<GroupReport, String> {
     simulate(GroupSimulation::new(seed, members, bug), seed, members)
 }
@@ -180,8 +180,8 @@ fn simulate(mut world: GroupSimulation, seed: u64, members: u64) -> Result<Group
     ended.map_err(|description| format!("seed {seed}, members {members}: {description}"))
 }
 
-/// How many milliseconds writes are interrupted when the group loses its leader: its process is killed, or its host is
-/// cut off `silently`. Errors: an invariant is violated.
+/// Measures the write outage after the loss of the leader, in milliseconds. If `silently`, the leader's host is cut off
+/// from the network. Otherwise the leader's process is killed. Errors: an invariant is violated.
 pub fn run_fail_over(seed: u64, members: u64, silently: bool) -> Result<u64, String> {
     GroupSimulation::new(seed, members, GroupBug::None).measure_failover_ms(silently)
 }
@@ -271,7 +271,7 @@ impl GroupSimulation {
         self.handle(event)
     }
 
-    /// How long writes are interrupted after the leader's process was killed, or (`silently`) its host was cut off.
+    /// Kills the leader's process, or cuts off its host if `silently`. Returns the time until a write succeeds again.
     fn measure_failover_ms(&mut self, silently: bool) -> Result<u64, String> {
         self.network.heal();
         self.healed_at = Some(0);
@@ -380,10 +380,10 @@ impl GroupSimulation {
         self.hosts.get_mut(&id).filter(|host| host.incarnation == incarnation && host.process.is_some())
     }
 
-    /// Adds an input for the process that a host runs, if there is one.
+    /// Adds an input to the inbox of the host's process. Does nothing if the host is down.
     fn deliver(&mut self, id: MemberId, input: ProcessInput) {
         if let Some(process) = self.hosts.get_mut(&id).and_then(|host| host.process.as_mut()) {
-            // A busy process gets one input for all of its ticks.
+            // Merge the ticks that pile up while the process is busy into one input.
             match (process.inbox.iter_mut().find(|known| matches!(known, ProcessInput::Tick(_))), &input) {
                 (Some(ProcessInput::Tick(passed)), ProcessInput::Tick(more)) => *passed += more,
                 _ => process.inbox.push(input),
@@ -575,7 +575,7 @@ impl GroupSimulation {
         alive.get(at).copied()
     }
 
-    /// The term in which a member leads, if it does.
+    /// The member's term if it is the leader; otherwise None.
     fn leader_term_of(&self, id: MemberId) -> Option<Term> {
         let standing = self.hosts.get(&id)?.process.as_ref()?.replica.standing();
         standing.leads.then_some(standing.term)

@@ -1,5 +1,6 @@
-//! An upgrade during the faults. Each restart installs the previous release or the present one, so hosts go back and
-//! forth. The feature level must stay until an administrator finishes the upgrade, after the faults.
+//! Simulates an upgrade while faults occur. Each restart installs either the previous or the current release, so hosts
+//! switch back and forth. The feature level must not rise until an administrator finishes the upgrade. The
+//! administrator does so after the last fault.
 
 use knarr_base::{MemberId, Rng};
 use knarr_replica::LEVEL;

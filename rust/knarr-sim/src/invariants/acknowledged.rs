@@ -7,7 +7,8 @@ use knarr_base::Revision;
 use super::Verdict;
 use crate::model::Model;
 
-/// Checks that `recovered`, the revision after a restart, is between the last acknowledged and the last proposed.
+/// Checks `recovered`, the revision after a restart. It must lie between the last acknowledged revision and the last
+/// proposed revision.
 pub fn check(model: &Model, recovered: Revision) -> Verdict {
     if recovered < model.acknowledged {
         return Err(format!("revision {} was acknowledged, {recovered} came back", model.acknowledged));

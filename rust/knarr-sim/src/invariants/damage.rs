@@ -1,4 +1,4 @@
-//! A store with a flipped bit in its log or snapshot refuses to start, and names the place.
+//! A store with a flipped bit in its log or snapshot refuses to start, and reports where the damage is.
 //!
 //! Source: docs/maintainers/invariants.md, 5.
 

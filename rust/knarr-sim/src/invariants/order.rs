@@ -27,7 +27,7 @@ impl LinearizabilityChecker {
         OperationStart(self.reported)
     }
 
-    /// Checks that a response is not stale. The operation read revision `at`, or created it if `wrote`.
+    /// Checks that a response is not stale. `at` is the revision that the operation created (if `wrote`) or read.
     pub fn end(&mut self, began: OperationStart, at: Revision, wrote: bool) -> Verdict {
         self.reported = self.reported.max(at);
         if at > began.0 || at == began.0 && !wrote {

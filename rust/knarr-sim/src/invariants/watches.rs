@@ -1,4 +1,4 @@
-//! A watcher receives every revision once, complete and in order, whichever members it watches.
+//! A watcher receives every revision once, complete and in order, no matter which members it connects to.
 //!
 //! Source: etcd, "Watch API guarantees"; docs/maintainers/invariants.md, 2.
 

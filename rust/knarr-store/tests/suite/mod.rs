@@ -1,5 +1,5 @@
-//! Goal: every implementation of the trait `Store` behaves the same. Method: each case uses keys of its own, so that all
-//! can run on one store, and expects no particular revisions, because an external store may have other users.
+//! Goal: every implementation of the trait `Store` behaves the same. Method: each case uses its own keys, so that all
+//! cases can run on one store. No case expects particular revisions, because an external store may have other users.
 //!
 //! A test of an implementation includes this module by its path and calls [`check`].
 
@@ -16,7 +16,7 @@ const SPACE: KeySpace = KeySpace::Cluster;
 
 type Shared = Arc<dyn Store>;
 
-/// Runs all cases on a store that is open and leads.
+/// Runs all cases. The store must be open, and must be the leader.
 pub async fn check(store: Shared) {
     comparisons(&store).await;
     results(&store).await;
@@ -103,7 +103,7 @@ async fn results(store: &Shared) {
     assert_eq!((&b[0].0[..], b[0].1.mod_revision), (&b"results/b"[..], first));
     assert_eq!(last, &OpResult::Delete { deleted: vec![] });
 
-    // The other branch reads the current state, and can write too.
+    // The `otherwise` branch reads the current state, and can write too.
     let never = || vec![Compare::Version { key: key("results/a"), op: Cmp::Equal, version: 99 }];
     let outcome = store.txn(txn(never(), vec![delete("results/a")], vec![read("results/a")])).await.unwrap();
     assert!(!outcome.succeeded);
@@ -121,7 +121,7 @@ async fn results(store: &Shared) {
     assert_eq!(deleted.len(), 2);
     assert!(current(store, "results/d/1").is_none() && current(store, "results/e").is_some());
 
-    // What changes nothing creates no revision.
+    // A transaction that changes nothing creates no revision.
     let before = store.barrier().await.unwrap();
     assert!(run(store, vec![], vec![delete("results/missing")]).await.0);
     assert_eq!(run(store, vec![], vec![read("results/a")]).await, (true, store.revision(SPACE)));

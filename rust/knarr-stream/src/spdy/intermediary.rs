@@ -2,9 +2,9 @@
 //!
 //! The runtimes' SPDY library has two faults that a client can trigger by its timing alone:
 //!
-//! - It stops writing when it reads the end of the connection or GOAWAY. If it has not replied to a stream by then, it
-//!   waits for that reply for ever, and an attached container blocks on its output. So the end of the connection is
-//!   passed on only after the runtime has replied to every stream.
+//! - It stops writing when it reads the end of the connection or GOAWAY. If it has not yet sent its reply to a new
+//!   stream, the runtime waits forever for that reply to go out, and an attached container blocks on its output. So the
+//!   end of the connection is passed on only after the runtime has replied to every stream.
 //! - It closes its socket as soon as it has written the last output. A ping that arrives then resets the connection,
 //!   which discards the unsent output. So pings wait until the runtime's output has been read.
 //!
@@ -56,7 +56,7 @@ impl Intermediary {
         Ok(output.freeze())
     }
 
-    /// Notes the replies in the runtime's bytes. The caller sends those bytes to the client unchanged.
+    /// Records which streams the runtime replies to in `bytes`. The caller sends those bytes to the client unchanged.
     pub fn observe_runtime(&mut self, bytes: &[u8]) -> Result<(), Error> {
         self.from_runtime.feed(bytes);
         while let Some(next) = self.from_runtime.next()? {

@@ -26,8 +26,8 @@ pub const CONTROL_FRAME_BYTES_MAX: usize = 64 << 10;
 pub const HEADER_BLOCK_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of open streams in a session; a port-forward uses two per connection.
 pub const STREAMS_MAX: usize = 4_096;
-/// Maximum data per sent frame. spdystream's callers write the same amount at once, so streams share the connection
-/// fairly.
+/// Maximum data per sent frame. The limit lets streams share the connection fairly. spdystream's callers write chunks
+/// of the same size.
 pub const DATA_FRAME_BYTES_MAX: usize = 32 << 10;
 
 /// RST_STREAM: the stream is no longer needed.

@@ -313,7 +313,8 @@ impl<'t> Reader<'t> {
         Ok(())
     }
 
-    /// If the newest field repeats a key, moves its value to the earlier field. `first` is the object's first slot.
+    /// If the newest field repeats the key of an earlier field, moves the new value into that earlier field. `first` is
+    /// the object's first slot.
     #[inline(never)]
     fn merge_duplicate(&mut self, first: usize, newest: &PathLink<'_>) {
         let (others, rest) = self.slots.split_at_mut(newest.at);

@@ -116,8 +116,8 @@ fn indented_output_matches_go() {
     );
 }
 
-/// Values that survive writing and parsing: only floats with a fraction, because a whole one is written as an integer,
-/// as in Go.
+/// Generates values that survive a round trip through JSON. All generated floats have a fraction, because a float
+/// without a fraction is written as an integer, as in Go.
 pub(crate) fn values() -> impl Strategy<Value = Value> {
     let leaf = prop_oneof![
         Just(Value::Null),

@@ -2,7 +2,8 @@
 
 use crate::Value;
 
-/// How to escape each ASCII byte: 0 means no escape, b'u' means \u00xx, and any other value follows a backslash.
+/// How to escape each ASCII byte. 0 means no escape, and b'u' means \u00xx. Any other entry is the character to write
+/// after a backslash.
 const ESCAPE: [u8; 256] = {
     let mut table = [0u8; 256];
     let mut i = 0;
@@ -107,7 +108,7 @@ pub fn write_str(text: &str, out: &mut Vec<u8>) {
 fn write_quoted(text: &str, out: &mut Vec<u8>) {
     let bytes = text.as_bytes();
     out.push(b'"');
-    // Few strings need an escape, and a pass without branches finds that out fastest.
+    // Most strings need no escapes. A pass without branches is the fastest way to recognize such a string.
     if bytes.iter().fold(0, |any, &b| any | ESCAPE[b as usize]) == 0 {
         out.extend_from_slice(bytes);
     } else {

@@ -122,7 +122,7 @@ fn lists_are_put_together_from_encoded_items() {
     assert_eq!(event.str_at(&["object", "metadata", "name"]), "a");
 }
 
-/// A value of a type, as a client could send it: with some fields, and not deeply nested.
+/// Generates values of this shape that a client could send. They have only some fields, and are not deeply nested.
 fn of_shape(shape: &crate::Shape, depth: u32) -> BoxedStrategy<Value> {
     use crate::Shape;
     match shape {

@@ -36,8 +36,8 @@ pub(super) fn put_bytes(out: &mut Vec<u8>, number: u32, bytes: &[u8]) {
     out.extend_from_slice(bytes);
 }
 
-/// Writes a message in place, with one byte reserved for its length. If the length needs more, the message is moved,
-/// which is rare for small ones and cheap (a memmove) for large ones.
+/// Writes a message in place, with one byte reserved for its length. If the length needs more bytes, the message is
+/// moved to make room. Small messages rarely need the move, and for large messages it is a cheap memmove.
 pub(super) fn put_message(out: &mut Vec<u8>, number: u32, body: impl FnOnce(&mut Vec<u8>) -> Result<()>) -> Result<()> {
     put_tag(out, number, LENGTH);
     let at = out.len();

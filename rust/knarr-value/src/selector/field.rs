@@ -71,7 +71,7 @@ impl FieldSelector {
             .all(|t| (value(&t.field).unwrap_or_default() == t.value.as_str()) == (t.op == FieldOp::Equals))
     }
 
-    /// Returns the value that the selector requires `field` to equal, if any, for an index lookup.
+    /// If the selector has a term `field=value`, returns that value. Callers use it for an index lookup.
     pub fn required_value(&self, field: &str) -> Option<&str> {
         self.terms.iter().find(|t| t.op == FieldOp::Equals && t.field == field).map(|t| t.value.as_str())
     }

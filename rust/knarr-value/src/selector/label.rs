@@ -237,8 +237,8 @@ impl LabelSelector {
         !self.nothing && self.requirements.iter().all(|r| r.matches(labels))
     }
 
-    /// The required label values, if the selector consists only of equalities, so that an index can be used. Otherwise
-    /// None.
+    /// Returns the labels that the selector requires, for an index lookup. Returns None unless the selector consists
+    /// only of equalities.
     pub fn required_labels(&self) -> Option<Vec<(Str, Str)>> {
         if self.nothing {
             return None;

@@ -1,12 +1,17 @@
 //! Reads the committed type table.
 //!
-//! `{"format": 1, "types": [{"n": name, "f": [field...], "w": [wire...], "a": 1, "k": [[group, version,
-//! kind]...]}...]}`; a field is `{"n": name, "s": shape, "p": number, "r": 1, "e": 1, "x": 1, "z": 1, "i": 1, "l":
-//! "set", "k": [key...], "ps": "merge", "pk": key, "a": 1, "d": json}` (required, elide_zero, pointer, always, wrapped,
-//! list, keys, patch, merge_key, map_atomic, default; properties that do not apply are omitted).
+//! ```text
+//! table  {"format": 1, "types": [type...]}
+//! type   {"n": name, "f": [field...], "w": [wire...], "a": 1, "k": [[group, version, kind]...]}
+//! field  {"n": name, "s": shape, "p": number, "r": 1, "e": 1, "x": 1, "z": 1, "i": 1,
+//!         "l": "set", "k": [key...], "ps": "merge", "pk": key, "a": 1, "d": json}
+//! ```
 //!
-//! A shape is a word or `#<index>` of a type, after `[]` or `{}` for lists and maps. A wire item is an index of a
-//! field, or `[number, [item...]]`.
+//! In a field, `r` means required, `e` elide_zero, `x` pointer, `z` always, `i` wrapped, `l` list, `k` keys,
+//! `ps` patch, `pk` merge_key, `a` map_atomic and `d` default. Properties that do not apply are omitted.
+//!
+//! A shape is a name such as `string`, or `#<index>` for another type in the table. The prefix `[]` makes it a list,
+//! and the prefix `{}` a map. A wire item is the index of a field, or `[number, [item...]]` for an embedded struct.
 
 use super::{Field, ListType, PatchStrategy, Shape, Type, TypeId, TypeTable, WireItem};
 use crate::{Error, Result, Str, Value, json};

@@ -32,7 +32,7 @@ impl Node {
         Ok(Document { value, duplicates: reader.duplicates.paths, repeated: reader.repeated })
     }
 
-    /// Returns the line of the key or item at `path`, or else of its nearest existing parent.
+    /// Returns the line of the key or item at `path`. If the path does not exist, uses its nearest existing parent.
     pub fn line_of(&self, path: &[Step]) -> usize {
         let (mut node, mut line) = (self, self.line);
         for step in path {
@@ -94,7 +94,7 @@ impl Node {
         match resolve_scalar(text, *plain, self.short_tag()).map_err(|message| self.error(message))? {
             Value::Str(text) => Ok(text),
             Value::Null => Err(self.error("unsupported map key of type: null")),
-            // Keep an integer beyond 63 bits as text, because a float would lose digits. Kubernetes rejects it.
+            // Keep an integer beyond 63 bits as text, because a float would lose digits. Kubernetes rejects such a key.
             Value::Float(_) if !is_float() => Ok(text.clone()),
             key => Ok(key.as_f64().filter(|_| is_float()).map_or_else(|| key.to_string(), format_float_key).into()),
         }
@@ -124,9 +124,11 @@ impl Reader {
         }
     }
 
-    /// Inserts entries; the last duplicate wins. That includes `<<` entries, as in go-yaml but unlike the spec.
+    /// Inserts entries into `map`. If a key repeats, its last value wins, even if that value is merged in by `<<`. This
+    /// matches go-yaml, but not the YAML spec.
     fn insert_entries(&mut self, map: &mut Map, entries: &[(Node, Node)]) -> Result<(), Error> {
-        // Overriding a merged key is not a duplicate, so with merges the map alone cannot detect duplicates.
+        // A key that overrides a merged key is not a duplicate. So if there are merges, track the explicit keys in a
+        // separate set.
         let merges = !map.is_empty() || entries.iter().any(|(key, _)| key.is_merge_key());
         let mut written = merges.then(HashSet::new);
         for (key_node, node) in entries {
@@ -275,7 +277,7 @@ fn parse_integer(text: &str) -> Option<Value> {
     match i64::try_from(signed) {
         Ok(n) => Some(Value::Int(n)),
         Err(_) if text.starts_with(['+', '-']) => None,
-        // Above i64 a number is an unsigned integer, which becomes a float in JSON, as in Kubernetes.
+        // Kubernetes reads a number above the i64 range as unsigned, and then converts it to a float in JSON.
         Err(_) => Some(Value::Float(magnitude as f64)),
     }
 }

@@ -186,7 +186,7 @@ impl<'t> Tokenizer<'t> {
             END => {
                 // No colon can follow now, so release the tokens that an unclosed flow collection left waiting.
                 self.queue.iter_mut().for_each(|queued| queued.may_be_key = false);
-                // An error at the end names the last line, not the one after it.
+                // Report an error at the end of the input on the last line, not on the line after it.
                 mark.line -= usize::from(mark.column == 0 && mark.line > 1);
                 Token::End
             }
@@ -229,7 +229,7 @@ impl<'t> Tokenizer<'t> {
         Ok(())
     }
 
-    /// Scans the name after `&` or `*`. Names that go-yaml rejects are read by the rules of YAML 1.2.
+    /// Scans the name after `&` or `*`. If go-yaml would reject the name, the rules of YAML 1.2 apply instead.
     fn scan_anchor_name(&mut self) -> Result<&'t str, Error> {
         self.cursor.take();
         let start = self.cursor.clone();

@@ -150,7 +150,7 @@ impl<'t> Parser<'t> {
         };
         self.bytes += size_of::<Value>();
         let node = Node { line: start.line, tag, content };
-        // A nested anchor with the same name comes later in the text, so it wins.
+        // Do not overwrite a nested anchor with the same name. That anchor comes later in the text, so it wins.
         if let Some(slot @ None) = anchor.and_then(|name| self.anchors.get_mut(name)) {
             *slot = Some(AnchoredNode {
                 node: node.clone(),

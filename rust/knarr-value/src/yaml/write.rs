@@ -104,8 +104,8 @@ fn format_float(f: f64) -> String {
     }
 }
 
-/// A merge sort that tolerates cycles in the order. The standard library's sort panics on the cycles that
-/// [`compare_keys`] has, such as `1a` < `2` < `12` < `1a`.
+/// A merge sort that tolerates a non-transitive order. [`compare_keys`] has cycles, such as `1a` < `2` < `12` < `1a`,
+/// and the standard library's sort panics on them.
 fn merge_sort<T: Copy>(items: &mut [T], order: &impl Fn(&T, &T) -> Ordering) {
     if items.len() < 2 {
         return;

@@ -84,7 +84,7 @@ impl View {
         self.slab = slab;
     }
 
-    /// Makes the keys of a subscription not urgent.
+    /// Marks a subscription as lazy, so that its pending keys do not count in `has_urgent_changes`.
     pub fn set_lazy(&mut self, subscription: SubscriptionId) {
         if let Some(found) = self.subscriptions.get_mut(subscription.0) {
             found.is_lazy = true;

@@ -1,11 +1,12 @@
-//! Finds the objects whose selector matches some labels, such as a pod's Services, without trying all selectors.
+//! Finds the objects whose selector matches a given set of labels, without trying all selectors. For example, it finds
+//! the Services that select a pod.
 
 use super::{Map, View, label_key};
 use crate::pool::{Atom, Labels};
 use crate::selector::Selector;
 
-/// Object names with their selectors, indexed by one `key=value` label that the selector requires. Selectors that
-/// require no particular label value are under "".
+/// Object names with their selectors. Each selector is filed under one `key=value` label that it requires. A selector
+/// that requires no particular label value is filed under "".
 type Selectors = Map<String, Vec<(Box<str>, Selector)>>;
 
 /// The parsed selectors of a view. A namespace's selectors are parsed when they are first needed.

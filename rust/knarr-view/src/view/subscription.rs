@@ -20,7 +20,7 @@ pub enum Mapping {
     Itself,
     /// The object's own key, but only while the JSON of a field contains `text`.
     Containing { slot: usize, text: Box<str> },
-    /// The key of its controller, if that is of this kind.
+    /// The key of the object's controller, but only if the controller's kind is `kind`.
     Controller { kind: Box<str> },
     /// The key of its namespace: `/namespace`.
     Namespace,
@@ -28,11 +28,11 @@ pub enum Mapping {
     NamespaceContaining { slot: usize, text: Box<str> },
     /// The value of a field: `/value`.
     Field { slot: usize },
-    /// `namespace/value`, with the value of one of its labels.
+    /// `namespace/value`, where `value` is the value of the object's label `name`.
     Label { name: Box<str> },
-    /// The keys of objects in another view, in the same namespace, whose selector at `slot` matches the object's
-    /// labels. With `map`, that selector is a plain label map. With `orphans`, objects that have a controller map to
-    /// nothing.
+    /// The keys of the objects in `view` that select the changed object. They must be in its namespace, and their
+    /// selector at `slot` must match its labels. If `map` is set, that selector is a plain label map. If `orphans` is
+    /// set, a changed object that has a controller yields no keys.
     Selected { view: Arc<Mutex<View>>, slot: usize, map: bool, orphans: bool },
 }
 

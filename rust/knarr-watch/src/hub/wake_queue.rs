@@ -21,7 +21,7 @@ const WAKE_BATCH: usize = 64;
 pub(crate) enum PendingWake {
     /// The watcher has a change to send. Later changes share this wake-up.
     Change(Waker),
-    /// The watcher has a bookmark to send. A change can still wake it earlier.
+    /// The watcher has a bookmark to send. While the watcher is queued, a change can still wake it.
     Bookmark(Arc<Resource>, WatcherId),
 }
 
@@ -49,7 +49,7 @@ struct Queue {
 }
 
 impl WakeQueue {
-    /// Wakes up to `WAKE_BATCH` watchers immediately, and queues larger sets for [`Self::wake_in_batches`].
+    /// Wakes the watchers at once if there are at most `WAKE_BATCH`. Queues a larger set for [`Self::wake_in_batches`].
     pub fn add(&self, pending: impl ExactSizeIterator<Item = PendingWake>) {
         if pending.len() > WAKE_BATCH {
             let mut queue = self.0.lock();

@@ -19,7 +19,8 @@ use crate::replays::Replay;
 type Candidate = (u64, Arc<RingEntry>, Option<Kind>);
 
 impl Watcher {
-    /// Queues the events missed since `last`. If they are gone, returns the oldest available revision as the error.
+    /// Queues the events that the watcher has missed since revision `last`. If they are no longer available, returns
+    /// the oldest available revision as the error.
     pub(super) fn resume(&mut self) -> Result<(), Revision> {
         let resource = Arc::clone(&self.resource);
         // Try only the ring at first. The store's history is read without the lock, because that may take long.
@@ -107,9 +108,9 @@ impl Watcher {
         candidates.into_iter().filter_map(event).collect()
     }
 
-    /// Reads this watcher's events after `last` from the store's history, and the revision up to which they are
-    /// complete. `required` is the field and value of a watch that selects by name or by an indexed field. All other
-    /// watches share a cached replay, which must extend at least to `floor`.
+    /// Reads this watcher's events after `last` from the store's history. Also returns the revision up to which the
+    /// events are complete. If the watch selects by name or by an indexed field, `required` holds that field and its
+    /// value. All other watches share a cached replay, which must extend at least to `floor`.
     fn read_history(
         &self,
         selection: &Selection,

@@ -28,7 +28,7 @@ impl Clock for Still {
     }
 }
 
-/// What a frame says, as text: kind, key, revision, and the label and node of the object shown.
+/// An encoder that writes each event as text: its kind, key and revision, and its object's label and node.
 fn encoder(made: Arc<AtomicU64>) -> Encoder {
     Arc::new(move |event| {
         made.fetch_add(1, Ordering::Relaxed);
@@ -70,7 +70,7 @@ impl Selects {
             && self.node.is_none_or(|one| one == state.1)
     }
 
-    /// The model: every change is looked at.
+    /// The model: computes the expected events by checking every change after revision `after`.
     fn expected(&self, changes: &[Change], after: u64) -> Vec<String> {
         let mut out = Vec::new();
         for (revision, key, new, old) in changes.iter().filter(|change| change.0 > after) {
@@ -98,15 +98,15 @@ enum Step {
     Delete {
         key: (u8, u8),
     },
-    /// An unrelated key: revisions that this resource does not see.
+    /// Writes a key of another resource. This creates a revision that has no event for the watched resource.
     Other,
     Start(Selects),
-    /// Starts another watcher with an existing watcher's selection, some changes back.
+    /// Starts another watcher with the selection of an existing watcher. It begins `back` changes in the past.
     Join {
         watcher: usize,
         back: usize,
     },
-    /// Reads up to `count` events of one watcher: few for a slow one.
+    /// Reads up to `count` events of one watcher. A small count simulates a slow reader.
     Read {
         watcher: usize,
         count: usize,
@@ -229,7 +229,7 @@ struct Watching {
     selects: Selects,
     from: u64,
     got: Vec<String>,
-    /// The newest revision that a frame (or the start) told the client.
+    /// The newest revision that the client has received in a frame; initially the watch's start revision.
     told: u64,
 }
 
@@ -272,7 +272,7 @@ fn run(steps: Vec<Step>, ring_bytes_max: usize) {
             }
             Step::Start(selects) => {
                 let from = world.store.revision(KeySpace::Cluster).0;
-                // Half of them begin in the past.
+                // Start half of the watchers at a past revision.
                 let from = if changes.len().is_multiple_of(2) { from } else { changes[changes.len() / 2].0 };
                 let watcher = world.watch(&selects, from, None);
                 watching.push(Watching { watcher, selects, from, got: Vec::new(), told: from });

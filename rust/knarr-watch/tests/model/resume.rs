@@ -1,4 +1,4 @@
-//! Watchers that start from before the ring, and so read the store's history.
+//! Tests watchers whose start revision is older than the ring buffer, so that they must read the store's history.
 
 use super::*;
 
