@@ -27,7 +27,7 @@ fn main() -> ExitCode {
     let members = value("--members").unwrap_or(1);
     let one = seeds.end - seeds.start == 1;
     let (mut failures, mut sum) = (0, GroupReport::default());
-    if !one {
+    if !one && members != 1 {
         // Silence panics, because a failed group's error already includes the panic message.
         std::panic::set_hook(Box::new(|_| {}));
     }
