@@ -1,5 +1,5 @@
-"""Ingress: routes requests for a host and path to a Service. It needs an ingress controller, which is not part of
-knarr."""
+"""Ingress: routes requests for a host and path to a Service. It needs an ingress controller, such as the one
+that `knarr ingress enable` installs."""
 
 from knarr.api._shared.reference import OBJECT_REFERENCE
 from knarr.api._shared.shorthands import fail_at, if_present, on_create
