@@ -52,7 +52,7 @@ pub struct Config {
     /// Paths, including everything below them, that are open to anybody. Everything else returns 401 for anonymous
     /// users.
     pub anonymous_paths: Vec<String>,
-    /// Maximum size of a request's body in bytes; the limit of etcd, and therefore of Kubernetes.
+    /// The maximum size of a request's body, in bytes.
     pub body_bytes_max: usize,
     /// Time limit of a request that is not a watch, log or stream.
     pub request_timeout: Duration,
@@ -140,8 +140,7 @@ impl Objects for NodeObjects {
 }
 
 impl Gateway {
-    /// Creates the gateway, loads the authorization data from the store, and subscribes to changes. Call this before
-    /// anything is written.
+    /// Creates the gateway, loads the authorization data from the store, and subscribes to changes.
     pub fn new(machinery: Arc<Machinery>, clock: Arc<dyn Clock>, config: Config) -> Result<Arc<Self>, SetupError> {
         let authorizer = Arc::new(Authorizer::new(Box::new(NodeObjects(machinery.clone()))));
         AuthzFeed::start(machinery.store(), authorizer.clone())?;

@@ -7,6 +7,7 @@
 mod chain;
 mod command;
 mod edits;
+mod initial_load;
 mod machine;
 mod member;
 mod memory;
@@ -21,6 +22,7 @@ mod types;
 pub mod wire;
 
 pub use command::{Command, CommandBatch, ProposalId, check_txn, encode_command};
+pub use initial_load::load_records;
 pub use machine::{CommandOutcome, Lessor, Machine, ProposalResult, txn_outcome};
 pub use member::MemoryMember;
 pub use memory::{MemoryStore, put};

@@ -23,7 +23,7 @@ use http_body_util::{BodyExt, Limited};
 use knarr_authz::MASTERS;
 use knarr_base::{BorrowedFuture, Revision, User};
 use knarr_machinery::Machinery;
-use knarr_store::{Change, KeySpace, Record, Sink, Store, StoreError};
+use knarr_store::{Change, KeySpace, Record, Sink, Store, StoreError, load_records};
 use knarr_value::stored;
 use rustls::sign::CertifiedKey;
 
@@ -60,11 +60,7 @@ impl Aggregator {
     pub(crate) fn start(store: &dyn Store) -> Result<Arc<Self>, StoreError> {
         let aggregator = Arc::new(Self::default());
         store.subscribe(aggregator.clone());
-        // `visit` holds the store's lock, so this scan cannot overwrite a newer change.
-        store.visit(KeySpace::Cluster, PREFIX, PREFIX_END, None, &mut |key, record| {
-            aggregator.update(key, Some(record));
-            true
-        })?;
+        load_records(store, (PREFIX, PREFIX_END), |key, record| aggregator.update(key, record))?;
         Ok(aggregator)
     }
 

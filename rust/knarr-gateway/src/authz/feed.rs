@@ -4,14 +4,13 @@ use std::sync::{Arc, LazyLock};
 
 use knarr_authz::{Authorizer, RbacKind};
 use knarr_base::Revision;
-use knarr_store::{Change, KeySpace, Record, Sink, Store, StoreError};
+use knarr_store::{Change, KeySpace, Record, Sink, Store, StoreError, load_records};
 use knarr_value::stored;
 use memchr::memmem::Finder;
 
 const PODS: &[u8] = b"core/pods/";
 const RBAC: &[u8] = b"rbac.authorization.k8s.io/";
-/// Records per page when starting; the store is locked for only one page at a time.
-const PAGE: usize = 1_000;
+const RBAC_END: &[u8] = b"rbac.authorization.k8s.io0";
 
 /// Forwards store changes to the authorizer.
 pub struct AuthzFeed {
@@ -40,20 +39,12 @@ fn may_gain_references(pod: &Record) -> bool {
 }
 
 impl AuthzFeed {
-    /// Subscribes to the store, then loads the existing roles and bindings. Applying a concurrent change twice is
-    /// harmless. The watch hub must subscribe first, because the authorizer reads a node's pods from the hub's index.
+    /// Subscribes to the store, then loads the existing roles and bindings. The watch hub must subscribe first, because
+    /// the authorizer reads a node's pods from the hub's index.
     pub fn start(store: &Arc<dyn Store>, authorizer: Arc<Authorizer>) -> Result<(), StoreError> {
         let feed = Arc::new(Self { authorizer });
         store.subscribe(feed.clone());
-        let mut from = RBAC.to_vec();
-        loop {
-            let (page, _) = store.range(KeySpace::Cluster, &from, b"rbac.authorization.k8s.io0", None, PAGE)?;
-            for (key, record) in &page.records {
-                feed.apply_change(key, Some(record), None);
-            }
-            let Some((last, _)) = page.records.last().filter(|_| page.more) else { return Ok(()) };
-            from = [last.as_ref(), b"\0"].concat();
-        }
+        load_records(&**store, (RBAC, RBAC_END), |key, record| feed.apply_change(key, record, None))
     }
 
     fn apply_change(&self, key: &[u8], record: Option<&Arc<Record>>, previous: Option<&Arc<Record>>) {

@@ -10,7 +10,7 @@ use arc_swap::ArcSwap;
 use http::HeaderValue;
 use knarr_authz::{Attributes, MASTERS, Target};
 use knarr_base::{Revision, User};
-use knarr_store::{Change, KeySpace, Record, Sink, Store, StoreError};
+use knarr_store::{Change, KeySpace, Record, Sink, Store, StoreError, load_records};
 use knarr_value::{Str, Value, stored, value};
 use parking_lot::Mutex;
 
@@ -21,8 +21,6 @@ const KEYS: &[u8] = b"flowcontrol.apiserver.k8s.io/";
 const KEYS_END: &[u8] = b"flowcontrol.apiserver.k8s.io0";
 const SCHEMAS: &str = "flowschemas";
 const LEVELS: &str = "prioritylevelconfigurations";
-/// Maximum number of schemas and levels to load at startup. A default cluster has about a dozen of each.
-const OBJECTS_MAX: usize = 10_000;
 const EXEMPT: &str = "exempt";
 const CATCH_ALL: &str = "catch-all";
 
@@ -192,11 +190,8 @@ pub fn sync_from_store(store: &Arc<dyn Store>, seats: Arc<Seats>) -> Result<Arc<
     let feed = Arc::new(FlowConfigFeed { table: table.clone(), seats, objects: Mutex::default() });
     feed.rebuild_table(&Objects::new());
     store.subscribe(feed.clone());
-    let (page, _) = store.range(KeySpace::Cluster, KEYS, KEYS_END, None, OBJECTS_MAX)?;
-    let mut objects = feed.objects.lock();
-    page.records.iter().for_each(|(key, record)| apply_record(&mut objects, key, Some(record)));
-    feed.rebuild_table(&objects);
-    drop(objects);
+    load_records(&**store, (KEYS, KEYS_END), |key, record| apply_record(&mut feed.objects.lock(), key, record))?;
+    feed.rebuild_table(&feed.objects.lock());
     Ok(table)
 }
 
