@@ -1,6 +1,6 @@
-"""Rejects arguments that Python would silently misread. For example, it would treat a string as a list of letters.
+"""Rejects arguments that Python would silently misread, such as a string where a list is expected.
 
-Each check raises TypeError with the argument's name. The SDK has its own error class, so it uses the `is_` functions.
+Each check raises TypeError with the argument's name. The SDK raises its own errors, so it calls the `is_` functions.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ def is_text(value: object) -> bool:
 
 
 def is_flag(value: object) -> bool:
-    """Whether a value's truthiness matches its meaning. That fails for the string "false", which is truthy."""
+    """Whether a value can be used as a boolean. The string "false" cannot, because it is truthy."""
     return not isinstance(value, str) or value.lower() in ("", "1", "true", "yes", "on")
 
 

@@ -15,8 +15,11 @@ EARLIER: dict[object, Callable[..., Any] | tuple[int, tuple[str, ...]]] = {}
 
 
 def accepts_legacy_order[T](position: int, *names: str, when: Callable[[Any], bool]) -> Callable[[type[T]], type[T]]:
-    """Let a class accept its old argument order, in which the positional arguments from `position` on were `names`.
-    `when` detects the old order from the value at `position`."""
+    """Let a class accept its old argument order.
+
+    names: the old order of the positional arguments, starting at index `position`.
+    when: takes the value at `position`, and returns whether the call uses the old order.
+    """
 
     def decorate(cls: type[T]) -> type[T]:
         construct = cls.__init__

@@ -1,4 +1,4 @@
-"""DeviceAdminAccess: a claim may ask for admin access to devices only in a namespace that has the label for it."""
+"""DeviceAdminAccess: a claim may ask for admin access to devices only if a label on its namespace allows that."""
 
 from knarr.declare import Plugin
 

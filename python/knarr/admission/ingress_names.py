@@ -1,4 +1,4 @@
-"""IngressNames: rejects an Ingress if Traefik would confuse its Service, route or Secret with another of that kind."""
+"""IngressNames: rejects an Ingress if Traefik would give two different Services, routes or Secrets the same name."""
 
 from knarr.declare import Plugin
 

@@ -1,4 +1,4 @@
-"""PodResizeValidator: rejects a resize beyond what the pod's node can allocate, or on a node that is not Linux."""
+"""PodResizeValidator: rejects a resize if the pod's node cannot allocate that much, or does not run Linux."""
 
 from knarr.declare import Plugin
 

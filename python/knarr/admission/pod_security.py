@@ -1,4 +1,4 @@
-"""PodSecurity: refuses pods that violate the Pod Security level in their namespace's labels, or warns about them."""
+"""PodSecurity: refuses or warns about pods that violate a Pod Security level. The namespace's labels set the level."""
 
 from knarr.conventions.workload_kinds import WORKLOAD_KINDS
 from knarr.declare import Plugin

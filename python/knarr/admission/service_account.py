@@ -1,4 +1,4 @@
-"""ServiceAccount: gives every pod an account, and mounts its token unless pod or account opt out."""
+"""ServiceAccount: gives every pod an account, and mounts the account's token unless the pod or the account opts out."""
 
 from knarr.declare import Plugin
 

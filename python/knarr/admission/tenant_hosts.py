@@ -1,5 +1,5 @@
-"""TenantHosts: confines the routes and certificates of a namespace to the names in its annotation `knarr.dev/hosts`.
-That namespace cannot take the host names of other namespaces, and they cannot take its names."""
+"""TenantHosts: if a namespace has the annotation `knarr.dev/hosts`, its routes and certificates may use only the host
+names listed there. That namespace cannot take other namespaces' host names, and they cannot take its host names."""
 
 from knarr.declare import Plugin
 

@@ -89,7 +89,7 @@ class Agent:
     def _start_runtime_tasks(self) -> None:
         runtime = self.parts.runtime
         if runtime.containerd is not None:
-            self._supervise("containerd", runtime.containerd.supervise)  # Not critical: Ready follows the CRI status.
+            self._supervise("containerd", runtime.containerd.supervise)  # Not critical: the CRI status decides Ready.
         if runtime.logs.is_enabled:
             self._supervise("log-store", runtime.logs.run)
             self._supervise("log-shipping", runtime.logs.ship)
@@ -108,7 +108,7 @@ class Agent:
         await self._wait_for("the API server to accept the node's status", self.node.report_first_status())
         self._supervise(STATUS_TASK, self.node.run_status, critical=True)
         self._supervise("events", base.recorder.run)
-        # If this task fails, "container-list" takes over.
+        # If "runtime-events" fails, the task "container-list" takes over.
         self._supervise("runtime-events", self.parts.pods.shared.pleg.run_events)
         base.recorder.node("Normal", "Starting", "Starting kubelet.")
         await self._wait_for("the API server to list the Services", network.service_watch.synced.wait())
@@ -128,7 +128,7 @@ class Agent:
         self._supervise("volumes-in-use", volumes.csi.run_reports)
 
     async def _take_over_pods(self) -> None:
-        """List the node's pods, remove the leftovers of other pods, and keep watching the node's pods."""
+        """List and watch the node's pods, and remove the leftovers of pods that are not in the list."""
         pods = self.parts.pods
         self._serve_socket("device-plugins")
         self._supervise("pod-watch", pods.pod_watch.run, critical=True)

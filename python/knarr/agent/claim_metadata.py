@@ -26,8 +26,8 @@ def encode(claim: Object) -> str:
 
 
 def encode_for_record(claim: Object) -> str:
-    """Like `encode`, but without the backup settings. A volume's record dates from the last mount, so its settings
-    may be stale. Restoring them might turn backups off."""
+    """Like `encode`, but without the backup settings. A volume's record dates from the last mount, so backup settings
+    in it could be stale. Restoring stale settings might turn backups off."""
     return _encode(_restorable(claim, _HELM_PREFIXES))
 
 

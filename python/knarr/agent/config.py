@@ -47,7 +47,7 @@ class AgentConfig(CheckedFields):
     tls_cert: Path | None = None
     tls_key: Path | None = None
     client_ca: Path | None = None
-    pki_dir: Path | None = None  # the certificates whose expiry the metrics report
+    pki_dir: Path | None = None  # The metrics report when the certificates in this directory expire.
     renewal_failures: Path | None = None  # a file with the number of failed certificate renewals
     labels: Mapping[str, str] = field(default_factory=dict)  # The labels are set at every start.
     taints: Sequence[Mapping[str, str]] = ()  # The taints are set only on a new Node.
@@ -78,10 +78,10 @@ class AgentConfig(CheckedFields):
     volumes_path: Path | None = None  # an existing directory for new `local-path` volumes
     volume_bin_seconds: float = 3 * 86400  # how long deleted volumes stay in the bin
     node_ipv6: str = ""  # the node's second address in a cluster with IPv6; "" detects it
-    routed_cidrs: tuple[str, ...] = ()  # pod ranges that the network routes to the nodes: they are not masqueraded
+    routed_cidrs: tuple[str, ...] = ()  # pod ranges that are routed to the nodes, and so are not masqueraded
     directories: tuple[Directory, ...] = ()  # the directories that this host writes to; the agent reports their faults
     shared_settings: Mapping[str, str] = field(default_factory=dict)  # see conventions/shared_settings.py
-    # This host's forwarder to the masters. `kubeconfig` and `proxy_kubeconfig` both name it as their server.
+    # This host's forwarder to the masters. It is the server in both `kubeconfig` and `proxy_kubeconfig`.
     _forwarder: Forwarder | None = None
 
     @property
@@ -132,7 +132,7 @@ def restic_caches(config: AgentConfig) -> Path:
 
 
 def instance_id(config: AgentConfig) -> str:
-    """The id that marks the sandboxes, cgroups and links of this node's agent. It survives restarts."""
+    """The id that marks this agent's sandboxes, cgroups and network links. The id stays the same across restarts."""
     return _instance_id(config.data_dir, config.node_name)
 
 

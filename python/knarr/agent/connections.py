@@ -40,7 +40,7 @@ NODES_PER_SECOND = 300
 
 
 class Connections:
-    """The agent's clients. After a lost connection the watch of `pods` resumes first, so that new pods start early."""
+    """The agent's clients. After a lost connection, the pod watch resumes first, so that new pods start early."""
 
     def __init__(
         self, connection: Connection, proxy_kubeconfig: Path | None, forwarder: Forwarder | None = None
@@ -71,8 +71,8 @@ class Connections:
         return self._proxy or self.requests
 
     def notice_pod(self, pod: Object | None) -> None:
-        """Handle an event of the pod watch. A new pod resumes the other watches at once. Otherwise the pod would wait
-        for its NetworkPolicies, and keep outdated ConfigMaps and Secrets in its environment."""
+        """Handle an event of the pod watch. If the pod is new, resume the other watches at once. Otherwise the pod
+        would wait for its NetworkPolicies, and get its variables from outdated ConfigMaps and Secrets."""
         if pod is not None and not (pod.get("status") or {}).get("startTime"):
             self._pods_resumed.set()
 
@@ -98,7 +98,8 @@ class _AgentClient(HttpClient):
             self._on_response(time.monotonic() - asked)
             on_open()
 
-        # Leave the duration to the server, which chooses 30 to 60 minutes. Missing bookmarks reveal a dead watch.
+        # Leave the watch's timeout to the server, which chooses 30 to 60 minutes. No short timeout is needed, because
+        # a dead watch is detected when its bookmarks stop.
         params = {key: value for key, value in (params or {}).items() if key != "timeoutSeconds"}
         await self._wait_for_turn()
         asked = time.monotonic()
@@ -147,8 +148,11 @@ class _PodWatchClient(_AgentClient):
 
 
 class _FairClient(_AgentClient):
-    """Keeps a namespace's statuses, tokens and reads from using up the 500 requests that a node may have in progress.
-    share: one namespace's limit of concurrent requests, excluding watches."""
+    """Limits each namespace's concurrent requests, such as status updates, token requests and reads.
+
+    A node may have 500 requests in progress, and one namespace must not use them all.
+    share: one namespace's limit of concurrent requests, excluding watches.
+    """
 
     def __init__(self, connection: Connection, pods_resumed: asyncio.Event, share: int) -> None:
         super().__init__(connection, pods_resumed)

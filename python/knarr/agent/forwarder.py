@@ -1,4 +1,7 @@
-"""The agent's interface to its host's forwarder to the masters (rust/knarr-gateway/src/forwarder.rs)."""
+"""The agent's interface to the forwarder, which connects this host to the masters.
+
+The forwarder is in rust/knarr-gateway/src/forwarder.rs.
+"""
 
 from __future__ import annotations
 
@@ -7,7 +10,7 @@ from typing import Any, Protocol
 
 class Forwarder(Protocol):
     def share_connection(self, transport: Any) -> None:
-        """Send the probes of the chosen master on the connection of this transport."""
+        """Make the forwarder probe the chosen master over this transport's connection."""
 
     def request_probe(self) -> None:
         """Probe the chosen master now."""

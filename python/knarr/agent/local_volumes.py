@@ -6,7 +6,7 @@
     VOLUMES-DIR/.records                  see record_copies.py
     DIR/volume-records/NAME.json          a `Record`. Kept separately, it survives the loss of the volume's disk
     DIR/volume-records/volumes-dir        the last VOLUMES-DIR that got an id
-    DIR/volume-records/bins               each VOLUMES-DIR that has got a bin, one a line
+    DIR/volume-records/bins               each VOLUMES-DIR in which a bin was created, one per line
 
 Knows nothing of the API, so `knarr reset` can use it on a stopped host. Everything here blocks.
 """
@@ -46,7 +46,7 @@ FS_IOC_GETVERSION = 0x80087601
 
 
 class VolumeUnavailable(OSError):
-    """A local volume cannot be used. The message is for the pod; `problem` and `cure` are its parts."""
+    """A local volume cannot be used. The message is for the pod, and includes `problem` and `cure`."""
 
     def __init__(self, name: str, cause: str, cure: str, code: PodCause = PodCause.VOLUME_UNAVAILABLE) -> None:
         super().__init__(volume_message(VolumeReport(code, name, cause), cure))
@@ -68,10 +68,10 @@ class Record:
     claim_uid: str = ""
     metadata: str = ""  # the claim's labels and annotations; see claim_metadata.py
     is_reused: str = ""  # "true" once a second claim has mounted the volume
-    exceeded: str = ""  # the requested size, once an Event has reported that the volume exceeds it
-    mounted_inode: str = ""  # the inode of the directory that the last container got
+    exceeded: str = ""  # the requested size that an Event has reported as exceeded
+    mounted_inode: str = ""  # the inode of the directory that was last mounted into a container
     mounted_since: str = ""  # when that directory replaced an earlier directory, in RFC 3339
-    # The UID of the last pod that mounted the volume. A pod with only one claim does not overwrite an earlier pod here.
+    # The UID of the last pod that mounted the volume. If the pod has only one claim, an existing value is kept.
     pod_uid: str = ""
     pod_claims: str = ""  # the names of that pod's claims, separated by commas
     # A restore or a move sets the remaining fields. They are about the directory that has this `inode`.
@@ -113,7 +113,7 @@ class Record:
         return replace(self, pod_uid=pod["metadata"]["uid"], pod_claims=",".join(names))
 
     def mounting(self, directory: Path) -> Record:
-        """Note the directory that a container is about to get. Raises OSError."""
+        """Record the directory that is about to be mounted into a container. Raises OSError."""
         inode = inode_of(directory)
         since = self.mounted_since if self.mounted_inode in ("", inode) else format_time(time.time())
         return replace(self, mounted_inode=inode, mounted_since=since)
@@ -138,7 +138,7 @@ class Record:
 
 @dataclass(frozen=True, slots=True)
 class Lineage:
-    """Distinguishes a claim's data from other data that has had the same name. A directory that starts empty gets a new
+    """Distinguishes a claim's data from unrelated data that once had the same name. A new, empty directory gets a new
     `origin` and `series`, even at the path of an earlier directory."""
 
     origin: str  # A move and a restore keep the origin.
@@ -187,7 +187,7 @@ class LocalVolumes:
             return Record()
 
     def unrecorded(self) -> list[Path]:
-        """The directories for which neither this nor another data directory has a record."""
+        """The volume directories that have no record, in this node's data directory or in any other."""
         found = {*glob(self.default, "pvc-*"), *glob(self.directory, "pvc-*")}
         unknown = (path for path in found if is_dir(path) and self.record(path.name) is None)
         return sorted(path for path in unknown if path.parent == self.default or not record_copies.has_original(path))
@@ -214,7 +214,7 @@ class LocalVolumes:
         return path.name != ".." and path.parent in (self.default, self.default.resolve(), self.directory.resolve())
 
     def scan(self) -> None:
-        """At startup, record the volumes that were created by an earlier release, moved, or kept by a reset.
+        """At startup, record the volumes that were moved, kept by a reset, or created by an earlier knarr version.
         Unknown entries of VOLUMES-DIR are left alone, because they may be somebody else's. Raises OSError."""
         with self._lock:
             if self.directory != self.default and not self.is_disk_absent():
@@ -270,7 +270,7 @@ class LocalVolumes:
                 write_atomic(self._record_file(name), json.dumps(asdict(new)).encode(), 0o600)
 
     def remove(self, name: str, to_bin: bool = False) -> None:
-        """Delete a volume and its record. Raises OSError, also if its data may be on a disk that is absent."""
+        """Delete a volume and its record. Raises OSError on failure, or if the data may be on an absent disk."""
         with self._lock:
             path, record = self._find_unique_directory(name), self.record(name)
             if path is not None and record is not None:
@@ -467,7 +467,7 @@ class LocalVolumes:
 
 
 def _in_bin_error(name: str, entry: BinEntry) -> VolumeUnavailable:
-    """The error for a volume that is in the bin but still exists in the API, as after an older snapshot is restored."""
+    """The error for a volume that is in the bin but still exists in the API. Restoring a snapshot can cause this."""
     namespace, _, claim = (entry.claim or "NAMESPACE/CLAIM").partition("/")
     cause = f"its directory is in the bin as {entry.id}"
     cure = f"bring it back with `knarr volume restore {claim} -n {namespace} --from {entry.id}`"

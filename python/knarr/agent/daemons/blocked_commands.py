@@ -1,6 +1,6 @@
 """Ends `exec` commands that are blocked on their output because their client has disconnected.
 
-containerd stops reading a command's output when its client has left, but the shim keeps the pipe open. So the command
+When the client leaves, containerd stops reading the command's output, but the shim keeps the pipe open. So the command
 gets no SIGPIPE. Once the pipe is full, the command blocks for ever and keeps its memory and its locks. A command that
 has not filled the pipe may still do useful work, and is left alone.
 """

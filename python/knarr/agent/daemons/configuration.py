@@ -69,7 +69,7 @@ class Configuration:
         return [_stamp_of(name) for name in (self.binary, *RUNC_PROGRAMS, *TRUST_STORES)]
 
     async def apply(self, is_running: bool) -> None:
-        """Start or restart containerd as needed. Raises AgentError if it does not even run without drop-ins."""
+        """Start or restart containerd as needed. Raises AgentError if containerd fails even without drop-ins."""
         inputs = await asyncio.to_thread(self._direct_inputs)
         self._named = {}
         saved = self._read_record()
@@ -100,7 +100,7 @@ class Configuration:
         return ""
 
     def require_default_runtime(self) -> None:
-        """Raises AgentError if a new containerd would lose the pods without a RuntimeClass. Blocks."""
+        """Raises AgentError if a new containerd would lose the pods that have no RuntimeClass. Blocks."""
         for name in _programs_with_containers([drop_ins.default_handler(self._last_config())]):
             require_working_program(name, "install it again; containerd needs it to find the running containers")
 
@@ -220,8 +220,11 @@ class Configuration:
 
 
 def _programs_with_containers(handlers: Iterable[Table]) -> list[str]:
-    """The runtime programs, such as runc, that have containers. If such a program cannot list a container's processes
-    when containerd starts, containerd abandons the container."""
+    """The runtime programs, such as runc, that have containers.
+
+    These programs must work when containerd starts. If a program cannot list a container's processes then, containerd
+    abandons the container.
+    """
     return [
         drop_ins.programs(each)[-1]
         for each in handlers

@@ -1,14 +1,14 @@
 """A containerd that knarr runs itself: its configuration, process and supervision.
 
 All of its files are in `data_dir/agent/containerd` (root, state, opt, sockets), so it does not affect the machine's
-own containerd. The only exception is fixed by containerd: its shims create sockets in /run/containerd/s, with names
-that are hashes of this containerd's address.
+own containerd. The only exception is a path that containerd hard-codes: its shims create sockets in /run/containerd/s.
+Their names are hashes of this containerd's address.
 
 The process survives a crash of the agent. The next agent finds it by its command line and adopts it. Containers run
-in shims, so they survive containerd itself. Its state is cleared at the first start after a reboot.
+in shims, so they survive containerd itself. containerd's state is cleared at the first start after a reboot.
 
 A slow host can lose a sandbox. If a connection to a pod's shim takes over 100 ms, containerd 1.7 starts a second shim
-for that pod, and ends the pod's sandbox at its own next start.
+for that pod. When containerd next starts, it ends the pod's sandbox.
 """
 
 from __future__ import annotations
@@ -118,7 +118,7 @@ class Containerd:
         if self._process is not None and self._process.alive() and read_or_empty(record) == identity:
             self._write_pid_file(self._process)
         else:
-            # Write before stopping containerd, so that it keeps running if the disk is full or read-only.
+            # Write the files first. If the disk is full or read-only, the write fails while containerd still runs.
             write_atomic(record, b"", durable=False)
             write_atomic(self.config_file, text.encode(), 0o600)
             if self._process is not None:
@@ -163,7 +163,7 @@ class Containerd:
 
     async def supervise(self) -> None:
         """Restart containerd whenever it exits. Returns after `stop`."""
-        # Not critical: a quick restart harms no pod, and the node is not Ready while its runtime stays down.
+        # Not critical: a quick restart harms no pod, and a longer outage makes the node NotReady anyway.
         await supervise("containerd", self._run, critical=False)
 
     async def _run(self) -> None:
@@ -224,7 +224,7 @@ class Containerd:
         return self.configuration.validate()
 
     def _choose_cgroup_driver(self) -> bool:
-        """Choose the cgroup driver, and return whether pods may be running. If so, their driver is kept."""
+        """Choose the cgroup driver. Returns whether pods may be running, in which case the driver stays unchanged."""
         in_use = self._process is not None or bool(self.shims() or mount_points(self.dir / "state"))
         if in_use:
             self._systemd_cgroup = exists(self.config_file) and "SystemdCgroup = true" in self.config_file.read_text()
@@ -334,7 +334,8 @@ class Containerd:
             f"root = {q(root)}",
             f"state = {q(state)}",
             f"disabled_plugins = {q(DISABLED_PLUGINS)}",
-            # Raise the defaults of 2 to 5 s: a starting containerd kills the containers of a shim that responds late.
+            # Raise these timeouts, whose defaults are between 2 and 5 s. If a shim responds late while containerd
+            # starts, containerd kills the shim's containers.
             "[timeouts]",
             *(f'  "io.containerd.timeout.{name}" = "20s"' for name in ("shim.load", "shim.cleanup", "task.state")),
             "[grpc]",

@@ -44,7 +44,7 @@ def create_docker_runtime(config: AgentConfig, registries: Registries | None = N
 
 
 def oom_score_min() -> int:
-    """Return the lowest allowed OOM score. If this process may not lower scores, that is its own score."""
+    """Return the lowest allowed OOM score. If this process may not lower scores, the minimum is its own score."""
     return -1000 if may_lower_oom_score() else int(Path("/proc/self/oom_score_adj").read_text())
 
 
@@ -93,7 +93,7 @@ async def _remove_orphaned_containers(instance: str) -> None:
 async def wait_for_engine(endpoint: str, seconds: float = START_SECONDS) -> None:
     """Wait until the Engine responds. Raises AgentError if it does not respond or is too old.
 
-    seconds: how long to retry. A request that a starting Engine has accepted gets the normal call timeout.
+    seconds: how long to retry. Once the Engine accepts a request, the normal call timeout applies instead.
     """
     engine = Engine(endpoint)
     until = asyncio.get_running_loop().time() + seconds

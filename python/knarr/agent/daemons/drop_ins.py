@@ -84,7 +84,7 @@ def read(path: Path) -> str:
 
 
 def parse(text: str) -> dict[Key, Any]:
-    """Return the values of a file by their keys in format 2. Raises ValueError."""
+    """Return a file's values by key, with the keys converted to containerd's config format 2. Raises ValueError."""
     document = tomllib.loads(text)
     if document.pop("version", 2) not in (2, 3, 4):
         raise ValueError("version must be 2, 3 or 4")
@@ -152,7 +152,10 @@ def _nest(values: Mapping[Key, Any]) -> Table:
 
 
 def unknown_keys(text: str, dump: str, base: str) -> list[str]:
-    """The keys of a drop-in that are not in the output of `containerd config dump`, which may omit empty values."""
+    """The keys of a drop-in that are missing from the output of `containerd config dump`.
+
+    Keys with empty values are not checked, because the dump may omit them.
+    """
     known = {_lowercase(key) for each in (dump, base) for key in _in_format_2(tomllib.loads(each))}
     return [_format_key(key) for key, value in parse(text).items() if value and _lowercase(key) not in known]
 
@@ -164,7 +167,7 @@ def handlers(config: Table) -> dict[str, Any]:
 
 
 def default_handler(config: Table) -> Table:
-    """The handler of pods without a RuntimeClass. containerd does not start if it is missing."""
+    """The handler of pods without a RuntimeClass. containerd does not start without this handler."""
     return dict(
         handlers(config).get(config[CRI[0]][CRI[1]]["containerd"]["default_runtime_name"], handlers(config)["runc"])
     )

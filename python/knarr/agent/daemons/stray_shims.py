@@ -59,9 +59,12 @@ class StrayShims:
                 await asyncio.to_thread(self._end, shim, sandbox)
 
     def _find_shims(self) -> list[tuple[Process, str]]:
-        """The running shims. A search reads the command line of every process on the host, so the result is cached for
-        up to _SEARCH_SECONDS_MAX. Creating or removing a bundle invalidates the cache. containerd creates a bundle
-        before it starts a shim. Blocks."""
+        """The running shims. Blocks.
+
+        A search reads the command line of every process on the host, so the result is cached for up to
+        _SEARCH_SECONDS_MAX. containerd creates a bundle before it starts a shim, so creating or removing a bundle
+        invalidates the cache.
+        """
         try:
             changed_at = (self._containerd.dir / "state" / _TASKS / NAMESPACE).stat().st_mtime_ns
         except FileNotFoundError:

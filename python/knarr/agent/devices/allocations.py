@@ -95,8 +95,8 @@ def with_devices(spec: ContainerSpec, allocations: Mapping[str, Allocation]) -> 
     files = {d.container_path: d for each in edits for d in each.devices}
     for path, device in files.items():
         if spec.namespaces.host_ids and path != device.host_path:
-            # In a user namespace, runc cannot create a device. It mounts whatever the host has at the container's path.
-            # So pass the device under its host path, and add a mount at the container's path.
+            # In a user namespace, runc cannot create a device. Instead it looks up the container path on the host, and
+            # mounts what it finds. So pass the device under its host path, and add a mount at the container path.
             files[path] = replace(device, container_path=device.host_path)
             if path not in own_paths:
                 mounts[path] = Mount(path, device.host_path, idmapped=False)

@@ -8,7 +8,8 @@ class DeviceError(RuntimeCallError):
 
 
 class AllocationFailed(DeviceError):
-    """Waiting is unlikely to help. A pod that has never run fails, so that its owner replaces it."""
+    """An allocation error that waiting is unlikely to fix. If the pod has never run, it fails so that its owner
+    replaces it."""
 
 
 class ClaimError(DeviceError):

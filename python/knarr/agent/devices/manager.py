@@ -40,8 +40,8 @@ if TYPE_CHECKING:
 
 
 class DeviceManager:
-    """Allocates the plugins' devices to pods. `wake` is called with the uid of each pod whose devices may have changed
-    their health."""
+    """Allocates the plugins' devices to pods. `wake` is called with a pod's uid when the health of the pod's devices
+    may have changed."""
 
     def __init__(
         self,
@@ -123,7 +123,7 @@ class DeviceManager:
         if not (needed := count - len(reused)):
             return tuple(reused)
         plugin, others = self.plugins.get(resource), self._pods.keys() - {pod["metadata"]["uid"]}
-        if not plugin.devices:  # Let the pod wait, because KubeVirt's plugin sends an empty list first.
+        if not plugin.devices:  # KubeVirt's plugin sends an empty list first, so the pod waits instead of failing.
             raise DeviceError(f"the device plugin of {resource} lists no devices")
         candidates = plugin.healthy_ids() - device_ids(chosen.values())
         free = candidates - self._held_by(others, resource)
@@ -195,7 +195,7 @@ class LazyClaims:
         await self._load().drivers.serve(socket, info)
 
     async def wipe_stale_slices(self, client: Client, node_name: str) -> None:
-        """Schedule the deletion of slices whose driver went away while no agent ran. Raises ApiError."""
+        """Schedule the deletion of ResourceSlices whose driver went away while no agent ran. Raises ApiError."""
         slices = await client.list(RESOURCE_SLICES, field_selector=f"spec.nodeName={node_name}")
         for each in slices["items"]:
             self._load().drivers.expect(each["spec"]["driver"])

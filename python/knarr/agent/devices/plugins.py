@@ -45,7 +45,7 @@ class DevicePlugins:
     def __init__(self, node: Callable[[], Mapping[str, Any]]) -> None:
         self._node = node
         self._tasks = TaskSet("device-plugins")
-        self._connected: dict[str, list[Plugin]] = {}  # A resource has two plugins while its DaemonSet is updated.
+        self._connected: dict[str, list[Plugin]] = {}  # During a DaemonSet update, a resource has two plugins.
         self._stopped: dict[str, tuple[int, float]] = {}  # the capacity of each stopped plugin, and when it expires
         self.listeners: list[Callable[[], None]] = []
 
@@ -95,7 +95,7 @@ class DevicePlugins:
             return self._tasks.spawn(self._watch(resource, plugin, stack.pop_all()), resource)
 
     async def serve_discovered(self, socket: Path, info: Mapping[str, Any]) -> None:
-        """Use a plugin from `plugins_registry` until it ends, or until this is cancelled. Raises DriverError."""
+        """Use a plugin from `plugins_registry` until the plugin ends or this call is cancelled. Raises DriverError."""
         endpoint = plugin_endpoint(socket, info)
         try:
             watch = await self.register(info.get("name", ""), endpoint, info.get("supported_versions", ()))

@@ -10,8 +10,8 @@ in it. With the systemd driver the groups are slices (slices.py):
 
     /knarrID.slice/knarrID-kubepods.slice/knarrID-kubepods-burstable.slice/knarrID-kubepods-burstable-podUID.slice
 
-Monitoring agents recognize pods by the word `kubepods`. The slices of releases up to 0.3 lack that level. A cgroup
-cannot be moved, so pods that those releases started keep their legacy slices.
+Monitoring agents recognize pods by the word `kubepods`. Up to knarr 0.3, slice paths had no `kubepods` level. A cgroup
+cannot be moved, so pods from those versions keep their legacy slices.
 """
 
 from __future__ import annotations
@@ -91,8 +91,8 @@ def pod_cgroup_path(instance: str, qos: str, uid: str, driver: CgroupDriver = "c
 def trial_path(instance: str, driver: CgroupDriver) -> str:
     """The parent cgroup of the trial pod. It is outside the pods' group, because pods can exhaust that group's limits.
 
-    The runtime creates this parent with the default CPU weight. Without a parent, the sandbox would starve beside other
-    programs, because its own group has the lowest weight.
+    The runtime creates this parent with the default CPU weight. The sandbox's own group has the lowest weight, so
+    without a parent, other programs would starve the sandbox of CPU.
     """
     return root_path(f"{instance}-trial", driver)
 
@@ -205,7 +205,7 @@ class Cgroups:
         return {name: value for name, value in settings.items() if any(glob(self.root, f"*/{name}"))}
 
     def create(self, path: str, limits: Limits, pids: int | None = None) -> None:
-        """Create a group or update its limits. Raises OSError, also if a limit cannot be enforced."""
+        """Create a group or update its limits. Raises OSError on failure, or if a limit cannot be enforced."""
         with metrics.CGROUPS.time("update" if exists(self._directory("cpu", path)) else "create"):
             self._create(path, limits, pids)
 
@@ -338,18 +338,18 @@ class Cgroups:
         return sorted(self.members(self._container_path(path)))
 
     def reached_process_limit(self, path: str, margin: int) -> int:
-        """The group's process limit if the group has reached it, or else 0. If a fork was refused, the limit counts as
-        reached even with up to `margin` processes to spare."""
+        """The group's process limit if the group has reached it, or else 0. If a fork was refused, a group that is
+        within `margin` processes of its limit also counts as having reached it."""
         folder = self._directory("pids", path)
         limit = read_or_empty(folder / "pids.max").strip()
         if not limit.isdigit() or (left := int(limit) - self.processes(path)) > margin:
             return 0
-        # Read the child groups too, because most kernels count a refused fork in the group of the process that forked.
+        # Read the child groups too, because most kernels record a refused fork in the calling process's own group.
         events = (folder / "pids.events", *glob(folder, "*/pids.events"))
         return int(limit) if left <= 0 or any(_read_counters(each).get("max") for each in events) else 0
 
     def oom_kills(self, path: str) -> int:
-        """How many processes of the container at POD/ID the kernel has killed for memory."""
+        """The number of OOM-killed processes in the container at POD/ID."""
         folder = self._directory("memory", self._container_path(path))
         return _read_counters(folder / ("memory.events" if self.unified else "memory.oom_control")).get("oom_kill", 0)
 

@@ -1,6 +1,6 @@
 """The CNI configuration of the pod network: a bridge with host-local addresses, and portmap for hostPort.
 
-Traffic that leaves the pod network is masqueraded by a table of the node, not by the plugin
+Traffic that leaves the pod network is masqueraded by the node's own nftables table, not by the plugin
 (knarr.network.pod_routes.masquerade).
 """
 
@@ -44,7 +44,7 @@ def conflist(pod_cidrs: tuple[str, ...], bridge: str, ipam_dir: Path, mtu: int =
     """Build the CNI configuration. An `mtu` of 0 leaves the kernel's default."""
     return {
         "cniVersion": host_ports.CNI_VERSION,
-        "name": bridge,  # The plugins mark their rules with this name, so each bridge has its own.
+        "name": bridge,  # The plugins mark their rules with this name, so it must differ between bridges.
         "plugins": [
             {
                 "type": "bridge",
@@ -142,7 +142,7 @@ def end_forced_teardown(config: AgentConfig) -> None:
 
 
 def _write_for_teardown(config: AgentConfig, path: Path) -> None:
-    # The plugins find a pod's address and rules by its id, so the range does not matter.
+    # The plugins use the pod's id to find its address and rules, so the range does not matter.
     _write_network(path, conflist((config.cluster_cidr,), config.bridge, config.cni_dir / "ipam"))
 
 
@@ -173,7 +173,7 @@ def recover_after_boot(ipam_dir: Path, network: str, results: Path = LIBCNI_RESU
             if not path.name.startswith(("last_reserved_ip", "lock")):
                 path.unlink()
         # libcni does not fsync its records, so a reboot can leave them empty. Remove the empty records, because older
-        # versions of libcni cannot delete a network that has one.
+        # versions of libcni cannot delete a network that has an empty record.
         for path in (*glob(results, f"{network}-*"), *glob(results, "cni-loopback-*")):
             with suppress(FileNotFoundError):
                 if not path.stat().st_size:

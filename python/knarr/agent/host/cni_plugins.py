@@ -1,7 +1,7 @@
 """The directory from which the runtime runs CNI plugins.
 
-Installers of network add-ons write to /opt/cni/bin, and replace plugins of the same name. So a node that provides that
-path mounts a directory of its own there, with copies of the distribution's plugins.
+Installers of network add-ons write to /opt/cni/bin, and replace plugins of the same name. So if the node provides
+/opt/cni/bin, it mounts its own directory there. That directory holds copies of the distribution's plugins.
 """
 
 from __future__ import annotations
@@ -23,14 +23,14 @@ STANDARD_DIR = Path("/opt/cni/bin")
 
 
 def directory(config: AgentConfig) -> str:
-    """The directory with the CNI plugins. It is the node's own directory if `install` has filled that, and otherwise
-    the directory where the plugins are installed. Raises AgentError."""
+    """The directory with the CNI plugins: the node's own directory if `install` has copied them there, or else the
+    directory where the host has them. Raises AgentError."""
     own = config.cni_dir / "bin"
     return str(own) if exists(own / COPIES_FILE) else cni_bin_dir(config.cni_bin_dirs)
 
 
 def install(config: AgentConfig) -> None:
-    """Decide whether the node needs copies, and make them. Call it before the runtime starts. Raises AgentError."""
+    """Copy the plugins if the node needs its own copies. Call this before the runtime starts. Raises AgentError."""
     own = config.cni_dir / "bin"
     own.mkdir(parents=True, exist_ok=True)
     is_searched = len(config.cni_bin_dirs) > 1

@@ -35,8 +35,8 @@ class Freezer:
 
     @asynccontextmanager
     async def freeze(self, paths: Sequence[str]) -> AsyncIterator[None]:
-        """Freeze these cgroups while the block runs. A missing cgroup has no process, and is skipped. This waits
-        as long as a process is in a system call that cannot be interrupted. Raises OSError.
+        """Freeze these cgroups while the block runs. A missing cgroup has no process, and is skipped. If a process is
+        in an uninterruptible system call, freezing waits until that call returns. Raises OSError.
         """
         if not is_dir(self.root):
             raise OSError("this kernel has no freezer for cgroups")
@@ -60,8 +60,8 @@ class Freezer:
             await guard.wait()
 
     def thaw_pods(self, root_path: str) -> None:
-        """Thaw the pods that an earlier agent left frozen. That happens if the agent was killed together with the shell
-        that `freeze` starts as a guard."""
+        """Thaw the pods that an earlier agent left frozen. Pods stay frozen if both the agent and the guard shell of
+        `freeze` were killed."""
         for group in self._groups(root_path):
             if "pod" in group.name:
                 self._thaw(group / self.control)

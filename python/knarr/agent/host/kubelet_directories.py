@@ -6,8 +6,8 @@
     /var/lib/kubelet/...      plugins, plugins_registry: CSI drivers and staged volumes; device-plugins, pod-resources
     /etc/cni/net.d, /opt/cni/bin    configuration and programs of the pod network (bind mounts)
 
-A machine has only one of each, so only the cluster in the default data directory provides them. `knarr down` removes
-them. The directories of a kubelet or of another pod network are not touched.
+Each path exists only once on a machine, so only the cluster in the default data directory provides these paths.
+`knarr down` removes them. The directories of a kubelet or of another pod network are not touched.
 """
 
 from __future__ import annotations
@@ -80,7 +80,10 @@ def root(config: AgentConfig) -> Path:
 
 
 def make(config: AgentConfig) -> str:
-    """Create or repair the host paths that no other program uses. Returns what DaemonSets will miss and why, or ""."""
+    """Create or repair the host paths that no other program uses.
+
+    Returns a message that names the paths that are not provided and gives the reason, or "".
+    """
     if obstacle := _find_obstacle(config):
         log.warning("host paths left alone", extra={"reason": obstacle})
         return f"{KUBELET} and {PODS} are not provided to CSI drivers, device plugins and log collectors: {obstacle}"

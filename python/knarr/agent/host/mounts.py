@@ -91,7 +91,10 @@ def unmount(target: str) -> None:
 
 
 def mount_id(path: Path) -> str:
-    """Return the id of the mount that contains a path. mountinfo alone does not show which mounts hide others."""
+    """Return the id of the mount that contains a path.
+
+    This reads fdinfo, because mountinfo alone does not show which mounts hide others.
+    """
     descriptor = os.open(path, os.O_PATH | os.O_CLOEXEC)
     try:
         rows = Path(f"/proc/self/fdinfo/{descriptor}").read_text().splitlines()

@@ -1,9 +1,9 @@
 """The folder of network namespaces, which pods share with `ip netns`.
 
-The first `ip netns` on a machine mounts the folder over itself. This hides everything that was mounted in it before,
+The first run of `ip netns` on a machine mounts the folder over itself. This hides all earlier mounts in the folder,
 such as the namespaces of running pods. Removing such a pod then fails forever with "device or resource busy". To
-prevent this, the agent mounts the folder in the same way before it has pods. If that was too late, `remove_hidden`
-removes the hidden mounts.
+prevent this, the agent mounts the folder in the same way before it starts any pod. If mounts are hidden nonetheless,
+`remove_hidden` removes them.
 """
 
 from __future__ import annotations

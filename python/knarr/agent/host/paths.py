@@ -19,7 +19,8 @@ def cni_bin_dir(candidates: tuple[str, ...]) -> str:
     complete = [each for each in candidates if all(exists(Path(each) / plugin) for plugin in CNI_PLUGINS)]
     complete = [each for each in complete if not exists(Path(each) / COPIES_FILE)]
     if complete:
-        # Of several paths to one directory, take the last. The first may be another cluster's temporary bind mount.
+        # If several paths lead to the same directory, take the last. The first path may be a temporary bind mount of
+        # another cluster.
         return [each for each in complete if Path(each).samefile(complete[0])][-1]
     raise AgentError(
         f"no CNI plugins ({', '.join(CNI_PLUGINS)}) in {' or '.join(candidates)}",

@@ -1,7 +1,7 @@
 """Gives each namespace a share of the process ids that pods may use.
 
-Pods are grouped by QoS class, so a namespace has no cgroup to limit. Instead, the unused part of its share is divided
-among its pods at short intervals, and each pod's `pids.max` becomes its usage plus that headroom.
+Pods are grouped by QoS class, so a namespace has no cgroup to limit. Instead, the unused part of the namespace's share
+is divided among its pods at short intervals. Each pod's `pids.max` is set to the pod's usage plus its portion.
 """
 
 from __future__ import annotations

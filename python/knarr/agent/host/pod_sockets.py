@@ -25,7 +25,7 @@ StalledPort = tuple[int, int, int]
 
 class Traffic(NamedTuple):
     accepted_count: int  # how many TCP connections the pod has accepted so far
-    is_serving: bool  # whether a connection that is still open is in use
+    is_serving: bool  # whether any open connection is in use
 
 
 def read_traffic(directory: Path, seconds: float) -> Traffic:

@@ -13,8 +13,11 @@ RESOLVED_STUBS = {"127.0.0.53", "127.0.0.54"}
 
 
 def read_resolv_conf(path: Path) -> str:
-    """Return the file's text, or "" if it is missing. If the host's file lists only systemd-resolved's stub, which
-    pods cannot reach, return the file with the upstream servers instead, as kubeadm does."""
+    """Return the file's text, or "" if it is missing.
+
+    Pods cannot reach systemd-resolved's stub. So if the host's file lists only that stub, read systemd-resolved's list
+    of upstream servers instead, as kubeadm does.
+    """
     text = read_or_empty(path)
     servers = set(parse_resolv_conf(text)[0])
     if path == HOST and servers and servers <= RESOLVED_STUBS:

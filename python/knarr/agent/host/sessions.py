@@ -1,4 +1,4 @@
-"""Kills what a command in a container has started. runc makes each command the leader of a new session."""
+"""Kills the processes that a command started in a container. runc makes each command the leader of a new session."""
 
 from __future__ import annotations
 

@@ -1,4 +1,7 @@
-"""How long TCP connections have waited: for a server's data, or to be served. Source: sock_diag(7), `linux/tcp.h`."""
+"""Measures how long TCP connections have waited, either for a server's data or to be accepted and read.
+
+Source: sock_diag(7), `linux/tcp.h`.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +55,7 @@ def silent_seconds(pid: int) -> list[float]:
             files.add(os.readlink(f"/proc/{pid}/fd/{name}"))
     own = [each for each in _all_sockets(1 << ESTABLISHED | 1 << LISTEN) if f"socket:[{each.inode}]" in files]
     served_ports = {each.port for each in own if each.state == LISTEN}
-    # Unread data means that the process itself is slow, perhaps because of its disk, so that counts as no wait.
+    # A connection with unread data is not waiting: the process itself is slow, perhaps because of its disk.
     return [0.0 if each.unread_bytes else each.received_seconds_ago for each in own if each.port not in served_ports]
 
 

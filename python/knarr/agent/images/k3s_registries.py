@@ -1,7 +1,7 @@
 """Reads a registries.yaml in the format of k3s, which has the sections `mirrors` and `configs`.
 
 Sources: k3s' manual, "Private Registry Configuration"; k3s `pkg/agent/containerd/config.go`; rancher/wharfie
-`pkg/registries`. k3s skips a field or an endpoint that it does not understand. Here, that is an error.
+`pkg/registries`. k3s skips a field or an endpoint that it does not understand, but knarr reports an error.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ Warn = Callable[[int, str], None]
 
 @dataclass(frozen=True)
 class _Node:
-    """A value of the file. A missing or null one counts as empty."""
+    """A value in the YAML file, with its position. A missing or null value counts as empty."""
 
     value: Any
     path: str
@@ -79,7 +79,8 @@ def parse(root: YamlNode, warn: Warn) -> dict[str, Registry]:
     known = {}
     for name in dict.fromkeys([*mirrors, *configs]):
         config = configs.get(name) or configs.get(OTHERS) or Registry()
-        has_own_config = name in configs and config != Registry()  # k3s then does not ask the mirrors of `*`.
+        # k3s does not use the mirrors of `*` for a registry that has its own config.
+        has_own_config = name in configs and config != Registry()
         mirror = mirrors.get(name) or (None if has_own_config else mirrors.get(OTHERS)) or Registry()
         known[name] = replace(config, mirrors=mirror.mirrors, rewrites=mirror.rewrites, is_k3s=True)
     if "docker.io" in configs:  # A mirror's endpoint may be Docker Hub's server, which then needs this config too.

@@ -88,8 +88,10 @@ def _apply_whiteout(root: Path, parents: list[str], name: str) -> None:
 
 
 def _make_parents(root: Path, parts: list[str]) -> None:
-    """Create an entry's parent directories. As in overlayfs, they replace any file or link in their way, even if the
-    layer has no entries for them."""
+    """Create an entry's parent directories, even if the layer has no entries for them.
+
+    As in overlayfs, a directory replaces any file or link that has the same path.
+    """
     try:
         tree.make_directories(root, parts, DIRECTORY_MODE)
     except NotADirectoryError:

@@ -146,8 +146,10 @@ class ImagePuller:
         return await self._pull(uid, name, reference, sandbox, secrets, record_event)
 
     async def lacks_login(self, name: str, secrets: Sequence[Mapping[str, Any] | None]) -> bool:
-        """Whether the image was pulled with a pod's login, and neither these Secrets nor the node has a login for its
-        registry."""
+        """Whether the image is private, and neither these Secrets nor the node has a login for its registry.
+
+        An image is private if it was pulled with a pod's login.
+        """
         image = await self._runtime.image(name)
         if image is None or self._records is None or self._records.is_public(image):
             return False
@@ -227,14 +229,16 @@ class ImagePuller:
     async def _pull_with_logins(
         self, reference: str, logins: Sequence[SecretLogin], sandbox: SandboxSpec
     ) -> tuple[str, SecretLogin | None]:
-        """Try the mirrors' logins, the pod's, and then the node's. Returns the image, and the pod's login if one has
-        worked. Raises the error of the last login."""
+        """Try the mirrors' logins, then the pod's logins, then the node's login.
+
+        Returns the image, and the login that worked if it is one of the pod's. Raises the error of the last login.
+        """
         if self._rewritten is not None and (pulled := await self._rewritten.pull(reference, sandbox)):
             return pulled, None
         for login in self._registries.mirror_logins(registry_of(reference)) if self._registries is not None else ():
             try:
                 return await self._runtime.pull_image(reference, login, sandbox), None
-            except PullStalled:  # Another login would not help, and its error would hide this one.
+            except PullStalled:  # Another login would not help, and its error would hide the stall.
                 raise
             except RuntimeCallError as error:
                 log.info("not pulled with a mirror's login", extra={"image": reference, "error": error})

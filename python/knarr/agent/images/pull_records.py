@@ -4,7 +4,7 @@
     pulled-IMAGE                the image is private; lists its grants
 
 An image without a record is public: it was loaded, built, or pulled without a Secret. While a pull is unfinished, all
-new images of its repository are private. A file restricts access by its name alone, and its content can only grant
+new images of its repository are private. A file's mere existence restricts access, and its content can only grant
 access. So neither a crash nor a damaged file makes an image public.
 Source: Kubernetes, pkg/kubelet/images/pullmanager.
 """
@@ -45,8 +45,11 @@ def _digest(*parts: str) -> str:
 
 
 def _grants(reference: str, used: SecretLogin | None) -> list[str]:
-    """Digests that say who may use an image pulled from this repository: pods with the same login, and pods with the
-    same Secret, even after its password has changed. A pull without a Secret grants access to all pods."""
+    """Return the digests that grant access to an image from this repository.
+
+    One digest admits pods with the same login. Another admits pods with the same Secret, even after the Secret's
+    password has changed. A pull without a Secret grants access to all pods.
+    """
     repository = repository_of(reference)
     if used is None:
         return [_digest(repository)]
@@ -94,7 +97,7 @@ class PullRecords:
                 return True
         if image.id in self._loaded():
             return True
-        # A pod that has run the image can restart its containers, even without its Secret and the registry.
+        # A pod that has already run the image may reuse it, even if the Secret is gone or the registry is down.
         containers = await self._runtime.containers({POD_UID: pod_uid})
         return any(container.image_ref in (image.id, *image.digests) for container in containers)
 

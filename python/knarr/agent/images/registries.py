@@ -1,11 +1,11 @@
-"""Registries with mirrors, certificates or a login of their own: `registries.yaml` in the data directory of each node.
+"""Reads `registries.yaml` in a node's data directory. The file sets the mirrors, certificates and login of registries.
 
     registry.example.com:5000:
       ca: /etc/ssl/registry.crt        a file with the CA's certificates
       cert: /etc/ssl/node.crt          a client certificate
       key: /etc/ssl/node.key           and its key
       insecure_skip_verify: false      whether to accept any certificate of the registry
-      username: reader                 for pods without imagePullSecrets for it
+      username: reader                 used by pods that have no imagePullSecrets for this registry
       password: secret
     docker.io:
       mirrors: [https://registry.example.com:5000]     asked first, in this order
@@ -179,8 +179,8 @@ def hosts_toml(name: str, known: Mapping[str, Registry]) -> str:
     The file contains no logins, because containerd also sends one host's headers to other hosts.
     """
     registry, server = entry_of(name, known), server_url(name)
-    # Set `server` only if there are TLS settings. Without it containerd keeps its defaults, such as plain HTTP for
-    # localhost.
+    # Set `server` only if there are TLS settings. Without `server`, containerd keeps its defaults, such as plain HTTP
+    # for localhost.
     lines = [f"server = {json.dumps(server)}", *tls] if (tls := _tls_lines(registry)) else []
     mirrors = _direct_mirrors(registry) or (server,)
     endpoints = {root: each for each in mirrors for root in ([each] if registry.is_k3s else _api_roots(each))}
@@ -223,8 +223,8 @@ def _mirrors_with_logins(name: str, known: Mapping[str, Registry]) -> list[str]:
 
 
 def _api_roots(mirror: str) -> list[str]:
-    """Return a mirror's possible API URLs. Its path is either a repository prefix (Harbor) or the path where a
-    reverse proxy serves the whole registry."""
+    """Return a mirror's possible API URLs. The path in a mirror's URL can be a repository prefix (Harbor), or the path
+    where a reverse proxy serves the whole registry."""
     url, prefix = urlsplit(mirror), _repository_prefix(mirror)
     origin = f"{url.scheme}://{url.netloc}"
     return [f"{origin}/v2{prefix}", f"{origin}{prefix.removesuffix('/v2')}/v2"] if prefix else [origin]

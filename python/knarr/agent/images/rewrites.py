@@ -35,7 +35,8 @@ class Rewrite:
 
         def replace(match: re.Match[str]) -> str:
             nonlocal last_end
-            # Like Go, skip an empty match that directly follows another match. `(.*)` has one at the end of the text.
+            # Like Go, skip an empty match that directly follows another match. For example, `(.*)` matches the whole
+            # text, and then the empty string at its end.
             if match.end() == last_end:
                 return ""
             last_end = match.end()

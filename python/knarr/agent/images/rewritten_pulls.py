@@ -63,7 +63,7 @@ class RewrittenPulls:
             raise ImagePullError(f"a mirror has sent {name}, but the runtime does not have it")
         old, new = repository_of(alias), repository_of(name)
         digests = [each for each in image.digests if repository_of(each) == old]
-        # Rename the alias last, because the loop below waits only for its new name.
+        # Rename the alias after the digests, because the loop below waits only for the alias's new name.
         pulled = digests if "@" in alias else [*digests, alias]
         try:
             store = self._open_store()

@@ -1,6 +1,6 @@
-"""Asks the masters to remove unused loaded images when the disk is short, and tells eviction whether to wait for that.
+"""Asks the masters to remove unused loaded images when disk space is low, and decides whether evictions should wait.
 
-A node never drops a loaded image by itself, because it may have the last copy. See `conventions/image_space.py`.
+A node never drops a loaded image by itself, because its copy may be the last. See `conventions/image_space.py`.
 """
 
 from __future__ import annotations
@@ -85,8 +85,10 @@ class SpaceRequests:
         return format_bytes(self._response.size) if is_current and self._response.size else ""
 
     def reclaim(self, is_short: Callable[[], bool]) -> bool:
-        """Ask for images to be removed until the shortage ends. Returns whether the caller should wait for that before
-        it evicts pods or empties the volume bin."""
+        """Ask the masters to remove enough images to end the shortage.
+
+        Returns whether the caller should wait for the removal before it evicts pods or empties the volume bin.
+        """
         now = self._clock()
         is_new = now - self._short_at > SHORTAGE_END_SECONDS or self._images.revision != self._ended_revision
         self._short_at = now

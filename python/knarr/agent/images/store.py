@@ -137,7 +137,10 @@ class ContainerdStore:
                 await self._client.images.delete(name=name, sync=True)
 
     async def remove_unnamed(self, image_id: str) -> bool:
-        """Remove an unused image whose only name is its id. The CRI adds that name, which keeps the layers on disk."""
+        """Remove an unused image whose only name is its id.
+
+        The CRI adds the id as a name. While that name exists, the image's layers stay on disk.
+        """
         digests = await self.present()
         if image_id not in digests or list(digests.values()).count(digests[image_id]) > 1:
             return True
@@ -199,8 +202,8 @@ class DockerStore:
         self._engine = engine
 
     async def load(self, archive: Path, progress: Progress = lambda _count: None) -> dict[str, str]:
-        """Parse the archive and send Docker only the images found in it, because Docker itself does not check
-        their architecture."""
+        """Parse the archive first, and send Docker only the images that the parser accepts. Docker itself does not
+        check an image's architecture."""
         async with _runtime_call("Docker", await _load_timeout_seconds(archive)):
             with await asyncio.to_thread(read, archive) as parsed:
                 await self._engine.complete("/images/load", {"quiet": "1"}, _read_with_progress(parsed, progress))
@@ -254,7 +257,7 @@ class DockerStore:
                 yield piece
 
     async def unpack(self, image_id: str, directory: Path) -> MountSource:
-        """Copy the image's files out of Docker, where `docker system prune` could delete them under a running pod."""
+        """Copy the image's files out of Docker. Otherwise `docker system prune` could delete files that a pod uses."""
         from . import layers  # loads `tarfile`
 
         root = directory / _ROOT

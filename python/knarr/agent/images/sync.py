@@ -117,7 +117,7 @@ def _unnamed_ids(known: LocalImages) -> list[str]:
 
 
 def _set_local_image(known: LocalImages, name: str, image: tuple[str, str] | None) -> None:
-    """Record what a name now stands for, and remember the image that had it before."""
+    """Record the image that a name refers to, and remember the image that had this name before."""
     _, former_id = known.pop(name, ("", ""))
     if former_id:
         known[former_id] = ("", former_id)
@@ -145,7 +145,7 @@ def unnamed_image_ids(config: AgentConfig) -> list[str]:
 
 
 def verify(path: Path, entry: Entry, aliases: Collection[str] = ()) -> str:
-    """Check that the archive holds only this image, and return its name there. Raises ArchiveError.
+    """Check that the archive holds only this image, and return the image's name in the archive. Raises ArchiveError.
 
     If the list has only the config digest, the manifest is unverified and could point a runtime to another image.
     The archive is then rewritten with a new manifest.
@@ -173,7 +173,7 @@ Fetch = Callable[[str, str], AsyncIterator[bytes]]
 class LoadedImages:
     """Synchronizes one node's images.
 
-    peers: returns the URLs of the servers to ask for an image, in order. It gets the entries with the image's digest.
+    peers: takes the entries that have an image's digest, and returns the URLs of the servers to ask, in order.
     report: called with the names of all local images, newest first, when these change.
     """
 
@@ -239,7 +239,7 @@ class LoadedImages:
 
     async def _detect_removals(self) -> None:
         """Fetch an image again after a command such as `docker image prune` has removed it. A replaced image is
-        left alone, because `knarr image` replaces it just before it updates the list."""
+        left alone, because `knarr image` first replaces an image and only then updates the list."""
         while True:
             await asyncio.sleep(CHECK_SECONDS)
             desired = {name for name, entry in self._entries.items() if entry.is_for(self._node)}
@@ -275,7 +275,7 @@ class LoadedImages:
                 self._report_failure(entry, error.message)
             return False
         removed_all = await self._remove_images(known.keys() - {*wanted, *_unnamed_ids(known)}, present, known)
-        # Report the present images before the transfers, which protects them from garbage collection.
+        # Garbage collection spares reported images, so report the present images before any transfer starts.
         here = {name: each.reference for name, each in wanted.items() if await self._is_current(each, present, known)}
         for name in here:
             _set_local_image(known, name, (wanted[name].digest, await self._store.image_id(name)))
@@ -350,7 +350,7 @@ class LoadedImages:
         return image_id == entry.digest or known.get(entry.name) == (entry.digest, image_id)
 
     async def _fetch_or_tag(self, entry: Entry, aliases: Sequence[Entry], here: Collection[str]) -> None:
-        """Fetch the image, or tag a local copy. aliases: all entries with its digest; a peer may send any of them."""
+        """Fetch the image, or tag a local copy. aliases: all entries with this digest. A peer may send any alias."""
         local_name = next((each.name for each in aliases if each.name in here), "")
         source = local_name or await self._copy_from_peer(entry, aliases)
         if source != entry.name:
@@ -447,7 +447,8 @@ def create_loaded_images(
 def choose_sources(nodes: Sequence[Object], aliases: Sequence[Entry]) -> list[Object]:
     """The nodes that report an image under one of its names, the Ready ones first.
 
-    If none of those is Ready, the masters are asked too: one of them may have loaded it, and not reported that yet.
+    If none of these nodes is Ready, the masters are added, because a master may have the image without having
+    reported it yet.
     """
 
     def has_image(node: Object) -> bool:

@@ -47,7 +47,7 @@ def transfers_of(node: Mapping[str, Any]) -> dict[str, Transfer]:
 
 
 class TransferReporter:
-    """Publishes a node's transfers. Only one runs at a time, and `step` describes what it is doing."""
+    """Publishes a node's transfers. Only one transfer runs at a time, and `step` describes what it is doing."""
 
     def __init__(self, client: Client, node: str) -> None:
         self._client = client

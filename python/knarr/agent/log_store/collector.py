@@ -77,7 +77,7 @@ class LogCollector:
         self._shippers: list[Shipper] = []
 
     async def open(self) -> None:
-        """Open the store, before the first pod is synced. If it fails, `run` tries again."""
+        """Open the store. Call this before the first pod is synced. If opening fails, `run` tries again."""
         settings = self._config.logs
         if settings is None or not settings.collect or self.store is not None:
             return
@@ -105,7 +105,7 @@ class LogCollector:
             await asyncio.sleep(until_tick(CHECK_SECONDS))
 
     async def ship(self) -> None:
-        """Send the lines to the configured receivers. Each has a task, which reports its own failures."""
+        """Send the lines to the configured receivers. Each receiver has a task, which reports its own failures."""
         settings = self._config.logs
         if settings is None or not (settings.store or settings.forward):
             return
@@ -207,7 +207,7 @@ class LogCollector:
 
     @asynccontextmanager
     async def removing(self, pod: v1.Pod, containers: Iterable[Container]) -> AsyncIterator[None]:
-        """Store the last lines before the block removes the containers, because Docker removes their logs too."""
+        """Wrap the removal of containers. Their last lines are stored first, because Docker removes their logs too."""
         containers = list(containers) if self._config.real else []
         self.observe(pod, containers)
         paths = [self._path(pod, each.name, each.attempt) for each in containers]
@@ -259,7 +259,7 @@ class LogCollector:
 
 
 def collect_last_lines(config: AgentConfig) -> None:
-    """Store the last lines while no agent runs, before all containers are removed. Blocks."""
+    """Store the last lines of the logs. Call this when no agent runs, before all containers are removed. Blocks."""
     if not exists(config.log_store_dir):
         return
 

@@ -1,4 +1,4 @@
-"""Responds to `GET /logSearch`, by which a master searches this node's store. Decision 0025 has the records."""
+"""Responds to `GET /logSearch`, by which a master searches this node's store. Decision 0025 has the record format."""
 
 from __future__ import annotations
 
@@ -71,7 +71,7 @@ class LogSearches:
 
     def _read_batches(self, store: LogStore, query: LogQuery) -> Iterator[tuple[bytes, bool]]:
         """Yield encoded records, and whether the search now waits for new lines. Each step blocks briefly."""
-        # The problem is not quoted, because it can name a pod of another namespace.
+        # The notice omits the store's error text, because that text can name a pod of another namespace.
         if store.stats()["problem"]:
             message = "new lines may be missing, because its log store fails; see knarr status"
             yield self._encode_notice("Failing", message), False

@@ -67,8 +67,8 @@ class PodSources:
 def owners(metadata: Mapping[str, Any]) -> tuple[str, ...]:
     """Return Kind/name of a pod's controller, and of the Deployment or CronJob that owns the controller.
 
-    A node may not read these objects, so the owner is derived from the name: a ReplicaSet's name ends with the
-    hash of the template, a Job's with its scheduled time in minutes since 1970.
+    A node may not read these objects, so the owner is derived from the controller's name. A ReplicaSet's name ends
+    with the hash of the template. A Job's name ends with its scheduled time in minutes since 1970.
     """
     owner = find_controller(metadata.get("ownerReferences"))
     if owner is None:

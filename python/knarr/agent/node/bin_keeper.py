@@ -1,4 +1,4 @@
-"""Deletes the entries of the bin when their time is over, or when their disk runs low."""
+"""Deletes the entries of the bin when their retention period ends, or when their disk runs low."""
 
 from __future__ import annotations
 
@@ -78,7 +78,7 @@ class BinKeeper:
         def is_over(entry: BinEntry) -> bool:
             if entry.reason == "purging":
                 return True
-            # Keep a copy in progress even if the retention is short, so that it survives an outage of its master.
+            # An unfinished copy gets a minimum retention, so that it survives an outage of the master that directs it.
             retention = max(self._retention, CLOCK_DOUBT_SECONDS) if entry.reason == "copy" else self._retention
             has_waited = now - self._too_old_since.get(entry.id, now) >= CLOCK_DOUBT_SECONDS
             return has_waited or now - self._first_seen[entry.id] >= retention

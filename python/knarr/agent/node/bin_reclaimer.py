@@ -1,4 +1,4 @@
-"""Deletes entries of the bin when their disk runs low, so that no pod is evicted for data that was deleted anyway.
+"""Deletes entries of the bin when their disk runs low, so that deleted volumes never cause a pod's eviction.
 
 The oldest entries go first, and only as many as needed. A namespace that hogs the disk loses its entries before others
 do.
@@ -155,7 +155,7 @@ class BinReclaimer:
         return unrelieved
 
     async def _reclaim(self, limit: _Limit) -> bool:
-        """Free space for a limit.
+        """Delete data to bring the free space up to the limit.
 
         Returns whether free space is still below the limit after all unused images and entries of the bin are gone.
         """

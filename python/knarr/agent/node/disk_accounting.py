@@ -194,7 +194,7 @@ async def _scan_as_tenant[T](namespace: str, scan: Callable[[], T]) -> T:
 
 
 def _deleted_file_sizes(pids: Iterable[int], disk: Path) -> list[int]:
-    """Measure the deleted files on this disk that the processes still have open or mapped."""
+    """Measure this disk's files that were deleted, but that the processes still have open or mapped."""
     # Identify the disk by its size, because a writable layer has its own device number.
     disk_blocks = os.statvfs(disk).f_blocks
     sizes = {}

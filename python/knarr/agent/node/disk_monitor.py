@@ -83,8 +83,10 @@ class DiskMonitor:
         return FAST_POLL_SECONDS if is_filling else POLL_SECONDS
 
     async def _measure_after_reclaiming(self) -> tuple[dict[str, Observation], list[str]]:
-        """If a disk is low, free what no pod needs. Returns all measurements, and the signals that are still low with
-        nothing left to free."""
+        """If a disk is low, delete the data that no pod needs.
+
+        Returns all measurements, and the signals that are still low although nothing is left to delete.
+        """
         seen = await self.disk.measure_signals()
         if not (low := pressure.signals_below_threshold(self.thresholds, seen)):
             return seen, []

@@ -3,8 +3,8 @@
     free space or inodes:   0 ------------ floor ---------------------- threshold ------------ capacity
                               DiskPressure        reserve for the others           no limits
 
-Below the threshold, the namespaces that have filled the disk cannot start new pods, and their pods that keep writing
-are evicted. If there is no such namespace, DiskPressure begins at the threshold instead of the floor.
+Below the threshold, the namespaces that have filled the disk cannot start new pods. Their running pods are evicted if
+they keep writing. If no namespace is responsible, DiskPressure begins at the threshold instead of the floor.
 """
 
 from __future__ import annotations
@@ -57,8 +57,8 @@ def namespaces_beyond_share(usage: NamespaceUsage, capacity: int) -> set[str]:
 
 def largest_claims(usage: NamespaceUsage, disk: Observation, before: Mapping[str, int]) -> Mapping[str, int]:
     """Return the claims that fill a disk, each with its percentage. Returns `before` if little has changed."""
-    # List a claim if it uses at least 1%, or more than is left. If the host's own files have nearly filled the disk,
-    # even a smaller claim can use up the remaining space.
+    # List a claim if it uses at least 1% of the disk, or more than the free space. If the host's own files have nearly
+    # filled the disk, even a claim below 1% can use up the remaining space.
     least = min(disk.capacity / 100, disk.available + 1)
     percents = {claim: used * 100 // disk.capacity for claim, used in usage.claims.most_common() if used >= least}
     largest = dict(islice(percents.items(), CLAIMS_NAMED_MAX))
@@ -134,14 +134,14 @@ class Shortage:
             if sum(growth.values()) > allowance:
                 running = growth.keys() & pods.keys()
                 victims |= {uid for uid in running if growth[uid] > allowance / len(running)}
-        if pods and not has_pressure:  # While the reserve lasts, only the largest hog loses an idle pod.
+        if pods and not has_pressure:  # Without DiskPressure, evict idle pods only from the largest hog.
             largest_hog = max(sorted(self.namespaces), key=usage.excess(capacity).__getitem__)
             pods = {uid: pod for uid, pod in pods.items() if pod.namespace == largest_hog}
         if largest := max(pods, key=lambda uid: pods[uid].ephemeral_excess, default=None):
             fraction = pods[largest].ephemeral_excess / capacity
             if pods[largest].is_critical:
-                # If the shortage is older than this agent, an earlier release may have tolerated this critical pod.
-                # Then evict the pod only if it grows.
+                # If the shortage began before this agent started, an earlier knarr version may have tolerated this
+                # critical pod. In that case, evict the pod only if its usage grows.
                 is_victim = fraction >= HOG_FRACTION and not self.predates_agent
             else:
                 # Under DiskPressure, leave the choice among non-critical pods to the housekeeper.
@@ -156,7 +156,7 @@ class DiskShares:
 
     def __init__(self, has_reserve: bool) -> None:
         self._has_reserve = has_reserve
-        self._cleanup_evictions: dict[str, float] = {}  # when each namespace last lost a cleanup pod
+        self._cleanup_evictions: dict[str, float] = {}  # by namespace: when a cleanup pod was last evicted
         self.shortages: dict[str, Shortage] = {}  # by signal
         self.is_measured = False
 
@@ -175,7 +175,7 @@ class DiskShares:
         return ", ".join(named.values())
 
     def is_within_reserve(self, signal: str, disk: Observation) -> bool:
-        """Whether a signal that is below its threshold causes no pressure yet."""
+        """Whether the reserve still holds off DiskPressure. The signal must be below its threshold."""
         if not self._has_reserve or not pressure.is_disk_signal(signal):
             return False
         floor = pressure.threshold_value(pressure.THRESHOLDS[signal], disk.capacity) * FLOOR_FRACTION
@@ -193,11 +193,11 @@ class DiskShares:
             self._cleanup_evictions[pod["metadata"]["namespace"]] = now
 
     def is_freeing_space(self, pod: Mapping[str, Any]) -> bool:
-        """Whether this is a cleanup pod of a namespace beyond its share. It may run under DiskPressure."""
+        """Whether this is a cleanup pod whose namespace is beyond its share. Such a pod may run under DiskPressure."""
         return is_cleanup_pod(pod) and pod["metadata"]["namespace"] in self.namespaces
 
     def explain(self, namespace: str) -> str:
-        """Tell a namespace beyond its share how much it uses, how much it must free, and how."""
+        """The message for a namespace that is beyond its share: its usage, the amount to free, and how to free it."""
         signals = (signal for signal, each in self.shortages.items() if namespace in each.namespaces)
         signal = max(signals, key=lambda each: self.shortages[each].deficit)
         shortage = self.shortages[signal]

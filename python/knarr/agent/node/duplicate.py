@@ -44,8 +44,8 @@ def foreign_address(node: Mapping[str, Any], own: str) -> str:
 async def is_lease_being_renewed(client: Client, name: str, joined_at: str = "") -> bool:
     """Whether somebody else renews the node's Lease within its interval. This does not depend on synchronized clocks.
 
-    joined_at: this host's address, while its agent starts. If the Lease names that address, this host has just joined
-    and owns the Lease, so the result is False.
+    joined_at: this host's address. It is passed only while the agent starts. If the Lease names that address, this host
+    has just joined and owns the Lease, so the result is False.
     """
 
     async def read_spec() -> Mapping[str, Any]:

@@ -33,7 +33,7 @@ class FaultReports:
     def describe_conditions(
         self, has_pressure: bool, namespaces: Collection[str], claims: str, images: str, tasks: Sequence[str]
     ) -> None:
-        """Update the fault reports that give the details of the Node conditions about to be written."""
+        """Update the fault reports with the details of the Node's conditions, before the conditions are written."""
         facts = {"namespaces": ", ".join(namespaces), "largestClaims": claims, "unusedImages": images}
         disk = [known] if (known := {name: value for name, value in facts.items() if value}) else []
         self._set(node_faults.DISK_PRESSURE, disk if has_pressure else [])

@@ -1,4 +1,4 @@
-"""Finds out which of containerd's other runtimes can start a pod."""
+"""Finds out which of containerd's additional runtime handlers can start a pod."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class HandlerCheck:
         self._results = {name: result for name, result in self._results.items() if not result.failure}
 
     async def works(self, name: str, containerd: Containerd, has_worked: bool) -> bool:
-        """Whether the handler starts pods. A result holds until the programs or the configuration change."""
+        """Whether the handler starts pods. A change of programs or configuration clears the cached result."""
         configuration = containerd.configuration
         handler = drop_ins.handlers(configuration.active)[name]
         if handler["runtime_type"] != drop_ins.RUNC_TYPE:

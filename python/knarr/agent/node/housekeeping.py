@@ -161,7 +161,8 @@ class Housekeeper:
             facts, limits = self._facts(), unreserved_resources(machine, self._config)
             root = root_path(facts.instance, facts.cgroup_driver)
             pool = limits["pid"]
-            # Ignore a small pid limit, which would always be below a fixed threshold meant for the whole machine.
+            # A fixed threshold is meant for the whole machine. Ignore a small pid limit, because it would always be
+            # below that threshold.
             if pressure.threshold_value(self._thresholds.get(pressure.PIDS, "0"), pool) < pool // 2:
                 pids = Observation(min(pids.available, max(pool - self._cgroups.processes(root), 0)), pool)
             if limits["memory"] < machine.memory:

@@ -49,7 +49,7 @@ FAILURES_MAX = 10
 
 
 class Heartbeat:
-    """Renews the node's Lease. `node_uid` is called in the heartbeat's thread; it returns "" if there is no Node."""
+    """Renews the node's Lease. `node_uid` is called in the heartbeat's thread, and returns "" if there is no Node."""
 
     def __init__(self, config: AgentConfig, node_uid: Callable[[], str]) -> None:
         self._config, self._node_uid = config, node_uid
@@ -135,8 +135,9 @@ class Heartbeat:
     def _next_pause(self, interval: int, request_seconds: float) -> float:
         """Return the seconds until the next renewal.
 
-        The request's duration is subtracted from a long interval, because the grace period then has less slack. After
-        an outage or a change of interval, the first pause is random, because all nodes have just renewed together.
+        A long interval leaves little slack in the grace period, so such an interval is shortened by the request's
+        duration. After an outage or a change of interval, the first pause is random, because all nodes have just
+        renewed together.
         """
         longest = max(interval - request_seconds, USUAL_INTERVAL_SECONDS)
         is_steady = interval == self._steady_interval

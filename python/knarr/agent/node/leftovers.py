@@ -1,9 +1,9 @@
 """Removes what the CNI plugins and the runtime leave on a host after the last pod, for `knarr down`.
 
 The plugins delete the rules of each pod, but not what the pods share: the bridge, portmap's chains, the `nat` table
-that `iptables` created for them, and libcni's cache folder. All of these are created again when needed, so empty
-ones can be removed even if others use them too. Anything that is not empty stays. The masquerading table is removed
-with the bridge.
+that `iptables` created for those chains, and libcni's cache folder. Each of these is created again when needed. So it
+is removed if it is empty, even if other programs use it too. Anything that is not empty stays. The masquerading table
+is removed with the bridge.
 """
 
 from __future__ import annotations

@@ -110,5 +110,5 @@ class Networking:
 
 
 def _plain(worker: PodWorker) -> dict[str, Any]:
-    """The worker's pod for knarr.network, which does not know the agent's types."""
+    """The worker's pod as a plain dict, because knarr.network does not know the agent's types."""
     return cast("dict[str, Any]", worker.pod)

@@ -37,7 +37,7 @@ class OrphanRemover:
     _removing: set[str] = field(default_factory=set)
 
     def is_orphan(self, uid: str) -> bool:
-        # Nothing is an orphan during a shutdown, when even existing pods get no worker.
+        # During a shutdown, no new workers start. So a pod without a worker is not an orphan then.
         return uid not in self.table and uid not in self._removing and not self.node.shutting_down
 
     def remove_if_unknown(self, uid: str) -> None:

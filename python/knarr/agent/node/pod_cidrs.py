@@ -55,7 +55,7 @@ class PodCidrs:
         self._node_changed.set()
 
     def why_not_ready(self) -> str:
-        """Why no new pod can be connected; "" if one can, or if only the runtime knows."""
+        """Why new pods cannot get a network. "" if they can, or if the agent leaves this check to the runtime."""
         config = self._config
         return cni_files.why_unusable(cni.conf_dir(config), self._bin_dir) if config.own_network else ""
 
@@ -122,14 +122,20 @@ class PodCidrs:
             node.set_link(link.annotation())
 
     def _read_link(self) -> None:
-        """Read the values of the node's link. While the link is gone, as when a VPN restarts, its last values stay."""
+        """Read the settings of the node's network link.
+
+        While the link is gone, for example during a VPN restart, the old settings stay.
+        """
         config = self._config
         if ip_address(config.node_ip).is_loopback:
             return
         self._link = node_link.read_link(config.node_ip, config.pod_routing == "vxlan") or self._link
 
     def _check_host(self) -> str:
-        """Refresh the plugins, and make room for another network. Returns what `knarr status` should say."""
+        """Refresh the CNI plugins, and remove the bridge if another pod network takes over.
+
+        Returns a message for `knarr status`, or "".
+        """
         config, directory = self._config, cni.conf_dir(self._config)
         if self._bin_dir == str(config.cni_dir / "bin"):
             cni_plugins.refresh(config)
@@ -164,12 +170,12 @@ class PodCidrs:
         return f"{problem} (hint: recreate the node's older pods)" if link_index(config.bridge) else None
 
     def _retire_bridge(self) -> str:
-        """Remove the bridge, whose route would hide another network's pods. Returns why it has to stay, or ""."""
+        """Remove the bridge, because its route would hide another network's pods. Returns why that failed, or ""."""
         config = self._config
         if link_index(config.bridge) and not leftovers.remove_bridge(config.bridge):
             return f"some pods still use the bridge {config.bridge}: recreate them"
-        # Remove our pods' rules and addresses. The runtime may have stopped the pods with the other network's plugins,
-        # which do not clean those up.
+        # Remove our pods' rules and addresses. These are left behind if the runtime used the other network's plugins
+        # to tear the pods down.
         if exists(addresses := config.cni_dir / "ipam" / config.bridge):
             for family in dict.fromkeys(map(family_of, (config.cluster_cidr, *self.configured))):
                 leftovers.remove_rules(family.iptables, config.bridge)

@@ -76,8 +76,8 @@ def resource(signal: str) -> str:
 
 
 def is_critical(pod: v1.Pod) -> bool:
-    """Whether node pressure spares the pod. Only its priority counts: knarr has no static pods, so annotations that
-    claim otherwise are ignored."""
+    """Whether node pressure spares the pod. Only the pod's priority counts. knarr has no static pods, so annotations
+    that mark a pod as static are ignored."""
     return (pod["spec"].get("priority") or 0) >= CRITICAL_PRIORITY
 
 
@@ -170,7 +170,7 @@ class NamespaceUsage:
     pods: dict[str, PodDiskUsage] = field(default_factory=dict)  # the started pods, by uid
 
     def excess(self, capacity: int) -> dict[str, int]:
-        """The usage beyond requests. Requests count up to half of the capacity, because tenants choose them freely."""
+        """The usage beyond requests. Requests are capped at half the capacity, because tenants choose them freely."""
         return {name: used - min(self.requested[name], capacity // 2) for name, used in self.used.items()}
 
     def hogs(self, capacity: int) -> set[str]:
@@ -178,8 +178,8 @@ class NamespaceUsage:
 
 
 def select_victims(ranked: Sequence[Usage], namespaces: NamespaceUsage, capacity: int) -> list[Usage]:
-    """Return the eviction candidates. If a namespace hogs the resource, its pods come first, and light users are
-    spared even if that namespace has no pod to evict."""
+    """Return the eviction candidates. If a namespace hogs the resource, its pods come first. Namespaces that use little
+    are then spared, even if the hog has no pod to evict."""
     used = namespaces.used
     victims = [usage for usage in ranked if not is_critical(usage.pod)]
     if max(used.values(), default=0) < capacity * HOG_FRACTION:

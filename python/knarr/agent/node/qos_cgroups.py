@@ -1,7 +1,7 @@
 """Weights and limits of the cgroups above the pods: one for all pods, and one for each lower QoS class.
 
-Guaranteed pods compete with the two class groups. So that every pod gets the CPU it requested, the Burstable group
-weighs as much as its pods together, and the BestEffort group as little as possible.
+Guaranteed pods compete for CPU with the Burstable and BestEffort groups. Every pod must get the CPU that it requested.
+So the Burstable group's weight is the sum of its pods' weights, and the BestEffort group has the minimum weight.
 """
 
 from __future__ import annotations

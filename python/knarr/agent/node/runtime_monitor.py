@@ -68,7 +68,7 @@ class RuntimeMonitor:
             was_failing = START_TASK in self.node.health.failures
             await self.start_check.check()
             if was_failing and START_TASK not in self.node.health.failures:
-                self._handler_check.forget_failures()  # The handlers' failures may have had the same cause.
+                self._handler_check.forget_failures()  # The fault that blocked pods may have broken the handlers too.
             self.checked.set()
             report_healthy()
             await self._wake.wait(until_tick(CHECK_SECONDS))

@@ -1,8 +1,8 @@
 """Makes the node NotReady while it cannot start pods.
 
-A failed start, a changed program or a read-only directory does not make the node NotReady by itself. It triggers a
-check, which starts a trial pod that users cannot influence. Without a trigger, no trial pod is started. A trial that
-times out is inconclusive.
+A failed start, a changed program or a read-only directory only triggers a check. The check starts a trial pod that
+users cannot influence, and only the trial's failure makes the node NotReady. Without a trigger, no trial pod is
+started. A trial that times out is inconclusive.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ class StartCheck:
         stamps = await asyncio.to_thread(self._read_stamps)
         before = self._stamps, self._failure
         is_due = (self._failure or self.has_failed_start) and self._clock() >= self._due
-        # A node's first start has no earlier stamps. It needs no trial pod, because the host checks cover it.
+        # At a node's first start there are no stamps to compare. No trial is needed then: the host checks are enough.
         if is_due or self._stamps not in (None, stamps):
             try:
                 failure = await self._try()

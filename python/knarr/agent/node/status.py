@@ -183,7 +183,7 @@ def pod_cidrs(node: Mapping[str, Any]) -> tuple[str, ...]:
 
 
 class NodeStatus:
-    """Maintains the Node object. It registers while the runtime is still starting, to get its pod CIDR early."""
+    """Maintains the Node object. The node registers while the runtime is still starting, to get its pod CIDR early."""
 
     def __init__(
         self,
@@ -223,8 +223,8 @@ class NodeStatus:
         # because a later value announces the next stop.
         self._stopped_at = ""
         self._reported_at = self._features_due = 0.0
-        # For each field of the status, the value that was last sent, and how the server stored it. The server rewrites
-        # quantities and omits empty lists, which is no reason to write again.
+        # For each status field: the value that was last sent, and the value that the server stored. The two can differ,
+        # because the server rewrites quantities and omits empty lists. Such a difference must not cause another write.
         self._written: dict[str, tuple[object, object]] = {}
         self.node: dict[str, Any] = {}
         self.ready = asyncio.Event()
@@ -239,7 +239,7 @@ class NodeStatus:
         return self._runtime.result() if self._runtime is not None and self._runtime.done() else None
 
     async def watch(self, client: Client, listeners: Collection[Callable[[dict[str, Any]], None]]) -> None:
-        """Watch the Node for changes by others, and pass them to the listeners."""
+        """Watch the Node for changes by other clients, and pass each change to the listeners."""
 
         def on_change(event: str, node: dict[str, Any], _before: object) -> None:
             if event == "DELETED":
@@ -466,7 +466,10 @@ class NodeStatus:
             self.node = await self._client.patch(NODES, config.node_name, patch)
 
     async def _stop_if_duplicate(self, is_starting: bool = False) -> None:
-        """If the Node has another host's address, and that host renews the Lease, set `displaced` and never return."""
+        """If another host runs as this node, set `displaced` and never return.
+
+        That is the case if the Node has the other host's address, and that host renews the Lease.
+        """
         name, own = self._config.node_name, self._config.node_ip
         if not (other := foreign_address(self.node, own)):
             return
@@ -481,7 +484,7 @@ class NodeStatus:
         return {"podCIDR": cidrs[0], "podCIDRs": list(cidrs)} if cidrs else {}
 
     async def report_first_status(self) -> None:
-        """Report the node's status now that its runtime is running, unless the registration already did."""
+        """Report the node's status after the runtime has started, unless the registration has already reported it."""
         while not self._reported_at:
             try:
                 await self._report(heartbeat=True)
@@ -532,7 +535,7 @@ class NodeStatus:
         more_images = more_loaded_images(status["images"], self._loaded)
         if more_images != self._annotations.get(MORE_IMAGES_ANNOTATION, ""):
             metadata.setdefault("annotations", {})[MORE_IMAGES_ANNOTATION] = more_images or None
-        # Keep the previous agent's annotation until the link has been read, because other nodes' routes depend on it.
+        # Other nodes' routes depend on the link annotation, so keep its old value until this agent has read the link.
         is_link_known = self._link is not None or not self._config.own_network
         if is_link_known and self._link != self._annotations.get(node_link.ANNOTATION):
             metadata.setdefault("annotations", {})[node_link.ANNOTATION] = self._link

@@ -24,7 +24,7 @@ class UsedPorts:
         self._first_seen: dict[tuple[str, int], float] = {}
 
     def annotation(self, host_ports: Iterable[tuple[str, str, int]]) -> str:
-        """List the ports of programs in this network namespace and the given host ports, as `TCP/22,TCP/6443`."""
+        """List `host_ports` and the ports in use in this network namespace, as `TCP/22,TCP/6443`."""
         now, found = self._clock(), {each[1:] for each in listeners() if not each.is_loopback}
         high = (each for each in found if each[0] == "udp" and each[1] >= EPHEMERAL_PORT_MIN)
         self._first_seen = {each: self._first_seen.get(each, now) for each in high}

@@ -66,7 +66,8 @@ class VolumeInventory:
                 item["disk"] = disk_of(Path(item["path"]).parent)
                 item["is_disk_low"] = is_low(disks[item["disk"]], Amount())
         with suppress(OSError):
-            if not local.is_disk_absent():  # Use the parent until the first volume creates the default directory.
+            # The default directory does not exist before the first volume. Until then, use its parent.
+            if not local.is_disk_absent():
                 report["new_disk"] = disk_of(local.directory if exists(local.directory) else local.directory.parent)
         return report
 

@@ -140,5 +140,5 @@ class VolumeMeter:
 
 
 def _has_passed_request(record: Record, used: int) -> bool:
-    """Whether a volume exceeds its request, and has had no Event for that yet."""
+    """Whether a volume exceeds its request, and no Event has reported this yet."""
     return 0 < record.size_bytes < used and record.exceeded != record.size

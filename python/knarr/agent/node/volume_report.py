@@ -49,7 +49,7 @@ def plan_annotations(present: Mapping[str, str], records: Mapping[str, Record], 
         if not listed.issuperset(own) and unconfirmed_volumes("", mark):
             if name not in marked and len(marked) >= UNCONFIRMED_MAX:
                 items += [item for item in own if item in listed]
-                continue  # Too many volumes are marked unconfirmed. List and mark this one once a mark is removed.
+                continue  # Too many volumes are marked unconfirmed. This volume waits until a mark is removed.
             marked.add(name)
             wanted |= mark
         items += own
@@ -60,8 +60,7 @@ def plan_annotations(present: Mapping[str, str], records: Mapping[str, Record], 
 
 
 def has_unknown_claim(annotations: Mapping[str, str], name: str, record: Record | None) -> bool:
-    """Whether a second claim has reused the volume, and the Node's annotations show that the cluster does not know that
-    claim."""
+    """Whether the volume was reused by a claim that the cluster does not know. `annotations` are the Node's."""
     if record is None or not record.is_reused:
         return False
     is_listed = listed_volumes(annotations).issuperset(_list_items(name, record))

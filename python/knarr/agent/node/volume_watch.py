@@ -1,5 +1,6 @@
-"""Reports in a Node annotation which local volumes have a missing or replaced directory, and when each unconfirmed
-volume was last written; see conventions/volume_directories.py.
+"""Reports in a Node annotation which local volumes have a missing or replaced directory.
+
+The annotation also tells when each unconfirmed volume was last written. See conventions/volume_directories.py.
 
 A round costs one `stat` for each healthy volume, and nothing on a node without volumes.
 """
@@ -115,9 +116,9 @@ class VolumeWatch:
             await self._client.patch(NODES, name_of(node), patch)
 
     def _find_unrecorded(self) -> set[str]:
-        """The volume directories that have no record, as after a host lost its records.
+        """The volume directories that have no record, for example because the host lost its records.
 
-        A pod's start records them again.
+        Such a directory gets a new record when a pod starts with that volume.
         """
         return {path.name for path in glob(self._volumes.directory, "pvc-*")} - set(self._volumes.names())
 

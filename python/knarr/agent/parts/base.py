@@ -126,7 +126,10 @@ def _has_pods_in_pod_network(table: PodTable) -> bool:
 
 
 def _prepare_host(config: AgentConfig, registries: Registries) -> str:
-    """Returns why some of kubelet's directories are not provided, or ""."""
+    """Prepare the host's directories, CNI plugins and registries.
+
+    Returns why some of kubelet's directories are not provided, or "".
+    """
     for folder in (config.pods_dir, config.logs_dir):
         folder.mkdir(parents=True, exist_ok=True)
     config.pods_dir.chmod(0o750)

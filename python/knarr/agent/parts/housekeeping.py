@@ -50,8 +50,8 @@ def build_housekeeping(
     disk = DiskAccounting(
         config.data_dir, runtime.runtime, runtime.facts, volumes.local_volumes, volumes.sizes, runtime.cgroups
     )
-    # This future breaks a cycle. The housekeeper calls the image and bin reclaimers. Before they delete anything, they
-    # call the housekeeper to remove garbage, which is cheaper to lose.
+    # This future breaks a dependency cycle. The housekeeper calls the image and bin reclaimers. Before the reclaimers
+    # delete anything, they ask the housekeeper to remove dead containers and unused images, which are cheaper to lose.
     built_keeper: asyncio.Future[Housekeeper] = asyncio.Future()
 
     async def remove_garbage() -> bool:

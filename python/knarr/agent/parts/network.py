@@ -1,4 +1,4 @@
-"""The parts that use the service proxy's credentials: the node's network, and the images that nodes copy over it."""
+"""The parts that use the service proxy's credentials: the node's network, and image transfers between nodes."""
 
 from __future__ import annotations
 

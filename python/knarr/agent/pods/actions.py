@@ -41,7 +41,7 @@ def _post_start_hook(spec: v1.Container) -> v1.LifecycleHandler:
 
 
 class PodActions(PodState):
-    """All operations on a pod. `begin` starts an action; the latch is set when it ends."""
+    """All operations on a pod. `begin` starts an action. When the action ends, the latch is set."""
 
     def __init__(
         self,
@@ -71,7 +71,7 @@ class PodActions(PodState):
             case steps.RemoveSandbox(sandbox_id):
                 self._spawn_once("remove", sandbox_id, lambda: self._remove_sandbox(sandbox_id))
             case steps.StartContainer() if ("resize", "") in self._running_actions:
-                pass  # Wait for the pod's cgroup: the kernel may reject a container with higher limits.
+                pass  # Wait for the resize: the kernel may reject container limits above the pod cgroup's limits.
             case steps.StartContainer(name, restarts, backoff):
                 self._spawn_once("start", name, lambda: self._start_container(name, restarts, backoff))
             case steps.KillContainer():
@@ -103,7 +103,7 @@ class PodActions(PodState):
 
     def _supersede(self) -> None:
         if any(kind == "start" for kind, _ in self._running_actions):
-            return  # Wait until the ids of these containers are known.
+            return  # Wait until the ids of the starting containers are known.
         names = {each["name"] for each in init_and_main_containers(self.pod)}
         self._superseded = frozenset(c.id for c in self.containers.values() if c.name in names)
         if self._shared.mounts:
@@ -277,7 +277,7 @@ class PodActions(PodState):
             await self._run_post_start_hook(spec, container, hook)
 
     async def _stop_unknown_containers(self, name: str) -> None:
-        """Stop runs of the container whose state is unknown, so that it never runs twice. Raises StartFailed."""
+        """Stop this container's runs in state unknown, so that two runs never overlap. Raises StartFailed."""
         for container in [c for c in self.containers.values() if c.name == name and c.state is ContainerState.UNKNOWN]:
             self._record_event(
                 "Normal", "Killing", 'Container is in "unknown" state, try killing it before restart', name
@@ -289,8 +289,11 @@ class PodActions(PodState):
             await self._refresh_container(container.id)
 
     async def _give_up_sandbox(self, sandbox: Sandbox) -> None:
-        """Stop a sandbox so that it is replaced, but only if all of its containers have exited. Otherwise the stop
-        would kill them. A sandbox that never had a container is kept too, because a new sandbox would fail too."""
+        """Stop a sandbox so that it is replaced.
+
+        The sandbox is kept if a container has not exited, because the stop would kill that container. The sandbox is
+        also kept if it never had a container, because a new sandbox would fail in the same way.
+        """
         states = {each.state for each in self.containers.values() if each.sandbox_id == sandbox.id}
         if states == {ContainerState.EXITED}:
             with suppress(RuntimeCallError):  # The next start tries again.

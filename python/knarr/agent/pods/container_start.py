@@ -64,12 +64,14 @@ class StartFailed(Exception):
 
 
 class SandboxUnusable(StartFailed):
-    """No container can start in this sandbox, but it could in a new one."""
+    """No container can start in this sandbox, but a new sandbox may work."""
 
 
 class _PullNeeded(Exception):
-    """A start skipped the pull, but then found that the container's configuration has become valid. The start is
-    repeated with a pull, so that the container gets the current image."""
+    """The start must be repeated with a pull, so that the container gets the current image.
+
+    Raised if a retry skipped the pull, and the container's invalid configuration has since become valid.
+    """
 
 
 class ContainerStarter:
@@ -300,7 +302,7 @@ class ContainerStarter:
         except RuntimeCallError as error:
             if "is reserved for" not in str(error):
                 raise
-            # Find the container by labels. An id in the error text could come from the pod's spec.
+            # Find the container by labels. An id in the error text is untrusted, because it may come from the spec.
             own = await self._runtime.containers({POD_UID: sandbox_request.uid, CONTAINER_NAME: spec.name})
             stale = next((container for container in own if container.attempt == spec.attempt), None)
             if stale is None:

@@ -94,7 +94,7 @@ def format_map(values: Mapping[str, str] | None) -> str:
     return "\n".join(f"{key}={quoted(value)}" for key, value in sorted((values or {}).items()))
 
 
-_POD_LEVEL = ("cpu", "memory")  # the resources that can have pod-level limits and that resourceFieldRef supports
+_POD_LEVEL = ("cpu", "memory")  # the resourceFieldRef resources that can have pod-level limits
 
 
 def field_value(pod: v1.Pod, path: str, sources: Sources) -> str:
@@ -263,7 +263,7 @@ def variable_references(container: v1.Container) -> Iterator[tuple[str, str, str
 
 
 def is_binary(text: str) -> bool:
-    """Whether the text has bytes of a Secret or an env file that are not UTF-8."""
+    """Whether the text has non-UTF-8 bytes. Such bytes come from a Secret or an env file."""
     return not text.isascii() and _ESCAPED_BYTE.search(text) is not None
 
 

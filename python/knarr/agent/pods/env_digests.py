@@ -30,8 +30,10 @@ def env_annotation(container: v1.Container, sources: Sources) -> dict[str, str]:
 
 
 def changed_sources(container: v1.Container, annotations: Mapping[str, str], lookup: Lookup) -> dict[str, bool]:
-    """Map each source, as `Kind/name`, to whether the keys that the container uses have changed since it started.
-    Sources that cannot be compared are omitted."""
+    """For each source, as `Kind/name`, return whether it has changed since the container started.
+
+    Only the keys that the container uses are compared. Sources that cannot be compared are omitted.
+    """
     before = json.loads(annotations.get(_ANNOTATION) or "{}")
     now = _digests(container, lookup) if before else {}
     return {source: digest != before[source] for source, digest in now.items() if source in before}

@@ -1,4 +1,4 @@
-"""Reads the files of `fileKeyRef` variables. The pod writes them, so their type, size and links are untrusted.
+"""Reads the files of `fileKeyRef` variables. The pod writes these files, so their type, size and links are untrusted.
 
 Source: Kubernetes, pkg/kubelet/util/env/env_util.go.
 """
@@ -77,7 +77,7 @@ def resolve(path: Path, content: bytes, refs: Collection[v1.FileKeySelector]) ->
 
 
 def parse(content: bytes, keys: Collection[str]) -> dict[str, str]:
-    """Find the first value of each key. Raises ConfigError if a malformed line comes before one of them."""
+    """Find the first value of each key. Raises ConfigError at a malformed line, unless all keys are already found."""
     text = (content.decode(errors="surrogateescape") + "\n").replace("\r\n", "\n")
     values: dict[str, str] = {}
     position = 0

@@ -45,13 +45,16 @@ def write(file: Path, container_ids: Iterable[str]) -> None:
 
 
 def hook_file(directory: Path, name: str) -> Path:
-    """The file that marks a postStart hook as unfinished. It holds the container's attempt number, and is written
-    before the container starts. Release 0.5 wrote no such file, so its containers' hooks count as finished."""
+    """The file that marks a postStart hook as unfinished.
+
+    The file holds the container's attempt number, and is written before the container starts. knarr 0.5 wrote no such
+    file, so the hooks of containers from that version count as finished.
+    """
     return directory / f"post-start-{name}"
 
 
 def with_unfinished_hooks(directory: Path, containers: Iterable[Container]) -> set[str]:
-    """The ids of the containers whose postStart hook an earlier agent left unfinished. Skips exited containers."""
+    """The ids of the containers whose postStart hook was interrupted by an agent restart. Skips exited containers."""
     alive = (each for each in containers if each.state is not ContainerState.EXITED)
     return {each.id for each in alive if str(each.attempt) in read(hook_file(directory, each.name))}
 

@@ -119,7 +119,7 @@ def _check_selinux(label: SELinuxLabel, support: IsolationSupport) -> None:
         return
     if support.host_selinux:
         raise ConfigError("Cannot enforce seLinuxOptions: SELinux is not enabled in the container runtime")
-    # Accept a label with only a level: the conformance tests run such pods on hosts without SELinux.
+    # Accept a label that sets only a level, because the conformance tests use such labels on hosts without SELinux.
     if label != SELinuxLabel(level=label.level):
         raise ConfigError("Cannot enforce seLinuxOptions: SELinux is not enabled on the host")
 

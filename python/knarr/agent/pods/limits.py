@@ -26,7 +26,7 @@ WORKER_BYTES = 32 << 10
 
 
 def memory_bytes(pod: v1.Pod) -> int:
-    """Estimate the memory of a pod and its worker. Counting in JSON text is much faster than walking the object."""
+    """Estimate the memory of a pod and its worker. Scanning the pod's JSON is much faster than walking the object."""
     text = json.dumps(pod)
     return WORKER_BYTES + len(text) + 200 * text.count("{") + 80 * (text.count(",") + text.count("["))
 

@@ -156,7 +156,7 @@ class PodManager:
             self._pod_finished.set()
 
     def _was_started_by_earlier_agent(self, pod: v1.Pod) -> bool:
-        """Whether an earlier run of the agent has started the pod and not cleaned it up."""
+        """Whether an earlier run of the agent started the pod and did not clean it up."""
         uid = pod["metadata"]["uid"]
         sandboxes = self.unclaimed_records.get(uid, PodRecords()).sandboxes
         if not has_ended(pod) and (sandboxes or (pod.get("status") or {}).get("startTime")):
@@ -208,7 +208,7 @@ class PodManager:
                 pool.set(worker.namespace, worker.uid, 0)
 
     async def retire_finished(self) -> None:
-        """Move finished pods to a share of their own, so that they never keep new pods from starting."""
+        """Move finished pods to a separate memory share, so that they never keep new pods from starting."""
         while True:
             for uid in [uid for uid in self._finishing if self._table.workers[uid].is_finished_and_idle]:
                 self._move_to_finished_share(self._table.workers[uid], self._finishing.pop(uid))
@@ -261,7 +261,7 @@ class PodManager:
             return  # Wait until the watch has caught up, because a worker must get revisions in order.
         self.unclaimed_records[uid] = records
         self._dispatch(pod, force=True)
-        # A pod that is being deleted may exceed the share. Wait for its worker, so that only one pod at a time does so.
+        # A terminating pod may exceed the share. Wait for its worker to end, so that such pods resume one at a time.
         if entry.is_deleting and uid in self._worker_tasks:
             await asyncio.wait((self._worker_tasks[uid],))
 

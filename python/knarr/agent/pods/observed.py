@@ -66,7 +66,7 @@ class ObservedState:
     sandbox_retry_at: float = 0.0
     volumes_ready: bool = True  # All volumes are mounted.
     volumes_failed: bool = False
-    beyond_limit: bool = False  # No ephemeral container may start.
+    beyond_limit: bool = False  # The pod is over a limit of the node, so no ephemeral container may start.
     cleaned: bool = False  # The pod has been cleaned up: only records and logs are left.
     holds_claims: bool = False  # The pod's ResourceClaims may still be prepared for it.
     gone: bool = False  # The object is no longer in the API.
@@ -79,8 +79,8 @@ class ObservedState:
     superseded: frozenset[str] = frozenset()  # ids of the containers from before a restart of the whole pod
     totals: v1.PodStatus = field(default_factory=_no_totals)  # the status fields with the pod's resources
     backoff_max: float = CRASH_BACKOFF_MAX  # seconds
-    hold: Hold | None = None  # why the gate of a release keeps the pod unready
-    has_answered: bool = False  # The pod has passed that gate.
+    hold: Hold | None = None  # why the release gate keeps the pod unready
+    has_answered: bool = False  # The pod has passed the release gate.
     is_draining: bool = False  # A release has deleted the pod, and requests may still arrive.
 
     def newest(self, name: str) -> Container | None:

@@ -38,7 +38,7 @@ Without these polls, only the next list would show the exit.
 
 
 class Worker(Protocol):
-    """The interface of a pod's worker for this module."""
+    """What this module needs from a pod's worker."""
 
     sandboxes: dict[str, Sandbox]
     containers: dict[str, Container]
@@ -95,7 +95,7 @@ class Pleg:
         return replace(full, sandbox_id=listed.sandbox_id)
 
     async def run_events(self) -> None:
-        """Receive the runtime's events forever. If it has none, `run_lists` does all the work."""
+        """Receive the runtime's events forever. If the runtime sends no events, `run_lists` does all the work."""
         try:
             await self._receive_events()
         finally:
@@ -114,15 +114,15 @@ class Pleg:
                     self._checking[container_id] = True
                 return
             except RuntimeCallError as error:
-                # Until the next complete list, `run_lists` lists every second, because events may have been missed.
+                # Events may have been missed, so `run_lists` polls every second until it gets a complete list.
                 log.info("the runtime's events were interrupted", extra={"error": error})
             finally:
                 self._has_events, self._needs_list = False, True
             await asyncio.sleep(backoff.next())
 
     async def _handle_container_events(self, container_id: str) -> None:
-        """Handle one container's events. Run this in its own task, because it polls for several seconds after one of
-        the container's child processes is OOM-killed."""
+        """Handle one container's events. Run this method in a separate task, because it polls for several seconds if
+        a child process in the container is OOM-killed."""
         try:
             while self._checking[container_id]:
                 self._checking[container_id] = False

@@ -125,8 +125,10 @@ def hosts_path(node: NodeFacts, pod: v1.Pod) -> Path:
 
 
 def sidecar_limits_marker(node: NodeFacts, pod: v1.Pod) -> Path:
-    """The marker file that turns on storage limits for a pod's sidecars. Release 0.3 ignored these limits. Pods that it
-    started have no marker, so they keep running."""
+    """The marker file that turns on storage limits for a pod's sidecars.
+
+    knarr 0.3 ignored these limits. Pods from that version have no marker, so the limits do not stop them.
+    """
     return pod_dir(node, pod) / "sidecar-limits"
 
 
@@ -214,7 +216,7 @@ def _requested_dns(pod: v1.Pod, node: NodeFacts) -> tuple[tuple[str, ...], tuple
         servers = list(node.cluster_dns)
         base = f"svc.{node.cluster_domain}"
         searches = [f"{pod['metadata']['namespace']}.{base}", base, node.cluster_domain, *searches]
-        # Drop the node's options, which are meant for its own DNS servers.
+        # Drop the node's options, because they are meant for the node's DNS servers.
         options = ["ndots:5"]
     elif not spec.get("hostNetwork"):
         # If pods can reach none of the host's resolvers, use the cluster's DNS server, which forwards from the host.
@@ -232,7 +234,7 @@ def _requested_dns(pod: v1.Pod, node: NodeFacts) -> tuple[tuple[str, ...], tuple
 
 
 def _truncate_searches(searches: Sequence[str]) -> tuple[str, ...]:
-    """Drop the search domains beyond the resolver's limits. Some versions of glibc abort at a name that is too long."""
+    """Drop the search domains beyond the resolver's limits. Some glibc versions abort if a name is too long."""
     kept = [name for name in searches[:DNS_SEARCHES_MAX] if len(name) <= DNS_NAME_BYTES_MAX]
     while len(" ".join(kept)) > DNS_SEARCH_LINE_BYTES_MAX:
         kept.pop()
@@ -282,8 +284,8 @@ def cgroup(pod: v1.Pod, node: NodeFacts) -> str:
 def _port_mappings(pod: v1.Pod) -> Iterator[PortMapping]:
     """The pod's host ports. Ports whose hostIP is not an IP address are skipped; the network code reports them.
 
-    The API accepts any text as hostIP, and the CNI plugin portmap passes what it cannot parse to ip6tables. ip6tables
-    accepts ranges, lists and host names, with which a pod could take a port of the host unchecked.
+    The API accepts any text as hostIP. If the CNI plugin portmap cannot parse the text, it passes the text on to
+    ip6tables, which accepts ranges, lists and host names. So a pod could take a host port without any check.
     """
     spec = pod["spec"]
     # Skip init containers other than sidecars: the scheduler reserves no host ports for them.

@@ -117,8 +117,11 @@ class ObjectCache:
         self._tasks = TaskSet("objects")
 
     def use(self, uid: str, namespace: str, wanted: set[tuple[str, str]]) -> None:
-        """Start watching the objects (kind, name) that the pod uses; the set can only grow. If the namespace's share
-        cannot fit all new watches, none starts. Each call retries the objects that did not fit."""
+        """Start watching the objects (kind, name) that the pod uses. The pod's set of objects can only grow.
+
+        If the new watches together would exceed the namespace's share, none of them starts. Each call retries the
+        objects that did not fit.
+        """
         user = self._users.setdefault(uid, _PodReferences())
         keys = {_cache_key(kind, namespace, name) for kind, name in wanted if _NAME.fullmatch(name)} - user.keys
         fits = self._watches.fits(namespace, sum(_watch_weight(key) for key in keys if key not in self._watched))

@@ -50,7 +50,7 @@ _POLL_SECONDS: Final = 0.5
 
 
 class ReleaseActions(PodActions):
-    """Runs the checks of a pod's gate and its drain, as one action each."""
+    """Runs two actions for a pod: one checks the release gate, and the other drains the pod."""
 
     def __init__(
         self, shared: WorkerContext, pod: v1.Pod, sandboxes: tuple[Sandbox, ...], containers: tuple[Container, ...]
@@ -66,7 +66,7 @@ class ReleaseActions(PodActions):
     def _read_gate(self) -> None:
         """Read the gate from the pod's annotation.
 
-        A pod that is already ready is never held, for example if an agent of release 0.5 started it.
+        The gate never holds a pod that is already ready, such as a pod that an agent of knarr 0.5 started.
         """
         text = (self.pod["metadata"].get("annotations") or {}).get(GATE)
         if text == self._gate_text:
@@ -99,9 +99,10 @@ class ReleaseActions(PodActions):
         self._has_answered = True
 
     async def _first_failure(self, checks: list[Check]) -> Hold | None:
-        """The first check that fails.
+        """Run the checks in order, and return the first failure.
 
-        Checks that pass are removed, because MySQL blocks a client that keeps connecting without logging in.
+        A check that passes is removed from `checks`, so that it is not repeated. MySQL blocks a client that keeps
+        connecting without logging in.
         """
         pools = self._shared.pools
         while checks:
@@ -117,7 +118,7 @@ class ReleaseActions(PodActions):
         address = self._address()
         if await self._shared.runtime.probe_tcp(address, check.port, CONNECT_SECONDS):
             return None  # A hollow pod has no network.
-        if not address:  # An empty host would be the node itself.
+        if not address:  # A check of an empty address would connect to the node itself.
             return _hold(HoldReason.NOT_TRIED, check)
         if (hold := await try_check(address, check)) is None or hold.reason is not HoldReason.NOT_LISTENING:
             return hold
@@ -136,8 +137,8 @@ class ReleaseActions(PodActions):
         return self._shared.mounts and self.is_running() and not is_hurried and self._rejection is None
 
     async def _drain(self) -> None:
-        """Wait until no request has come for QUIET_SECONDS. No fixed time would do: how soon all proxies and clients
-        drop a pod depends on their load."""
+        """Wait until no request has come for QUIET_SECONDS. A fixed delay would not work, because proxies and clients
+        under load take longer to stop using a pod."""
         began = used = time.monotonic()
         before = None
         try:

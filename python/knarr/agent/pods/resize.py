@@ -37,7 +37,7 @@ POD_LEVEL = ""
 
 
 class ResizeCondition(NamedTuple):
-    """Why the resize that this generation of the pod asked for is not finished."""
+    """Why a resize is not finished. `generation` is the pod generation that requested the resize."""
 
     generation: int
     reason: str = ""
@@ -170,7 +170,7 @@ def check_in_turn(
     held: Mapping[str, PodRequirements],
     deferred: Iterable[DeferredResize],
 ) -> Rejection | None:
-    """Check whether a resize fits. Room is first reserved for each deferred resize that has precedence and fits.
+    """Check whether a resize fits. Deferred resizes that have precedence get their room first, if they fit.
     held: the demands of all pods, by uid."""
     reserved = dict(held)
 
@@ -213,7 +213,7 @@ def needs_restart(container: v1.Container, applied: v1.ResourceRequirements | No
 
 
 def lowered_memory_limit(container: v1.Container, applied: v1.ResourceRequirements | None) -> int:
-    """The new memory limit in bytes, if it is lower than the one in effect and is set without a restart; else 0."""
+    """The new memory limit in bytes, if the resize lowers the limit without a restart. Otherwise 0."""
     (_, new), (_, old) = request_and_limit(container.get("resources"), "memory"), request_and_limit(applied, "memory")
     return whole_value(new) if (new < old or not old) and not needs_restart(container, applied) else 0
 
@@ -225,7 +225,7 @@ def for_update(container: v1.Container) -> v1.Container:
 
 
 def max_limits(one: Limits, other: Limits) -> Limits:
-    """Return the larger of each limit, which keeps the pod's cgroup above its containers during a resize."""
+    """For each limit, return the larger value. This keeps a pod's limits above its containers' during a resize."""
 
     def larger(a: int, b: int) -> int:
         return max(a, b) if a and b else 0

@@ -114,7 +114,8 @@ def claim_for_pod(pod: v1.Pod, reference: PodClaim, stored: Mapping[str, Any]) -
     return Claim(namespace, name, uid, allocated)
 
 
-# The API frees the claims of a force-deleted pod while its containers still run. These checks make its successor wait.
+# The API frees the claims of a force-deleted pod while its containers still run. The checks below make the next pod
+# wait until the old pod has released the devices.
 
 
 def check_unchanged(wanted: Claim, held: Claim) -> None:

@@ -56,8 +56,8 @@ class DriverInstance:
         return self._connection is not None
 
     async def stay_connected(self, changed: Callable[[], None]) -> None:
-        """Connect and reconnect until cancelled. If a driver has separate sockets for registration and for its service,
-        the service may start late or restart without a new registration."""
+        """Connect and reconnect until cancelled. Retries are needed because a driver can have separate sockets for
+        registration and for its service. The service may then start late, or restart without a new registration."""
         while True:
             # Open the directory for each attempt, because the driver may have replaced it.
             with suppress(OSError), short_socket_path(self._endpoint) as address:

@@ -4,7 +4,7 @@
     the last pod has stopped --> NodeUnprepareResources --> file removed --> the pod may end in the API
 
 Drivers must accept a repeated call, so a new agent just repeats the step. Each claim has its own lock and its own
-calls: a driver that hangs delays only the pods with a claim on it.
+calls. So if a driver hangs, only the pods whose claims use that driver are delayed.
 """
 
 from __future__ import annotations
@@ -100,7 +100,8 @@ class ClaimManager:
             held = self._held.setdefault(key, _Held(claim))
             held.claim.pods.add(pod["metadata"]["uid"])
             operations.append(self._tasks.spawn(_problem_of(self._prepare, held), f"prepare/{claim.uid}"))
-        # A call continues if the pod is deleted. Otherwise the call to unprepare could overtake it in the driver.
+        # Shield the prepare calls from the pod's deletion. Otherwise an unprepare call could overtake a cancelled
+        # prepare call in the driver.
         _raise_first([await asyncio.shield(operation) for operation in operations])
 
     async def _fetch(self, pod: v1.Pod, reference: PodClaim) -> Claim:
@@ -189,7 +190,7 @@ class ClaimManager:
         return [name for device in devices for name in device.cdi_devices]
 
     def of_container(self, pod: v1.Pod, container: v1.Container) -> Iterator[tuple[ClaimUse, Claim]]:
-        """Yield each of a container's references to a claim that is prepared."""
+        """Yield the container's claim references, each with its claim. Claims that are not prepared are skipped."""
         for use in claim_uses(pod, container):
             if claim := self._find(pod, use):
                 yield use, claim
@@ -201,7 +202,7 @@ class ClaimManager:
         return held.claim if held.claim.drivers <= held.claim.prepared.keys() else None
 
     def add_health(self, pod: v1.Pod, status: v1.PodStatus) -> None:
-        """Add the health of claims to a new status. A pod that has released them keeps the last report."""
+        """Add the health of claims to a new status. A pod that has released its claims keeps the last report."""
         containers = {each["name"]: each for each in pod["spec"]["containers"]}
         before = {each["name"]: each.get(HEALTH_FIELD) for each in pod["status"].get("containerStatuses") or ()}
         for entry in status.get("containerStatuses") or ():

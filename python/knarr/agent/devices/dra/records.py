@@ -1,4 +1,4 @@
-"""Keeps each claim in a file, from before the first call to a driver until all drivers have unprepared it."""
+"""Saves each claim in a file before any driver is called. The file stays until the claim is fully unprepared."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""Probes and lifecycle hooks, and the requests to containers that both make."""
+"""Probes and lifecycle hooks, and the requests that they send to containers."""

@@ -85,7 +85,7 @@ class _Stream:
         return body[:size_max]
 
     async def _read_frame(self) -> tuple[int, int, bytes]:
-        """Return the type, flags and content of the response's next frame. Handles the frames of the connection."""
+        """Return the type, flags and content of the response's next frame. Also handles connection-level frames."""
         while True:
             length, kind, flags, stream = struct.unpack(">3sBBI", await self._connection.read_exactly(9))
             payload = await self._connection.read_exactly(int.from_bytes(length))

@@ -90,7 +90,7 @@ async def http_status(url: str, virtual_host: str, headers: Headers, seconds: fl
 
 
 class _Request:
-    """A request and its redirects. `url` and `has_head` tell how far it has come."""
+    """A request and its redirects. `url` and `has_head` record the request's progress."""
 
     def __init__(self, url: str, charge: Callable[[int], None]) -> None:
         self.url = url
@@ -170,7 +170,7 @@ def _canonical(name: str) -> str:
 
 
 def _first_target(path: str) -> str:
-    """Return the path and query for an action's `path`. If that is not a valid URL, all of it counts as the path."""
+    """Return the path and query for an action's `path`. If `path` is not a valid URL, no query is split off."""
     try:
         target = _target_of(_parse_url(path))
     except ValueError:

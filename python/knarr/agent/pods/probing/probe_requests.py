@@ -41,7 +41,10 @@ def exec_output(result: ExecResult) -> str:
 
 
 def target_host(action: v1.TCPSocketAction, pod_ip: str) -> str:
-    """Return the action's host or the pod's IP. Raises ValueError instead of probing the node's localhost."""
+    """Return the action's host, or else the pod's IP.
+
+    Raises ValueError if both are empty, because the probe would then go to the node's localhost.
+    """
     if host := action.get("host") or pod_ip:
         return str(host)
     raise ValueError("the pod has no IP address")

@@ -207,7 +207,7 @@ class ContainerProbes:
             if outcome is None:
                 continue
             # Like a kubelet, discard an incomplete response, so that it causes no restart. Readiness probes are the
-            # exception, because such a container should get no traffic.
+            # exception, because a container that responds incompletely should get no traffic.
             if outcome.is_incomplete and kind != "readiness":
                 error, state = outcome.text, "failure"
                 continue
