@@ -1,4 +1,5 @@
-"""Keeps a copy of each volume's record outside the data directory, so that its claim is known after `knarr reset`.
+"""Keeps a copy of each volume's record outside the data directory, so that the volume's claim is still known after
+`knarr reset`.
 
     VOLUMES-DIR/.records/NAME.json    the record; its extra key `original` is the record's path in the data directory
 

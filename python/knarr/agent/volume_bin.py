@@ -44,7 +44,7 @@ class BinEntry:
     claim: str  # NAMESPACE/NAME, or "" if the claim is unknown
     time: float
     reason: str
-    # The record also has the other fields of a `Record`. It is empty if the disk was full.
+    # The volume's last record, with the remaining fields of a `Record`. Empty if the disk was too full to save it.
     record: Mapping[BinKey, str]
 
     @property
@@ -78,7 +78,7 @@ class Bin:
         return next((entry for entry in self.entries() if entry.id == entry_id), None)
 
     def add(self, directory: Path, entry_id: str, reason: Reason, record: Mapping[BinKey, str]) -> None:
-        """Rename a volume's directory into the bin beside it. Raises OSError."""
+        """Move a volume's directory into the bin, which is in the same parent directory. Raises OSError."""
         target = self._prepare(directory.parent, entry_id, reason, record)
         directory.rename(target)
         sync_directory(target.parent)
@@ -135,7 +135,7 @@ class Bin:
 
 
 def ensure_bin(parent: Path) -> Path:
-    """Create the bin in a directory of volumes. Call this early, because it fails on a full disk. Raises OSError."""
+    """Create the bin in a directory of volumes. Call this early: a full disk makes it fail. Raises OSError."""
     directory = parent / BIN_DIRECTORY
     directory.mkdir(0o700, exist_ok=True)
     return directory

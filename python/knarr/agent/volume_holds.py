@@ -18,7 +18,7 @@ HOLD_SECONDS: Final = 60.0
 
 @dataclass(frozen=True, slots=True)
 class Hold:
-    purpose: str  # completes "it is being ...", for the Event of a pod that waits
+    purpose: str  # completes the phrase "it is being ..." in the Event of a waiting pod
     token: str
     until: float
 

@@ -93,11 +93,12 @@ class AdmissionManifests:
                         log.warning("keeping the previous admission manifests", extra={"error": str(error)})
 
     def _poll(self, plugin: str) -> None:
-        """Load changed files once two polls agree, because a half-written file could be valid and disable a policy."""
+        """Load changed files, but only after two polls in a row have read the same content. Otherwise a half-written
+        file could be valid and disable a policy."""
         files = read_directory(self._directories[plugin])
         previous, self._polled_digests[plugin] = self._polled_digests.get(plugin), digest(files)
         # Check that no other user can replace the files. This runs even for unchanged files, because `start` loads them
-        # without the check. A failed check at the start could stop a cluster after an upgrade.
+        # without the check. `start` skips the check because a failure there could stop a cluster after an upgrade.
         for name in ("", *(Path(path).name for path in files)):
             if exposure := find_exposure(Path(self._directories[plugin]), name):
                 raise ValueError(exposure)
@@ -134,9 +135,9 @@ class AdmissionManifests:
         log.info("loaded admission manifests", extra={"plugin": plugin, "hash": self._loaded_digests[plugin]})
 
     def _validate(self, given: Any, plurals: Mapping[str, str]) -> tuple[str, Object]:
-        """Validate a manifest. Returns its name, and the defaulted manifest with only the name as metadata.
+        """Validate a manifest. Returns its name, and the manifest with defaults applied.
 
-        Raises ValueError.
+        The returned manifest's metadata has only the name. Raises ValueError.
         """
         is_of_group = isinstance(given, dict) and given.get("apiVersion") == f"{_GROUP}/v1"
         if not is_of_group or str(given.get("kind")) not in plurals:
@@ -147,7 +148,7 @@ class AdmissionManifests:
         name = manifest.get("metadata", {}).get("name", "")
         if not name.endswith(_SUFFIX):
             raise ValueError(f"the name {name!r} must end with {_SUFFIX}")
-        # Validate without the suffix, because the API's rules reject names that have it.
+        # Validate without the suffix, because the API's rules reject names with that suffix.
         renamed = manifest | {"metadata": {"name": name.removesuffix(_SUFFIX)}}
         errors = self._machinery.validate_create(*resource, renamed)
         problems += [f"{error['field']}: {error['message']}" for error in errors]

@@ -1,4 +1,4 @@
-"""Warns a client when it deletes a volume's data, and the node's disk is too full to keep that data in the bin.
+"""Adds a warning to a deletion if the node's disk is too full to keep the deleted volume's data in the bin.
 
 The hook asks the nodes, as `knarr delete` does. All hooks share one thread, so this hook waits only briefly. If a node
 does not answer in time, the warning says that the state of its disk is not known.
@@ -24,7 +24,7 @@ from knarr.errors import StatusError
 from knarr.kits.objects import Object, at, is_ready, name_of, namespace_of, owners_of
 
 _KINDS: Final = ("Namespace", "PersistentVolumeClaim", "StatefulSet")
-_CLAIMS_MAX: Final = 500  # The most claims of a namespace that are read.
+_CLAIMS_MAX: Final = 500  # At most this many claims are read per namespace.
 _WAIT_SECONDS: Final = 1.0  # The longest that one deletion is delayed.
 _FRESH_SECONDS: Final = 2.0  # An answer is reused for this long, because claims are often deleted together.
 _CONTROLLERS: Final = "system:serviceaccounts:kube-system"
@@ -91,7 +91,7 @@ class BinWarnings:
         return loss_warning(claim, problem) if problem and problem.cause != "no-bin" else ""
 
     def _inventory(self, host: str, deadline: float) -> Object:
-        """A node's inventory of volumes; empty if it has not answered in time."""
+        """A node's inventory of volumes; empty if the node has not answered in time."""
         now = time.monotonic()
         self._questions = {
             key: each

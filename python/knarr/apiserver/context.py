@@ -1,4 +1,4 @@
-"""The parts and settings that the built-in routes get instead of the whole server."""
+"""The server's components and settings for the built-in routes. These routes do not get the whole server."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ class RouteContext:
         return part in self.settings.get("disable", ())
 
     def fingerprints(self) -> dict[str, str]:
-        """What must be equal on all masters: the security settings, and the admission manifests in effect."""
+        """Fingerprints of the security settings and the active admission manifests. They must match on all masters."""
         return {**self.security_fingerprints, **self.admission_manifests.fingerprints()}
 
     def refresh_metrics(self) -> None:

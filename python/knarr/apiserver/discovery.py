@@ -34,7 +34,7 @@ class Priority(NamedTuple):
 
 # kube-apiserver's priorities of the built-in groups.
 _GROUP_PRIORITIES: Final = {
-    "apiregistration.k8s.io": 20001,  # above any that an APIService may have
+    "apiregistration.k8s.io": 20001,  # higher than any priority that an APIService may have
     "": 18000,
     "apps": 17800,
     "events.k8s.io": 17750,
@@ -76,7 +76,7 @@ class ApiServiceIndex(NamedTuple):
 
 _NO_API_SERVICES: Final = ApiServiceIndex()
 
-# Paths that exist whatever the kinds are.
+# These paths exist regardless of which kinds are served.
 FIXED_PATHS = (
     "/.well-known/openid-configuration",
     "/api",
@@ -193,7 +193,7 @@ def _aliases(kind: Kind) -> Object:
 
 
 def subresource_gvk(kind: Kind, sub: Object) -> Object:
-    """Group and version (empty if they are the parent's) and kind of a subresource's body."""
+    """The group, version and kind of a subresource's body. Group and version are "" if both match the parent's."""
     group, version = sub.get("group"), sub.get("version")
     if group is None or version is None or (group, version) == (kind["group"], kind["version"]):
         group = version = ""

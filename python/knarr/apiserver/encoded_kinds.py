@@ -32,7 +32,7 @@ def dump(plugins: Sequence[Plugin], ranges: Mapping[str, Any]) -> bytes:
 
 
 def load(data: bytes) -> list[EncodedKind]:
-    """Read what `dump` has made. It imports only the modules that have hooks."""
+    """Deserialize the output of `dump`. Imports only the modules that have hooks."""
     return [
         EncodedKind(document, {step: pkgutil.resolve_name(name) for step, name in hooks.items()}, kind)
         for document, hooks, kind in marshal.loads(data)

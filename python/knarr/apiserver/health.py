@@ -1,7 +1,7 @@
 """The named checks of /healthz, /livez and /readyz, besides the gateway's own `ping` and `etcd`.
 
-Monitoring and scripts select checks by kube-apiserver's names. So each of its post-start hooks has a check here,
-mapped to the step of knarr's startup that does the same job. The check fails until that step is done, and then passes.
+Monitoring and scripts select checks by kube-apiserver's names. So each post-start hook of kube-apiserver has a check
+here. Each check belongs to the step of knarr's startup that does the hook's job, and fails until that step is done.
 
 Source: kube-apiserver, staging/src/k8s.io/apiserver/pkg/server/hooks.go and healthz/healthz.go.
 """
@@ -91,7 +91,7 @@ class HealthChecks:
 
 
 def _is_handler_unblocked(handler: logging.Handler) -> bool:
-    """Whether a log handler releases its lock in time. It holds the lock while it writes."""
+    """Whether a log handler releases its lock in time. A handler holds the lock while writing."""
     if handler.lock is None:
         return True
     if not handler.lock.acquire(timeout=LOG_BLOCKED_SECONDS_MAX):

@@ -157,7 +157,7 @@ class Resizer:
             self.applied[container.id] = spec["resources"]
 
     async def _check_memory(self, outdated: list[tuple[v1.Container, Container]]) -> None:
-        """Raise RuntimeCallError if a new memory limit is below the container's usage, which would get it killed."""
+        """Raise RuntimeCallError if a new memory limit is below current usage. The limit would kill the container."""
         limits = {c.id: resize.lowered_memory_limit(spec, self.applied[c.id]) for spec, c in outdated}
         if not any(limits.values()):
             return

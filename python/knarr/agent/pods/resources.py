@@ -35,7 +35,7 @@ Part = Literal["requests", "limits"]
 
 
 def is_sidecar(container: v1.Container) -> bool:
-    """Whether an init container is a sidecar. This is also true for a main container with restartPolicy Always."""
+    """Whether an init container is a sidecar. Also returns True for a main container with restartPolicy Always."""
     return container.get("restartPolicy") == "Always"
 
 
@@ -190,7 +190,8 @@ def oom_score(pod: v1.Pod, container: v1.Container, memory_capacity: int) -> int
 
 
 def _unclaimed_memory_per_container(spec: v1.PodSpec) -> int:
-    """Divide the unclaimed part of the pod-level memory request equally among the containers. Returns bytes."""
+    """Subtract the containers' memory requests from the pod-level request, and divide the rest equally among the
+    containers. Returns bytes."""
     request = whole_value(_amount(spec, "requests", "memory"))
     if not request:
         return 0

@@ -1,4 +1,4 @@
-"""What the agent knows of one pod while it runs. `actions.py` changes it, and `worker.py` decides when."""
+"""The agent's in-memory state of one pod. `actions.py` changes this state, and `worker.py` decides when."""
 
 from __future__ import annotations
 

@@ -59,7 +59,7 @@ def next_restart_count(pod: v1.Pod, name: str) -> int:
     """Continue the restart count from the pod's status, for a container that the runtime has no record of."""
     entry = next((each for each in reported_statuses(pod.get("status") or {}) if each["name"] == name), None) or {}
     last = (entry.get("lastState") or {}).get("terminated") or {}
-    # The status that reported a lost container has already counted its restart, so do not count that restart again.
+    # If an earlier status reported the container as lost, the restart is already counted. Do not count it again.
     uncounted = _is_running_or_terminated(entry) or (
         bool(last) and last.get("reason") not in (STATUS_UNKNOWN, RESTARTING_ALL["reason"])
     )
@@ -159,7 +159,7 @@ def container_status(
         if newest.state is ContainerState.EXITED and before.get("containerID") == status["containerID"]:
             # Keep the reported message, because its file may be gone by now.
             status["state"] = {"terminated": before.copy()}
-            if newest.reason == OOM_KILLED:  # containerd may learn this after the exit
+            if newest.reason == OOM_KILLED:  # containerd may report an OOM kill only after the exit
                 status["state"]["terminated"]["reason"] = newest.reason
         last = (old or {}).get("lastState") or {}
         if (last.get("terminated") or {}).get("containerID") == status["containerID"]:
@@ -181,7 +181,8 @@ def container_status(
     has_failed = init and "terminated" in status["state"] and has_init_failed(pod, name, observed)
     if has_failed and not is_terminating(pod):
         restarts = restarts_after(pod, container, status["state"]["terminated"]["exitCode"], failed=True)
-    # If a container restarts despite its policy, show it as waiting. The API would not let it leave `terminated`.
+    # Show a container as waiting if it restarts despite its policy. Once it is reported as `terminated`, the API does
+    # not allow another state.
     is_replaced = (
         not restarts and "terminated" in status["state"] and (is_in_post_start or _is_restarting(pod, name, observed))
     )
@@ -199,7 +200,7 @@ def container_status(
     resources = container.get("resources") or {}
     if "containerID" in status:
         applied = observed.resources.get(newest.id) if newest is not None and "running" in status["state"] else None
-        # Show limits that are inherited from the pod only if the container also has limits of its own.
+        # If the container has no limits of its own, hide the limits that it inherits from the pod.
         if applied is not None and not resources.get("limits"):
             applied = applied.copy()
             applied.pop("limits", None)
@@ -210,7 +211,7 @@ def container_status(
 
 
 def _is_restarting(pod: v1.Pod, name: str, observed: ObservedState) -> bool:
-    """Whether the container was killed for a restart that can still happen."""
+    """Whether the container was killed in order to restart it, and that restart is still possible."""
     return name in observed.restarting and not (
         is_terminating(pod) or observed.rejection is not None or observed.cleaned
     )
@@ -430,7 +431,7 @@ def _mark_waiting_as_terminated(
     def has_run(status: v1.ContainerStatus) -> bool:
         return _is_running_or_terminated(status) or "terminated" in status["lastState"]
 
-    if init and is_sidecar(pod["spec"]["initContainers"][-1]):  # A sidecar's exit code does not show if it started.
+    if init and is_sidecar(pod["spec"]["initContainers"][-1]):  # A sidecar's exit code is no proof that it started.
         initialized = is_condition_true(pod, "Initialized")
     else:
         initialized = not init or init[-1]["ready"]

@@ -72,8 +72,8 @@ def _keyed_list_patch(key: str, before: Any, after: Any) -> list[dict[str, Any]]
 
 
 def owned_fields(status: v1.PodStatus) -> dict[str, Any]:
-    """The fields that others must not change, and that the server stores unchanged: phase, address, the status of the
-    conditions, and the id and readiness of each container."""
+    """The status fields that only this node may change: phase, address, the status of the conditions, and the id and
+    readiness of each container. The server stores these fields without normalizing them."""
     conditions = {c["type"]: c.get("status") for c in status.get("conditions") or () if c["type"] in OWNED_CONDITIONS}
     containers = [
         (
@@ -90,7 +90,7 @@ def owned_fields(status: v1.PodStatus) -> dict[str, Any]:
 
 
 def is_urgent(old: v1.PodStatus, new: v1.PodStatus) -> bool:
-    """Whether somebody may be waiting for the change: it affects the phase, or whether the pod is ready."""
+    """Whether the change affects the pod's phase or readiness. Somebody may be waiting for such a change."""
 
     def ready(status: v1.PodStatus) -> bool:
         return condition_status(status.get("conditions"), "Ready") == "True"

@@ -8,7 +8,7 @@
        deleted, rejected, or all containers done:
             KillContainer (all at once; sidecars wait for their turn) -> StopSandbox -> Cleanup -> Forget
        an exit matches a rule RestartAllContainers: Supersede -> KillContainer (all at once) -> sandbox ready
-       the host shuts down: the same up to StopSandbox
+       the host shuts down: like a deletion, but only up to StopSandbox
 
 A decision lists every action that can start now. The worker starts those that are not already running, and calls
 `step` again when anything changes. Repeating a decision for the same input is harmless. `wake_at` is the time at
@@ -231,8 +231,8 @@ def _plan_running_pod(pod: v1.Pod, observed: ObservedState, now: float, wake: fl
     if not initialized and init_failed_permanently(pod, observed):
         actions = *_plan_pruning(observed), *_plan_termination(pod, observed).actions
         return Decision(actions, plan.waiting, plan.wake_at)
-    # Ephemeral containers do not wait for init containers, which may be what somebody wants to debug.
-    # They run only once, even if the runtime has lost them.
+    # Ephemeral containers do not wait for init containers, because somebody may want to debug an init container.
+    # An ephemeral container runs only once, even if the runtime has lost its record.
     reported = (pod.get("status") or {}).get("ephemeralContainerStatuses") or ()
     ran = {each["name"] for each in reported if {"running", "terminated"} & set(each.get("state") or ())}
     for ephemeral in spec.get("ephemeralContainers") or ():
@@ -257,7 +257,7 @@ def _plan_running_pod(pod: v1.Pod, observed: ObservedState, now: float, wake: fl
             if held:
                 continue
             starts = _plan_start(pod, container, observed, now, plan)
-            # Later containers may rely on the postStart hook having finished.
+            # Hold back the later containers, because they may need this container's postStart hook to finish first.
             held = starts and bool((container.get("lifecycle") or {}).get("postStart"))
     if kept == 0:
         # All containers are done, so sidecars and the sandbox are not needed any more.
@@ -341,7 +341,7 @@ def _kill_if_needed(
         grace = grace if own is None else int(own)
     else:
         return None
-    restarts = restarts and not is_init  # a sidecar restarts in any case
+    restarts = restarts and not is_init  # A sidecar always restarts, so it does not need this flag.
     if restarts:
         message += ", will be restarted"
     return KillContainer(current.id, name, grace, message, reason, restarts=restarts)

@@ -86,7 +86,7 @@ class PodWorker(ReleaseActions):
         self._volume_retry = Backoff(VOLUME_RETRY_FIRST, VOLUME_RETRY_LAST)
         self._usage_due = 0.0
         self._beyond_limit = self._size.excess if self.ended or is_terminating(pod) else ""
-        self.demands = demands(self.pod)  # without a pending resize
+        self.demands = demands(self.pod)  # A pending resize is not included.
         self.probe_counts: Counter[tuple[str, str, str]] = Counter()
         self._status: v1.PodStatus = (pod.get("status") or {}).copy()
         self._shutdown_grace: int | None = None
@@ -166,14 +166,15 @@ class PodWorker(ReleaseActions):
             self.reject(Rejection("Evicted", message, disruption=disruption))
 
     def end_grace_period(self) -> None:
-        """Stop waiting for a pod that the node is already terminating."""
+        """Cut the grace period short, if the node is already terminating the pod."""
         if self._rejection is not None and self._rejection.grace != EVICTION_GRACE_SECONDS:
             self.reject(replace(self._rejection, grace=EVICTION_GRACE_SECONDS))
 
     async def shut_down(self, grace_max: int) -> None:
         """Stop the pod for the host's shutdown, and wait until it has stopped. Its volumes and records stay."""
         running = {c.id for c in self.containers.values() if c.state is ContainerState.RUNNING}
-        # Record which containers the shutdown interrupts. Not needed with restartPolicy Always: it ignores exit codes.
+        # Record which containers the shutdown interrupts, so that their exit code 0 does not count as success. With
+        # restartPolicy Always no record is needed, because that policy ignores exit codes.
         if running and any(restart_policy(self.pod, each) != "Always" for each in every_container(self.pod)):
             self._interrupted |= running
             await asyncio.to_thread(interrupted.write, self._directory / interrupted.SHUTDOWN_FILE, self._interrupted)
@@ -414,7 +415,8 @@ class PodWorker(ReleaseActions):
     def uses_volume(self, volume: str, claim: str) -> bool:
         """Whether a container uses this local volume, or could be starting with it.
 
-        A restarted agent does not know a running pod's volumes until it sets them up again, so it checks `claim`.
+        After an agent restart, a running pod's volumes are unknown until they are set up again. Meanwhile, this checks
+        whether the pod's spec refers to `claim`.
         """
         is_running = any(each.state is ContainerState.RUNNING for each in self.containers.values())
         if self._volumes.has_set_up(volume):

@@ -5,7 +5,7 @@ decides what to start and when. Implementations: `cri` (any CRI endpoint), `dock
 containers). All of them must pass `tests/cluster/agent/test_runtime.py`.
 
 Times are integers, nanoseconds since the epoch, and 0 means "not yet", as in the CRI.
-The order of the fields in a release is part of the public API, so add new fields after a `KW_ONLY` marker.
+The order of released fields is part of the public API, so add new fields after a `KW_ONLY` marker.
 """
 
 from __future__ import annotations
@@ -233,7 +233,8 @@ class ContainerSpec:
     name: str
     attempt: int
     image: str
-    role: Literal["main", "init", "sidecar"] = "main"  # "init" exits before the others start; "sidecar" outlives them.
+    # An "init" container exits before the main containers start. A "sidecar" outlives the main containers.
+    role: Literal["main", "init", "sidecar"] = "main"
     image_name: str = ""
     command: tuple[str, ...] = ()
     args: tuple[str, ...] = ()

@@ -2,8 +2,8 @@
 
 containerd counts the timeout from the command's start, as it should. But it then kills only the command, and waits for
 the end of the output, which the command's children keep open. This module follows containerd's events to learn which
-commands have started and ended. That lets it kill the children, and distinguish a hanging command from a stalled
-runtime.
+commands have started and ended. So this module can kill the children, and can distinguish a hanging command from a
+stalled runtime.
 """
 
 from __future__ import annotations
@@ -79,7 +79,7 @@ class ExecTimeouts:
         self._is_containerd = True
 
     async def run(self, request: Coroutine[Any, Any, ExecResult], container_id: str, seconds: int) -> ExecResult:
-        """Await an ExecSync with a timeout of `seconds`. An error is `timed_out` only if the command is at fault."""
+        """Await an ExecSync with a timeout of `seconds`. An error has `timed_out` only if the command is at fault."""
         if self._subscription is None or (self._subscription.done() and self._is_containerd):
             self._subscription = asyncio.create_task(self._follow_events())
         subscription = self._subscription
@@ -206,6 +206,7 @@ class ExecTimeouts:
 
 
 async def _kill_children(command: _Command) -> None:
-    # The command has exited. If its pid still exists, that pid belongs to a virtual machine and must not be killed.
+    # The command has exited, so its pid should be gone. If the pid still exists, the runtime has reported the pid of a
+    # virtual machine, which must not be killed.
     if Process.of(command.pid) is None:
         await asyncio.to_thread(kill_session, command.pid, command.container_id, command.processes)

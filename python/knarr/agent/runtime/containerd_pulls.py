@@ -62,7 +62,7 @@ class PullProgress:
         return foreign - own
 
     async def _unpacked_sizes(self, snapshotter: str) -> tuple[set[tuple[str, int, int]], bool]:
-        """The usage of each layer that is being unpacked, and whether one of them is newer than the pull."""
+        """The disk usage of each layer that is being unpacked, and whether any was created since the pull began."""
         snapshots = containerd_service(self._channel, snapshots_pb2)
         request = snapshots_pb2.ListSnapshotsRequest(snapshotter=snapshotter, filters=["kind==active"])
         active: list[Any] = [each async for message in snapshots.stream("List", request) for each in message.info]

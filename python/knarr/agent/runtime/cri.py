@@ -90,7 +90,8 @@ class CriRuntime:
         return await self._runtime.call(method, request, timeout_seconds)
 
     async def _list(self, method: str, field: str, labels: Mapping[str, str] | None) -> AsyncIterator[Any]:
-        """List records, pod by pod if the response exceeds 16 MiB. The annotations of 64 pods can reach that."""
+        """List records. If the response exceeds 16 MiB, list them pod by pod. The annotations of 64 pods can reach
+        that size."""
 
         async def items(selector: Mapping[str, str]) -> Any:
             request = getattr(pb, f"{method}Request")(filter={"label_selector": selector})
@@ -302,7 +303,7 @@ class CriRuntime:
         return await pull.read(filesystem.mountpoint if filesystem is not None else "")
 
     async def flush_images(self) -> None:
-        """Make the images that the runtime has unpacked survive a power cut."""
+        """Sync the runtime's unpacked images to disk, so that they survive a power cut."""
         if (filesystem := await self.image_filesystem()) is not None:
             await asyncio.to_thread(flush_images, filesystem.mountpoint)
 
@@ -319,7 +320,8 @@ class CriRuntime:
     # Events
 
     async def events(self) -> AsyncIterator[str]:
-        """Yield the ids of exited containers. Prefers containerd's own events, because its CRI has none up to 1.6."""
+        """Yield the ids of exited containers. Prefers containerd's own event service, because containerd 1.6 and
+        earlier have no CRI events."""
         filters = ['topic=="/tasks/exit",namespace==k8s.io', 'topic=="/tasks/oom",namespace==k8s.io']
         request = events_pb2.SubscribeRequest(filters=filters)
         try:
@@ -502,7 +504,7 @@ def container_config(spec: ContainerSpec) -> Any:
         command=spec.command,
         args=spec.args,
         working_dir=spec.working_dir,
-        # Dicts, because each KeyValue object would take 1 KB.
+        # Pass dicts to save memory: each KeyValue object would take 1 KB.
         envs=({"key": k, "value": v.encode(errors="surrogateescape")} for k, v in spec.env),
         mounts=[
             pb.Mount(

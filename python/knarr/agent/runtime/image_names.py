@@ -13,7 +13,7 @@ def repository_of(image: str) -> str:
 
 
 def digest_name(image: Image, requested: str) -> str:
-    """The image's name with a digest in the repository of `requested`, or else its id."""
+    """Return the image's REPOSITORY@DIGEST name for the repository of `requested`. Falls back to the image's id."""
     own = [name for name in image.digests if repository_of(name) == repository_of(requested)]
     exact = [name for name in own if name.partition("@")[2] == requested.partition("@")[2]]
     return (exact or own or [image.id])[0]

@@ -1,7 +1,7 @@
 """Ends a pull that makes no progress.
 
-Runtimes report downloads only in steps of up to 1 MiB, which can take very long on a slow link. So before a pull is
-called stalled, the kernel is asked whether the runtime's connections still receive anything.
+Runtimes report downloads only in steps of up to 1 MiB, which can take very long on a slow link. So before it ends a
+pull, this module asks the kernel whether the runtime's connections still receive data.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ class PullStalled(ImagePullError):
 
 @dataclass(frozen=True)
 class Progress:
-    """What a runtime tells about a pull."""
+    """What a runtime reports about a pull."""
 
     own: object = None  # changes when the pull advances
     others: object = None  # changes when other pulls advance
-    is_unpacking: bool | None = False  # None if the runtime does not tell
+    is_unpacking: bool | None = False  # None if the runtime does not report this
 
 
 def is_stalled(progress: Progress, others_advance: bool, silent_seconds: Sequence[float], limit_seconds: float) -> bool:
@@ -89,7 +89,7 @@ async def watch_pull[T](
 def _silent_seconds(socket_path: str) -> list[float]:
     try:
         pid = tcp_connections.listener_pid(socket_path)
-        if pid == 1:  # systemd has opened the socket for Docker.
+        if pid == 1:  # systemd opened the socket on Docker's behalf, so get Docker's pid from its pid file.
             pid = int(read_or_empty(Path(socket_path).with_suffix(".pid")))
         return tcp_connections.silent_seconds(pid)
     except (OSError, ValueError) as error:

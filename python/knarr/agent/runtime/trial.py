@@ -1,4 +1,4 @@
-"""Starts and removes a pod of the agent's own, to tell a broken node from a user's broken pod."""
+"""Starts and removes a test pod, so that the agent can distinguish a broken node from a user's broken pod."""
 
 from __future__ import annotations
 
@@ -82,8 +82,8 @@ class TrialPod:
         return {AGENT_LABEL: self.instance, POD_UID: TRIAL_UID, _HANDLER_LABEL: self.handler or "-"}
 
     async def _start(self) -> None:
-        # Use a random attempt number, so that no name is reused. An unfinished start, even by an earlier agent,
-        # keeps its name reserved but appears in no list.
+        # Use a random attempt number, so that no name is reused. If a start is unfinished, the runtime keeps the
+        # sandbox's name reserved but does not list the sandbox. That includes starts by an earlier agent.
         attempt = secrets.randbits(31)
         namespaces, security = Namespaces(host_network=self.host_network), Security(seccomp="RuntimeDefault")
         spec = SandboxSpec(

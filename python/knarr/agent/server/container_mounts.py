@@ -24,7 +24,7 @@ _PROCESSES_MAX: Final = 32
 #: File systems whose permission bits show who may write. On others, a server or a daemon decides that.
 _LOCAL_TYPES: Final = frozenset({"ext2", "ext3", "ext4", "xfs", "btrfs", "f2fs", "zfs", "tmpfs", "overlay"})
 _DEAD_MOUNT: Final = (errno.ENOTCONN, errno.ESTALE)
-#: These errors mean that the container has ended or has changed its root, or that the mount is a file.
+#: These errors have three possible causes: the container has ended, it has changed its root, or the mount is a file.
 _NOTHING_THERE: Final = (errno.ENOENT, errno.ESRCH, errno.ENOTDIR)
 # File systems behind a server or a daemon. These are name prefixes, so they also match nfs4 and fuse.sshfs.
 _SERVED_TYPES: Final = ("nfs", "cifs", "smb", "ceph", "fuse", "9p", "virtiofs")
@@ -96,7 +96,7 @@ def _is_failure(error: OSError, container: RunningContainer) -> bool:
 def _judge_error(error: OSError, mount: VolumeMount, table: Sequence[_Row]) -> tuple[State, str]:
     """The state that an error on a mount stands for.
 
-    A file server may deny access to root, as NFS does by default. That is not a fault, so it has the state "denied".
+    A file server may refuse the root user, as NFS does by default. That is not a fault, so the state is "denied".
     """
     above = [row for row in table if PurePosixPath(mount.path).is_relative_to(row.point)]
     if isinstance(error, PermissionError) and above and above[-1].kind.startswith(_SERVED_TYPES):
@@ -150,7 +150,7 @@ def _judge_users(container: RunningContainer, directory: int) -> tuple[State, st
 
 
 def judge_space(usage: os.statvfs_result) -> State | None:
-    """Whether a file system is full. A size or a number of inodes of 0 means that there is no limit."""
+    """Whether a file system is out of space or inodes. A total of 0 blocks or 0 inodes means no limit."""
     if usage.f_bavail < usage.f_blocks * NEARLY_FULL_FRACTION and usage.f_bavail * usage.f_frsize < FULL_BYTES:
         return "full"
     return "no-inodes" if usage.f_files and not usage.f_ffree else None
@@ -172,7 +172,7 @@ def _compare_with_host(mounted: os.stat_result, row: _Row, host_path: Path) -> S
 
 
 def _read_table(process: Path) -> list[_Row]:
-    """A process's mounts, ordered by the length of the mount point, and then from the lowest mount to the highest."""
+    """A process's mounts, sorted by the length of the mount point. Stacked mounts are listed from bottom to top."""
     rows = []
     for line in (process / "mountinfo").read_bytes().split(b"\n")[:-1]:
         fields = os.fsdecode(line).split(" ")

@@ -1,4 +1,4 @@
-"""Passes calls of the node server from the core's threads to the agent's event loop, and the responses back."""
+"""Passes the node server's requests from the core's threads to the agent's event loop, and returns the responses."""
 
 from __future__ import annotations
 
@@ -174,7 +174,7 @@ class NodeApi:
             server.reload_certificate()
 
     def revoke(self, host: str, valid_from: int) -> None:
-        """Reject the certificates that the host got by joining before `valid_from`."""
+        """Reject the host's certificates from any join before `valid_from`."""
         self._access.forget_tokens()
         for server in self._servers:
             server.revoke(host, valid_from)

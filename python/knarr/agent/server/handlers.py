@@ -153,7 +153,7 @@ class Handlers:
         self._readers: WeakValueDictionary[str, Readers] = WeakValueDictionary()  # by namespace
         self.configz = configz or {}
         self.cgroups = cgroups
-        # "sandbox" is a placeholder: a runtime that knarr did not start chooses its own sandbox image.
+        # Use a placeholder if the image is unknown. A runtime chooses its own sandbox image unless knarr started it.
         self.sandbox_image = sandbox_image or "sandbox"
         self.read_node = read_node
         self._load_pod = load_pod
@@ -167,7 +167,7 @@ class Handlers:
     ) -> Response | StreamResponse | Upgrade:
         """Handle a request. An invalid request gets an error response instead of raising."""
         parts = path_segments(path)
-        # Reject other methods, or a user with only the verb `delete` could read pods and run commands.
+        # Reject other methods. Otherwise a user with only the verb `delete` could read pods and run commands.
         if method not in ("GET", "HEAD") and not (method == "POST" and parts and parts[0] in _ACCEPT_POST):
             return _text_response(405, "405: Method Not Allowed")
         try:
@@ -311,7 +311,7 @@ class Handlers:
             raise LookupError(f'container "{name}" not found in pod "{metadata["name"]}"')
         where = f'container "{name}" in pod "{view.pod["metadata"]["name"]}"'
         if previous:
-            # Follow `lastState`. During a back-off, it names the container that exited most recently.
+            # Find the previous container through `lastState`. During a back-off, that is the most recently exited one.
             status = _container_status(view.pod, name)
             terminated = (status.get("lastState") or {}).get("terminated") or {}
             last = terminated.get("containerID") or ""

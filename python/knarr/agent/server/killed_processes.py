@@ -1,6 +1,6 @@
 """Diagnoses OOM kills of single processes in a container that keeps running.
 
-No status shows such a kill. The container's cgroup counts it, and the kernel's log has its time and its victim.
+No status shows such a kill. The container's cgroup counts the kill, and the kernel's log has the time and the victim.
 """
 
 from __future__ import annotations
@@ -48,8 +48,8 @@ def examine_kills(container_id: str, processes: Sequence[Path]) -> tuple[State, 
 
 @lru_cache(maxsize=256)
 def _seen_victims(_container_id: str) -> list[Process]:
-    """The cached list of a container's killed processes. It is needed because a busy host overwrites the kernel's log
-    in minutes."""
+    """The cached list of a container's killed processes. The cache is needed because a busy host overwrites the
+    kernel's log within minutes."""
     return []
 
 

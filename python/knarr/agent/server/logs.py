@@ -1,4 +1,4 @@
-"""Container logs: reads the CRI's and Docker's log files for kubectl, and rotates the CRI's.
+"""Container logs: reads the log files of CRI runtimes and of Docker for kubectl, and rotates the CRI log files.
 
     2026-11-23T20:15:00.123456789Z stdout F the line        F: whole line, P: part of one that is too long
     {"log":"the line\\n","stream":"stdout","time":"2026-11-23T20:15:00.123456789Z"}      without \\n: a part
@@ -231,7 +231,8 @@ async def read(
                     file = current
                     lines.rest = b""
                     rotated = _rotated_before(path, file)
-                    # Skip the first newly rotated file: it has just been read. A slow reader has missed the later ones.
+                    # A slow reader may have missed several rotations, so read the newly rotated files too. Skip the
+                    # first file, which has just been read.
                     unread = [each for each in rotated if each not in known][1:]
                     known = rotated
                 idle = 0
@@ -287,13 +288,14 @@ def _open_if_present(path: Path) -> BinaryIO | None:
 
 
 def needs_rotation(path: Path, max_bytes: int, now: float) -> bool:
-    """Whether the log is full and the previous file is safe to compress, because the runtime has flushed it."""
+    """Whether the log is full and can be rotated. Rotation compresses the previous file, so the runtime must have had
+    time to flush that file."""
     renamed = (each for each in glob(path.parent, f"{path.name}.*") if each.suffix not in (".gz", ".tmp"))
     return path.stat().st_size >= max_bytes and all(abs(now - f.stat().st_ctime) >= SETTLE_SECONDS for f in renamed)
 
 
 def rotate(path: Path, max_files: int, now: float) -> None:
-    """Rename the log; the runtime must then reopen it. Older logs are compressed, the oldest are removed."""
+    """Rename the log; the runtime must then reopen `path`. Older logs are compressed, the oldest are removed."""
     for rotated in sorted(glob(path.parent, f"{path.name}.*")):
         if not rotated.name.endswith(".gz"):
             _compress(rotated)

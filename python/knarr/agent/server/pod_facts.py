@@ -5,14 +5,14 @@ The result maps each pod's uid to:
 | field | content |
 | --- | --- |
 | `listeners` | [protocol, address, port] of each listening socket, or null if they cannot be read |
-| `stalledPorts` | [port, connections, seconds] of each port whose server lets connections wait; absent without any |
+| `stalledPorts` | [port, connections, seconds] of each port where connections wait for the server; absent if none |
 | `redirects` | whether the pod may forward ports by packet rules, for which it needs no socket |
-| `oldImages` | the names of its images that now stand for another image on this node |
+| `oldImages` | the pod's image names that now refer to a different image on this node |
 | `sources` | for each `Secret/NAME` and `ConfigMap/NAME` that its variables use, whether the values have changed |
 | `missing` | [kind, name, key] of each object or key that it uses and that is gone; the key is "" for a whole object |
 | `lostImages` | the names of its loaded images that were removed from the cluster |
 | `troubles` | what is wrong inside it, as in conventions/container_troubles.py; absent if nothing is |
-| `tokenAccounts` | the uids of the ServiceAccounts for which its mounted tokens were issued; absent without any |
+| `tokenAccounts` | the uids of the ServiceAccounts for which its mounted tokens were issued; absent if none |
 | `late` | true if the node has run out of time, so that only `troubles` means anything; otherwise absent |
 """
 
@@ -143,7 +143,7 @@ class PodFacts:
                 for source, has_changed in changed_sources(spec, container.annotations, lookup).items():
                     sources[source] = has_changed or sources.get(source, False)
         missing = await self._missing(view.pod) if running else set()
-        # Do not also report a missing object as changed, or `knarr why` of release 0.5 would advise a restart.
+        # Do not report a missing object as changed too. Otherwise `knarr why` of release 0.5 would advise a restart.
         for kind, name, _ in missing:
             sources.pop(f"{kind}/{name}", None)
         accounts = shared.tokens.account_uids(metadata["uid"]) if running and mounts_token(view.pod) else ()

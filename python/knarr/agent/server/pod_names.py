@@ -77,7 +77,7 @@ class SearchDomains:
         response = _resolve(server, f"{OUTSIDE_NAME}.{domain}")
         if response and response.code == NOERROR:
             state = "wildcard-search" if response.records else "empty-wildcard-search"
-        elif response and response.code != SERVFAIL:  # SERVFAIL proves nothing, so it keeps the last state.
+        elif response and response.code != SERVFAIL:  # SERVFAIL proves nothing, so keep the last state.
             state = None
         with self._lock:
             if len(self._states) >= _DOMAINS_MAX:
@@ -148,7 +148,7 @@ def _read_etc_file(container: RunningContainer, name: str) -> str:
     with suppress(OSError), open_in_root(container.processes[0] / "root", "/etc") as (directory, _):
         handle = os.open(name, os.O_PATH | os.O_NOFOLLOW | os.O_CLOEXEC, dir_fd=directory)
         try:
-            if stat.S_ISREG(os.fstat(handle).st_mode):  # Merely opening a device or a pipe has effects.
+            if stat.S_ISREG(os.fstat(handle).st_mode):  # Even opening a device or a pipe has side effects.
                 with open(f"/proc/self/fd/{handle}", "rb") as file:
                     return file.read(_FILE_BYTES_MAX).decode(errors="replace")
         finally:

@@ -68,7 +68,7 @@ class PodNetworkChecks:
         self._read_at = -math.inf
 
     def prepare(self, pod: v1.Pod) -> NetworkCheck:
-        """Prepare a pod's check. Call this in the event loop, and the returned check in a thread, because it blocks."""
+        """Prepare a pod's check. Call this method in the event loop. The returned check blocks: run it in a thread."""
         local = self._network.local_pod(pod["metadata"]["uid"])
         is_free = local is not None and self._network.may_connect_anywhere(local)
         address = local.address if local else ""

@@ -48,7 +48,7 @@ class Subject(NamedTuple):
 class _Examination(NamedTuple):
     thread: threading.Thread
     began: float
-    # The list grows during the examination, so that a mount that hangs hides only the troubles after it.
+    # The thread appends each trouble at once. So if a mount hangs, the troubles found until then are still reported.
     troubles: list[Trouble]
 
 
@@ -129,7 +129,7 @@ def find_troubles(
 
 
 def _unkept_paths(pod: v1.Pod, container: v1.Container) -> list[str]:
-    """The paths of the container's writable mounts of volumes that are deleted with the pod."""
+    """The paths where the container can write to a volume that is deleted with the pod."""
     unkept = {each["name"] for each in pod["spec"].get("volumes") or () if "emptyDir" in each or "ephemeral" in each}
     mounts = (each for each in container.get("volumeMounts") or () if each["name"] in unkept)
     return [os.path.normpath(f"/{each['mountPath'].lstrip('/')}") for each in mounts if not each.get("readOnly")][

@@ -44,7 +44,8 @@ class StreamShares:
         self._namespaces: dict[Stream, str] = {}
 
     def admit(self, namespace: str, stream: Stream) -> bool:
-        """Return whether the stream fits its namespace's share. If so, it counts until it is closed or released."""
+        """Admit a stream if it fits its namespace's share, and return whether it does. An admitted stream counts
+        against the share until the stream is closed or released."""
         for ended in [each for each in self._namespaces if each.closed]:
             self.release(ended)
         if fits := self._amounts.request(namespace, stream, 1):

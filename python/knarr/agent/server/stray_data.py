@@ -1,8 +1,8 @@
-"""Finds data that a container writes outside its claims while the claims stay empty, and data that dies with the pod.
+"""Finds two kinds of stray data: data written outside a container's empty claims, and data that is lost with the pod.
 
 What a container has written outside its volumes is in the upper directory of its overlay, or in the directories that
-the runtime makes for the image's VOLUMEs. Programs also keep caches and generated settings there, so a file is
-certainly data only if its name looks like that of a database file. All functions block.
+the runtime makes for the image's VOLUMEs. Programs also keep caches and generated settings there. So the verdict is
+certain only for a file that is named like a database file. All functions block.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from .container_mounts import RunningContainer, open_in_root
 ENTRIES_MAX: Final = 2000  # the most entries per directory tree
 DEPTH_MAX: Final = 12
 START_UP_SECONDS: Final = 30.0  # A file written this soon after a start can be recreated by the next start.
-_START_LAG_SECONDS: Final = 5.0  # The runtime records a start after the process has begun.
+_START_LAG_SECONDS: Final = 5.0  # The runtime's start time lags behind the process's real start.
 LARGE_BYTES: Final = 1 << 20
 _OPEN: Final = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
 _DATABASE: Final = re.compile(
@@ -76,7 +76,7 @@ def _find(container: RunningContainer, claims: Sequence[tuple[str, str]]) -> Tro
 
 
 def find_unkept_data(container: RunningContainer, paths: Sequence[str], prepared: float) -> Iterator[Trouble]:
-    """Find data in the volumes that end with the pod: the volumes at `paths`, and the image's VOLUMEs.
+    """Find data in the volumes that are deleted with the pod: the volumes at `paths`, and the image's VOLUMEs.
 
     prepared: when the init containers ended. Older files do not count, because a new pod would recreate them.
     """

@@ -71,8 +71,8 @@ def judge_access(directory: int, users: Collection[User], started: float) -> Sta
     files = [each for each in entries if stat.S_ISREG(each.st_mode) and any(u.has_access(_WRITE, each) for u in users)]
     if not files:
         return "unwritable" if entries else "unwritable-empty"
-    # Writable files in an unwritable directory may have been prepared for the user, which is fine. Report a fault only
-    # if there are several such files, and none was written since the directory's last chmod or chown.
+    # The directory is unwritable, but has writable files. Somebody may have created them for the user on purpose. So
+    # report a fault only if there are several, and none was written since the directory's last chmod or chown.
     last_write = max(top.st_mtime, *(each.st_mtime for each in files))
     if len(files) == 1 or top.st_ctime <= last_write:
         return None

@@ -1,6 +1,6 @@
 """Gives each pod with a user namespace a range of the host's ids.
 
-The range is recorded only in a label of the sandbox, so it stays reserved exactly as long as something can use it. No
+The range is recorded only in a label of the sandbox, so the range stays reserved exactly as long as it can be used. No
 file's owner depends on the range, because volumes are idmapped mounts.
 """
 

@@ -1,4 +1,4 @@
-"""Lets a pod's root user reach its root file system, which knarr's containerd mounts below the data directory.
+"""Lets a pod's root user reach the pod's root file system, which knarr's containerd mounts below the data directory.
 
 runc needs this access only while it starts a container. During the start, an ACL lets that user traverse the path.
 Before that, all entries beside the path lose their world permissions, so that the user can reach nothing else.
@@ -25,7 +25,8 @@ ACL_OWNER, ACL_USER, ACL_GROUP, ACL_MASK, ACL_OTHER, NO_ID = 0x01, 0x02, 0x04, 0
 class Traversal:
     """Grants users temporary passage through the data directory.
 
-    `logs_dir` keeps its mode, because collectors read it as /var/log/pods. Its files are not world-readable.
+    `logs_dir` keeps its mode, because log collectors read that directory as /var/log/pods. This is safe, because the
+    log files are not world-readable.
     """
 
     def __init__(self, data_dir: Path, logs_dir: Path) -> None:
@@ -46,7 +47,7 @@ class Traversal:
             self._apply()
 
     def revoke_leftovers(self) -> None:
-        """Remove the rights that remain if an agent is killed while a container starts."""
+        """Remove leftover ACLs. They remain if an agent was killed during a container's start."""
         for directory in self._path:
             with suppress(OSError):  # Usually there is no ACL.
                 entries = struct.iter_unpack("<HHI", os.getxattr(directory, ACL_ATTRIBUTE)[4:])

@@ -1,4 +1,4 @@
-"""Backs up the volumes that a set of pods shares, as of one moment.
+"""Makes a point-in-time backup of the volumes that a set of pods shares.
 
     a pod has a hook?  yes: run it, read the volumes                                    hook
     read them while the pods run. Did anything change meanwhile?  no                    unchanged
@@ -78,7 +78,7 @@ class VolumeBackup:
         self._sources: list[_Source] = []
         self._version = restic.VERSION_MIN
         self._frozen_seconds = 0.0
-        self._as_of = 0.0  # The last pass has every write before this time.
+        self._as_of = 0.0  # The last pass includes every write made before this time.
 
     async def run(self) -> messages.BackupOutcome:
         """Run the backup. Returns its consistency, and the id of each volume's snapshot.
@@ -91,7 +91,7 @@ class VolumeBackup:
         limit = min(map(pod_options.freeze_limit, users), default=0.0)
         if hooked := list(filter(pod_options.has_hook, users)):
             self._job.report("running the hook")
-            self._as_of = time.time()  # A hook's dump has the data as of the time when the hook started.
+            self._as_of = time.time()  # A hook's dump reflects the data at the hook's start.
             for worker in hooked:
                 await pod_options.run_hook(self._node.runtime, worker)
             return self._result("hook", (await self._read_live("hook"))[0])

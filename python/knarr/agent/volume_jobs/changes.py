@@ -1,8 +1,8 @@
 """Finds out whether a volume has changed while it was read, and makes the next pass read the changed files again.
 
-restic and rsync skip a file whose times are as they last saw them. But a write through mmap changes the times only if
-its page was clean, and a write in the same clock tick as the previous write does not change them either. So a copy
-begins with a sync, which cleans all pages, and treats every file that was written after that as changed.
+restic and rsync skip a file whose timestamps are unchanged. But two kinds of write leave the timestamps unchanged: a
+write through mmap to a dirty page, and a write in the same clock tick as the previous write. So a copy begins with a
+sync, which cleans all pages. Every file that is written after the sync counts as changed.
 
 A pod may change the tree meanwhile. Everything here blocks, and raises OSError.
 """
@@ -31,7 +31,7 @@ class Survey(NamedTuple):
     used: int = 0  # bytes on the disk
     files: int = 0
     length: int = 0  # bytes, including the holes of sparse files
-    largest: int = 0  # the bytes that the largest file has on the disk
+    largest: int = 0  # the disk usage of the largest file, in bytes
 
 
 def sync(directory: Path) -> int:
@@ -69,7 +69,7 @@ def mark_changed_files(directory: Path, before: Survey, since: int) -> bool:
 
 
 def backdated_times(directory: Path, since: int) -> set[int]:
-    """The mtimes of backdated files: those changed since `sync` whose mtime is older, as after `cp -p`."""
+    """The mtimes of backdated files. A backdated file changed after `sync` but has an older mtime, as after `cp -p`."""
     files = (entry.status for entry in _walk(directory) if stat.S_ISREG(entry.status.st_mode))
     return {status.st_mtime_ns for status in files if status.st_mtime_ns < since <= status.st_ctime_ns}
 
@@ -99,5 +99,5 @@ def _set_access_time(entry: tree.Entry) -> None:
     times = (ctypes.c_long * 4)(0, _UTIME_NOW, 0, _UTIME_OMIT)
     with suppress(FileNotFoundError), tree.open_nofollow(entry.name, entry.parent) as descriptor:
         if stat.S_ISREG(os.fstat(descriptor).st_mode):
-            # Ignore the result: the call fails only if the file cannot be written, and then it cannot change.
+            # Ignore the result: the call fails only for an unwritable file, and such a file cannot change.
             _libc.utimensat(_AT_FDCWD, tree.descriptor_path(descriptor).encode(), times, 0)

@@ -1,4 +1,4 @@
-"""Restores a backup into an entry of the bin, from which a later job installs it."""
+"""Restores a backup into an entry of the bin. A later job installs that entry as the volume."""
 
 from __future__ import annotations
 
@@ -95,7 +95,7 @@ async def _run_restic(node: Node, job: Job[messages.FetchRequest], target: Path,
 def _take_restored_directory(scratch: Path, copy: Path) -> None:
     """Take the restored directory out of the scratch directory.
 
-    restic has created the volume's directory under its former name.
+    restic restores the volume as a subdirectory, with the name that the directory had at the time of the backup.
     """
     names = os.listdir(scratch)
     if len(names) != 1 or not stat.S_ISDIR((scratch / names[0]).lstat().st_mode):

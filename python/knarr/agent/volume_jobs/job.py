@@ -1,7 +1,7 @@
 """One running job, and its connections to the master that has asked for it.
 
-The response to the master's request is a stream of JSON lines: `progress`, `connect`, and at last `result` or `error`.
-`connect` asks the master for a channel. That is an upgraded request to the node's server, so it needs no further port:
+The response to the master's request is a stream of JSON lines: `progress`, `connect`, and finally `result` or `error`.
+`connect` asks the master for a channel. A channel is an upgraded request to the node's server, and needs no extra port:
 
     restic or rsync --loopback--> agent --loopback--> node server <--TLS-- master
 """
@@ -100,7 +100,7 @@ def _listen() -> Iterator[socket.socket]:
 
 
 async def _accept_upgrade(channel: socket.socket, secret: str) -> bool:
-    """Accept the upgrade request of the node's server. Closes a connection without the secret, and returns False."""
+    """Accept the node server's upgrade request. If it lacks the secret, close the connection and return False."""
     loop, head, is_accepted = asyncio.get_running_loop(), b"", False
     try:
         with suppress(ConnectionError):

@@ -48,13 +48,13 @@ class VolumeJobs:
         self._long_jobs: dict[str, asyncio.Task[None]] = {}  # by the volume or entry that they work on
 
     def channel_url(self, secret: str) -> str:
-        """The local URL at which a job waits for the channel with this secret. Raises LookupError."""
+        """The local URL where a job accepts the channel that `secret` identifies. Raises LookupError."""
         if secret not in self._channel_urls:
             raise LookupError("no job waits for this channel")
         return self._channel_urls[secret]
 
     def start(self, name: str, body: bytes) -> AsyncIterator[bytes]:
-        """The lines of a job's response. Raises LookupError, ValueError."""
+        """Start a job, and return the lines of its response. Raises LookupError, ValueError."""
         if name not in JOBS:
             raise LookupError(f"this agent has no job {name}")
         request = json.loads(body)

@@ -17,7 +17,7 @@ from ..volume_bin import Reason
 
 
 class Directory(TypedDict):
-    """A volume on a node. Unknown texts are ""."""
+    """A volume on a node. A string field is "" if its value is unknown."""
 
     name: str
     path: str
@@ -33,7 +33,7 @@ class Directory(TypedDict):
     pod_uid: NotRequired[str]  # see `Record`
     pod_claims: NotRequired[str]
     metadata: NotRequired[str]
-    files: NotRequired[int]  # known if `used` is
+    files: NotRequired[int]  # known whenever `used` is known
     disk: NotRequired[str]  # a key of `disks`
     is_disk_low: NotRequired[bool]  # whether the bin of that disk is being emptied
 
@@ -117,7 +117,7 @@ class Measurement(TypedDict):
     since: int  # nanoseconds, by the sender's clock
     used: int
     files: NotRequired[int]
-    largest: NotRequired[int]  # the bytes of the largest file
+    largest: NotRequired[int]  # the size of the largest file, in bytes
 
 
 class BackdatedRequest(TypedDict):
@@ -128,7 +128,7 @@ class BackdatedRequest(TypedDict):
 
 class BackdatedTimes(TypedDict, total=False):
     times: list[int]
-    earliest: int  # replaces `times` if those are too many
+    earliest: int  # sent instead of `times` if that list would be too long
 
 
 class SendRequest(TypedDict):
@@ -144,7 +144,7 @@ class SendResult(TypedDict):
 class CopyPass(TypedDict):
     """One run of rsync."""
 
-    used: int  # 0 skips the check for room
+    used: int  # 0 skips the check for free space
     final: bool
     since: NotRequired[int]  # needed unless the pass is `final`
 

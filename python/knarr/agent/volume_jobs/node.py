@@ -47,7 +47,7 @@ class Node:
         return [worker for worker in self.workers() if worker.uses_volume(volume, claim)]
 
     def release(self, name: str, claim: str) -> None:
-        """End a hold, and wake the pods that may wait for it."""
+        """End a hold, and wake the pods that the hold may be blocking."""
         self.volumes.holds.release(name)
         for worker in self.workers():
             if worker.names_claim(claim):

@@ -1,4 +1,4 @@
-"""The short jobs that change which directory a volume has. Each can be repeated."""
+"""The short jobs that switch a volume to another directory. Each job is idempotent."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 async def hold(node: Node, job: Job[messages.HoldRequest]) -> messages.HoldResult:
-    """Keep containers from starting with `volume`. Returns the hold's token, and the pods that still use it."""
+    """Keep containers from starting with `volume`. Returns the hold's token, and the pods still using the volume."""
     request = job.request
     return {"token": node.volumes.holds.renew(request["volume"], request["purpose"]), **await users(node, job)}
 
@@ -27,7 +27,7 @@ async def users(node: Node, job: Job[messages.UsersRequest]) -> messages.UsersRe
 
 
 async def release(node: Node, job: Job[messages.ReleaseRequest]) -> messages.NoResult:
-    """End the hold of `volume`. With `forget`, a volume that has left this node loses its record."""
+    """End the hold on `volume`. With `forget`, also delete the volume's record if the volume has left this node."""
     request = job.request
     volumes = node.volumes
     if request.get("forget") and not await in_disk_thread(partial(volumes.copies, request["volume"])):
@@ -37,7 +37,10 @@ async def release(node: Node, job: Job[messages.ReleaseRequest]) -> messages.NoR
 
 
 async def retire(node: Node, job: Job[messages.RetireRequest]) -> messages.RetireResult:
-    """Put `volume` into the bin as `entry`, unless the hold `token` has lapsed. Returns whether it is in the bin."""
+    """Move `volume` into the bin as `entry`, unless the hold identified by `token` has expired.
+
+    Returns whether the volume is in the bin.
+    """
     request = job.request
     volumes = node.volumes
     if await in_disk_thread(partial(volumes.bin.find, request["entry"])) is not None:

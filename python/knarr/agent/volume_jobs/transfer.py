@@ -61,7 +61,8 @@ async def prepare(node: Node, job: Job[messages.PrepareRequest]) -> messages.Mea
 async def find_backdated(node: Node, job: Job[messages.BackdatedRequest]) -> messages.BackdatedTimes:
     """Find the files that changed in `source` after `since`, but whose modification times are older.
 
-    Returns those `times`. If there are too many to list, every time from `earliest` on is suspect.
+    Returns their modification times as `times`. If there are too many to list, returns only the `earliest`. Then any
+    file with that time or a later one may have changed.
     """
     request = job.request
     directory = await node.directory_of(request["source"])

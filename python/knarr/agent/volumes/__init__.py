@@ -226,7 +226,7 @@ class PodVolumes:
         return [paths[each["name"]] for each in mounts if each["name"] in paths and not each.get("readOnly")]
 
     def sources(self) -> dict[str, VolumeSource]:
-        """The volumes that can go wrong under a running container, by name."""
+        """The source of each volume that can fail while a container runs, by volume name."""
         found = {}
         for spec in self._context.pod["spec"].get("volumes") or ():
             name = spec["name"]
@@ -247,7 +247,7 @@ class PodVolumes:
         return min((v.renew_at() for v in self._volumes.values()), default=math.inf)
 
     def over_limit(self) -> tuple[str, str] | None:
-        """Return the name and sizeLimit of an emptyDir that exceeds it. This scans directories, so it is slow."""
+        """Find an emptyDir that exceeds its sizeLimit. Returns its name and limit. Slow: this scans directories."""
         for volume in self._context.pod["spec"].get("volumes") or ():
             made = self._volumes.get(volume["name"])
             limit = made.usage_limit() if made is not None else None
@@ -360,7 +360,7 @@ class PodVolumes:
                 raise MountLost(message) from None
 
     def _mount_source(self, name: str) -> Path:
-        """Return the host path to mount, made shared if propagation needs it. A hostPath is left as it is."""
+        """Return the host path to mount. A volume that needs propagation gets a shared mount, except for a hostPath."""
         context, volume = self._context, self._volumes[name]
         if not context.mounts or isinstance(volume, HostPath) or name not in self._propagated:
             return volume.path

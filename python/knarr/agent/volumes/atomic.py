@@ -41,9 +41,9 @@ def check_paths(payload: Mapping[str, File]) -> None:
 
 
 def write(folder: Path, payload: Mapping[str, File], prepare: Callable[[Path], None]) -> bool:
-    """Replace the contents of the folder by these files. prepare: called with the new version before it becomes
-    visible.
+    """Replace the contents of the folder with these files.
 
+    prepare: called with the directory of the new version, before that version becomes visible.
     Returns whether anything changed. Raises VolumeError, OSError.
     """
     check_paths(payload)
@@ -94,7 +94,7 @@ def _has_contents(version: Path, files: Mapping[PurePosixPath, File]) -> bool:
 
 
 def _publish_version(folder: Path, files: Mapping[PurePosixPath, File], prepare: Callable[[Path], None]) -> str:
-    """Write a new version and point `..data` to it. Returns its name."""
+    """Write a new version and point `..data` to it. Returns the version's name."""
     seconds, nanoseconds = divmod(time.time_ns(), 1_000_000_000)
     name = f"..{time.strftime('%Y_%m_%d_%H_%M_%S', time.gmtime(seconds))}.{nanoseconds:09d}"
     version, link = folder / name, folder / "..data_tmp"

@@ -160,8 +160,8 @@ class Claim(Volume):
                 pod_paths.protect_kubelet_copy(target, context.pod_dir.parent)
 
     def end_restore(self) -> None:
-        """Make a local volume's mount in /var/lib/kubelet read-only, to protect it from `rm -r`. A restore needs to
-        write there only while an init container holds the pod back. Blocks. Raises OSError."""
+        """Make a local volume's mount in /var/lib/kubelet read-only, to protect the volume from `rm -r`. A restore
+        writes there only while the pod waits for an init container. Blocks. Raises OSError."""
         self._may_be_restored, context = False, self._context
         if self._ready and "local" in self.source and context.mounts:
             pod_paths.protect_kubelet_copy(context.directory(LOCAL_PLUGIN, self.volume_name), context.pod_dir.parent)
@@ -184,8 +184,8 @@ class Claim(Volume):
         self.read_only = self.read_only or "ro" in options
 
     def verify(self) -> None:
-        """Check that the source still exists, before each container starts. The runtime would silently create a
-        missing directory. Blocks. Raises VolumeError, OSError."""
+        """Before each container starts, check that the source still exists. Otherwise the runtime would silently create
+        a missing directory. Blocks. Raises VolumeError, OSError."""
         if "local" in self.source and self.is_block:
             self._find_device()
         elif "local" in self.source:
@@ -208,7 +208,7 @@ class Claim(Volume):
         try:
             self.path = self._find_directory(was_created)
         except VolumeError, OSError:
-            if self._context.mounts:  # The disk may have been unmounted for a repair, so do not keep it busy.
+            if self._context.mounts:  # Free the disk, because somebody may have unmounted it for a repair.
                 pod_paths.unbind(self._context.directory(LOCAL_PLUGIN, self.volume_name))
             raise
 
@@ -231,7 +231,7 @@ class Claim(Volume):
 
     def _setup_local(self) -> None:
         context = self._context
-        # Earlier releases kept no record, but a pod that has run shows that its volumes existed.
+        # Earlier releases did not record a volume's creation. But if the pod has run, its volumes must have existed.
         self._resolve_local_path(was_created=_has_run_real_container(context.pod.get("status") or {}))
         if self.read_only or self._in_use:
             return  # Skip fsGroup: a reader or second pod, such as a backup, must not change a live database's files.

@@ -44,7 +44,10 @@ def select_files(
     budget: Budget,
     missing: str,
 ) -> dict[str, File]:
-    """Return a file for each of the source's items, or for every key if it has none. encoded: base64 values."""
+    """Return a file for each of the source's items. If the source has no items, return a file for every key.
+
+    encoded: the keys whose values are in base64.
+    """
     chosen = {}
     for item in source.get("items") or ({"key": key, "path": key} for key in chain(texts, encoded)):
         key = item["key"]

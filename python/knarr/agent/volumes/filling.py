@@ -80,7 +80,7 @@ def move_in(volume: Path, directory: Path) -> None:
 def _empty_into_place(volume: Path, root: int, source: int) -> None:
     """Move the copied files into the volume's top directory.
 
-    source: the directory whose owner and mode the volume gets.
+    source: the volume gets the owner and mode of this directory.
     """
     with tree.open_directory(volume, [COPIED]) as copied:
         for name in set(os.listdir(copied)) - set(os.listdir(root)):
@@ -119,7 +119,7 @@ class _Copier:
 
     def __init__(self, volume: Path) -> None:
         self._volume = volume
-        self._first_names: dict[tuple[int, int], Sequence[str]] = {}  # the first name of each file with hard links
+        self._first_names: dict[tuple[int, int], Sequence[str]] = {}  # the first name of each hard-linked file
 
     def copy_contents(self, source: int, target: int, parts: Sequence[str]) -> None:
         """Copy a directory's contents.

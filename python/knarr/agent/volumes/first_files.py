@@ -66,7 +66,8 @@ async def _fill(
             await disk.run(partial(handover.take_over, path, entry))
         if context.images is None or not await disk.run(partial(filling.needs_filling, path)):
             return
-        # Hold the image like an image volume. The name cannot collide, because volume names have no dots.
+        # Mark the image as in use, as an image volume does. The file's name cannot collide with a volume's name,
+        # because volume names have no dots.
         id_file = context.pod_dir / DIRECTORY / f"{container}.filling"
         image = context.directory("image", id_file.name)
 

@@ -108,7 +108,7 @@ def take_over(volume: Path, entry: Path) -> None:
     if not is_dir(entry):
         return
     if is_dir(entry / FILES) and not filling.needs_filling(volume):
-        return  # The entry was copied, or the volume has other data. The entry stays until it expires.
+        return  # The files were already copied, or the volume has other data. The entry stays until it expires.
     filling.move_in(volume, entry / FILES)
     tree.remove(entry)
 

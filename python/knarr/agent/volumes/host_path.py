@@ -56,6 +56,7 @@ class HostPath(Volume):
         raise VolumeError(f"hostPath type check failed, {self.path} is not {what}, unable to determine its type: {why}")
 
     def verify(self) -> None:
-        """Check the path before each container starts. The runtime would create a missing path. Raises VolumeError."""
+        """Check the path before each container starts, because the runtime would create a missing path. Raises
+        VolumeError."""
         if not self._kind.endswith("OrCreate"):
             self.setup()

@@ -1,4 +1,4 @@
-"""Mount points inside API volumes. These volumes are read-only in the container, so the runtime cannot create them.
+"""Creates mount points inside API volumes. These volumes are read-only in the container, so the runtime cannot do it.
 
 Source: pkg/volume/util/nested_volumes.go.
 """
@@ -52,7 +52,8 @@ def reserve_directories(volume: Path, reserved: Iterable[Parts]) -> None:
 
 
 def mount_points(mounts: Sequence[Mount]) -> dict[str, list[tuple[Parts, Path | None]]]:
-    """Map each mount's container path to the mounts directly inside it. RUNTIME_FILES have no source."""
+    """Map each mount's container path to the mounts directly inside it, as pairs of relative path and source. The
+    source is None for RUNTIME_FILES."""
     sources = dict.fromkeys(RUNTIME_FILES) | {mount.container_path: Path(mount.host_path) for mount in mounts}
     found: dict[str, list[tuple[Parts, Path | None]]] = {}
     for outer, inner, relative in _nested_paths(sources):

@@ -45,7 +45,8 @@ def apply_fs_group_once(root: Path, context: Context, is_shared: bool = False) -
     is_shared: whether another pod uses the volume. Raises OSError.
     """
     policy = (context.pod["spec"].get("securityContext") or {}).get("fsGroupChangePolicy")
-    # A second pod or a restart of the agent must not change the modes that a running database has chosen.
+    # Skip a volume that seems to be set up already. Otherwise a second pod or a restarted agent would change the file
+    # modes that a running database has chosen.
     if is_shared and (context.has_started() or root.lstat().st_gid == context.fs_group):
         return
     if (policy == "OnRootMismatch" or context.has_started()) and has_fs_group(root, context.fs_group):

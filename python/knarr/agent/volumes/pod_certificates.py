@@ -1,4 +1,4 @@
-"""Makes the keys of podCertificate projections, requests their certificates, and renews both.
+"""Generates the keys of podCertificate projections, requests their certificates, and renews keys and certificates.
 
     new key --> PodCertificateRequest --> Issued --> wait until beginRefreshAt --> new key ...
                   ^            |     '--> Denied or Failed: no more requests
@@ -187,7 +187,7 @@ class PodCertificates:
                 if (answer.done() or key in self._requests.versions) and (request := await answer) is not None:
                     return dict(request)
             except ApiError as error:
-                # Remove the request's random name, because each distinct message would create a new Event.
+                # Strip the request's random name from the message. Each distinct message would create a new Event.
                 reason = str(error).replace(f' "{key[1]}"', "")
                 projection.error = f"{_NOT_ISSUED}: could not create a PodCertificateRequest: {reason}"
             finally:

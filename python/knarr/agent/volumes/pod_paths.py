@@ -24,7 +24,8 @@ def bind_directory(source: Path, target: Path, staging: Path, read_only: bool) -
     """Mount `source` at `target`, unless it is there already.
 
     The target itself is always read-only, so that `rm -r` on the data directory cannot delete the volume's files.
-    `read_only` applies to the copies that propagate to /var/lib/kubelet and into pods, where a restore has to write.
+    The mount propagates to /var/lib/kubelet and into pods. `read_only` decides whether those copies are read-only too,
+    because a restore has to write through them.
     """
     unbind(staging)
     if not _shows(target, source):
@@ -50,8 +51,8 @@ def _shows(target: Path, source: Path) -> bool:
 def _bind_privately(source: Path, target: Path, staging: Path, read_only: bool) -> None:
     """Bind-mount `source` at `target`, outside the source's peer group.
 
-    If the two were peers, unmounting the pod would also unmount the host's mounts in the volume. The mount gets its
-    flags at `staging` first, because changing them at `target` would not affect the copies that have propagated.
+    If source and target were peers, unmounting the pod's volume would also unmount the host's mounts inside it. The
+    flags are set at `staging` first, because a change at `target` would not reach the already propagated copies.
     """
     staging.mkdir(DIRECTORY_MODE, parents=True, exist_ok=True)
     mounts.mount(str(source), str(staging), flags=mounts.MS_BIND)
@@ -66,7 +67,7 @@ def _bind_privately(source: Path, target: Path, staging: Path, read_only: bool) 
 
 
 def unbind(target: Path) -> None:
-    """Unmount a directory and remove it, so that no backup takes it for an empty volume."""
+    """Unmount a directory and remove it, so that no backup mistakes it for an empty volume."""
     while mounts.is_mount_point(target):
         mounts.unmount(str(target))
     with suppress(OSError):  # The directory is missing, or somebody wrote into it while nothing was mounted.

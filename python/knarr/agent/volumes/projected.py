@@ -94,7 +94,7 @@ def _source_files(
 
 
 def common_user(pod: v1.Pod) -> int | None:
-    """Return the user that all containers run as, or None. That user becomes the token's only reader."""
+    """Return the user that all containers run as, or None. Only that user can read the token."""
     shared = (pod["spec"].get("securityContext") or {}).get("runAsUser")
     users = set()
     for container in every_container(pod):

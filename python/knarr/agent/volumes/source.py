@@ -1,4 +1,4 @@
-"""Where a volume's files come from, as far as the examination of a running container needs to know."""
+"""Where a volume's files come from. Has only the facts that are needed to examine a running container."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from typing import NamedTuple
 class VolumeSource(NamedTuple):
     """A volume's source.
 
-    host_path: set only for a directory that the administrator provides, because the node already monitors its own.
+    host_path: set only if the administrator provides the directory. The node already monitors its own directories.
     has_own_space: whether the volume can fill up while the node's disks are fine.
     """
 

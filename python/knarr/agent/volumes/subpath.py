@@ -70,7 +70,7 @@ def open_below(base: Path, target: Path) -> int:
 
 
 def bind(volume: Path, path: str, mount_point: Path, create: bool = True) -> Path:
-    """Bind-mount VOLUME/path at `mount_point` and return that. Repeating it is harmless. Raises VolumeError, OSError.
+    """Bind-mount VOLUME/path at `mount_point`, and return `mount_point`. Idempotent. Raises VolumeError, OSError.
 
     With `create`, missing directories are created with the volume's own group and mode.
     """
@@ -110,5 +110,6 @@ def _bind_descriptor(descriptor: int, mount_point: Path) -> None:
         mount_point.mkdir()
     else:
         mount_point.touch()
-    # Not recursive: unmounting the copy of a shared mount below the path would unmount the host's original too.
+    # Do not bind recursively. A recursive bind would copy any shared mount below the path, and unmounting that copy
+    # would also unmount the host's original.
     mounts.mount(tree.descriptor_path(descriptor), str(mount_point), flags=mounts.MS_BIND)

@@ -54,7 +54,7 @@ CLAIM_SPEC = TypeRules(
         at("volumeMode", one_of_pointer("Block", "Filesystem")),
         if_present("dataSource", *_data_source_rules()),
         if_present("dataSourceRef", *_data_source_rules(at("namespace", text("dns1123Label")))),
-        # The value is {} to match Kubernetes, which passes the field's path as the invalid value and prints it as {}.
+        # Report {} as the invalid value, to match Kubernetes. Kubernetes passes the field's path, which prints as {}.
         when(
             all_of(_BOTH, is_set("dataSourceRef.namespace")),
             fail("invalid", "may not be specified when dataSourceRef.namespace is specified", value={}),

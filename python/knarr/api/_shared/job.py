@@ -25,7 +25,8 @@ from knarr.declare.rules import (
 )
 
 _INDEXED_MAX = 100_000  # limits parallelism and maxFailedIndexes, to keep the status small
-_MANY_COMPLETIONS = 100_000  # above this, Jobs with backoffLimitPerIndex are limited to _MANY_MAX
+# If a Job has backoffLimitPerIndex and more completions than this, _MANY_MAX limits parallelism and maxFailedIndexes.
+_MANY_COMPLETIONS = 100_000
 _MANY_MAX = 10_000
 
 _MANY = f"when completions are above {_MANY_COMPLETIONS} and used with backoff limit per index"

@@ -47,7 +47,7 @@ _POD_RESOURCES = when(
 )
 
 #: Applies the PodSpec defaults that earlier releases did not set. This step sees the stored object, so that it can
-#: avoid changing a pod or template that was stored without them.
+#: avoid changing a pod or template that was stored without these defaults.
 LATE_DEFAULTS = steps.native("lateDefaults")
 
 POD_DNS = TypeRules(
@@ -76,7 +76,7 @@ POD_SPEC = TypeRules(
         set_to("securityContext", {}),
         set_to("terminationGracePeriodSeconds", 30),
         set_to("schedulerName", "default-scheduler"),
-        # serviceAccount is the deprecated name; responses always contain both.
+        # serviceAccount is the deprecated name of serviceAccountName. Responses always contain both fields.
         copy("serviceAccountName", "serviceAccount"),
         copy("serviceAccount", "serviceAccountName"),
     ),

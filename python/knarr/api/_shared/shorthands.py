@@ -4,7 +4,7 @@ from knarr.declare import TypeRules, set_to
 from knarr.declare.json import Node, Nodes
 from knarr.declare.rules import all_of, at, between, fail, immutable, is_set, not_, same, updating, when
 
-#: Rejects a change with the error of Kubernetes' declarative validation.
+#: Makes a field immutable. The error matches that of Kubernetes' declarative validation.
 UNCHANGED = immutable(hide_value=True)
 
 

@@ -127,7 +127,7 @@ def iscsi(*, persistent: bool) -> Nodes:
 
 _PARTITION = at("partition", between(0, 255, detail="must be between 1 and 255, inclusive"))
 
-#: Kubernetes' errors use another name for this source, so it is checked outside the union of all sources.
+#: This source is checked separately from the other sources, because Kubernetes' errors call it `persistentDisk`.
 GCE_DISK = at(
     "gcePersistentDisk", when(is_set(pointer=True), at("pdName", required()), _PARTITION), report="persistentDisk"
 )

@@ -31,7 +31,7 @@ def template_warnings(changed: str) -> Nodes:
 
 
 def switch_warnings(kind: str) -> Nodes:
-    """Warn about annotations for restarts and rollbacks that will have no effect."""
+    """Warn if a restart or rollback annotation will have no effect."""
     warnings = []
     for name, kinds in rollouts.SWITCHES.items():
         invalid = when(not_(is_value(".", *rollouts.SWITCH_VALUES)), fail("invalid", rollouts.INVALID_VALUE))

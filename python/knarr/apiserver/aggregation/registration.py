@@ -1,4 +1,4 @@
-"""The local APIServices: the leader keeps one for each group version that it serves itself.
+"""The local APIServices: the leader maintains an APIService for each group version that knarr serves itself.
 
 Source: kube-aggregator `pkg/controllers/autoregister`.
 """
@@ -23,7 +23,8 @@ log = logging.getLogger("knarr.apiserver")
 # The label's value is "true" for custom kinds and "onstart" for built-in kinds. With "onstart", edits to the APIService
 # are reverted only when a master becomes the leader.
 MANAGED_LABEL: Final = "kube-aggregator.kubernetes.io/automanaged"
-# metrics-server's manifests and chart create the APIService of metrics.k8s.io, so its name must be free.
+# These groups get no local APIService. metrics-server's manifests and chart create the APIService of metrics.k8s.io,
+# so that name must stay free.
 _UNREGISTERED: Final = ("apiregistration.k8s.io", "metrics.k8s.io")
 _RETRY_SECONDS: Final = 10.0  # The delay after a rejected write.
 
@@ -75,7 +76,8 @@ class LocalApiServiceWriter:
     def __init__(self, registry: Registry) -> None:
         self._registry = registry
         self._state: tuple[int, list[Object], Mapping[str, Object]] = (0, [], {})
-        self._started = (0, 0)  # The term and the number of built-in kinds, which grows with the feature level.
+        # The term and the number of built-in kinds. That number grows with the feature level.
+        self._started = (0, 0)
         self._woken = threading.Event()
         self._ended = False
         self._thread = threading.Thread(target=self._run, name="knarr-apiservices")

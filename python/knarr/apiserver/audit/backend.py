@@ -1,4 +1,4 @@
-"""Delivers audit events from a queue to a sink. While the sink fails, the queue fills, and then drops new events."""
+"""Delivers audit events from a queue to a sink. If the sink keeps failing, the queue fills up and drops new events."""
 
 from __future__ import annotations
 

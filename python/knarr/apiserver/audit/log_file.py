@@ -30,7 +30,8 @@ class LogFile:
     def write(self, lines: bytes) -> int:
         """Append the lines that fit, and return their size. If no line fits, rotate the file and return 0.
 
-        Raises OSError, after removing any partial line. Each call opens the file anew, so it is safe to move or delete.
+        Raises OSError, after removing any partial line. The file can safely be moved or deleted, because each call
+        reopens it.
         """
         descriptor = self._open()
         try:

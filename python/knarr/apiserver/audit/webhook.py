@@ -39,7 +39,7 @@ class Webhook:
         return len(lines)
 
     def _reload_credentials(self) -> None:
-        """Use a renewed certificate, CA or token from the next attempt on. Another destination needs a restart."""
+        """Load a renewed certificate, CA or token for the next attempts. Changing the destination needs a restart."""
         try:
             kubeconfig = read_webhook(self._file) if self._file else self._kubeconfig
         except ValueError:

@@ -1,5 +1,4 @@
-"""The initial priority levels of a cluster and the schemas that assign requests to them. They are the same as in
-Kubernetes."""
+"""A cluster's initial priority levels and FlowSchemas. Both are the same as in Kubernetes."""
 
 from __future__ import annotations
 

@@ -25,7 +25,7 @@ log = logging.getLogger("knarr.apiserver")
 NAMESPACES = ("default", "kube-system", "kube-public", "kube-node-lease")
 CONCURRENT_CREATES = 8  # Concurrent creates share the store's fsyncs. A new cluster has hundreds of roles and bindings.
 MEMBERS_ANNOTATION = "knarr.dev/masters"
-# How the gateway names the user to aggregated API servers, and the common name in its certificate.
+# The headers that identify the user to aggregated API servers, and the common name of the gateway's certificate.
 REQUEST_HEADERS = {
     "requestheader-username-headers": "X-Remote-User",
     "requestheader-uid-headers": "X-Remote-Uid",
@@ -36,7 +36,7 @@ REQUEST_HEADERS = {
 
 
 def _ensure_and_publish(local: Local, service_address: str, dns_address: str, masters: list[str], port: int) -> None:
-    """`ensure` and `publish` in one call, with the addresses of the two Services instead of their range."""
+    """`ensure` and `publish` in one call. Takes the addresses of `kubernetes` and `kube-dns`, not the Service range."""
     _ensure_defaults(local)
     create_missing(local, kubernetes_service(service_address, port))
     create_missing(local, dns_service(dns_address))
@@ -268,8 +268,8 @@ def publish(local: Local, masters: list[str], port: int, members: Iterable[str] 
 def publish_client_ca(
     local: Local, authority: str, front_proxy_authority: str = "", prune: Callable[[str], str] = str
 ) -> None:
-    """Publish the CAs and request headers that aggregated API servers must trust. Entries that others have added to the
-    ConfigMap stay. `prune` removes retired CAs from a bundle."""
+    """Publish the CAs and request headers that aggregated API servers must trust. Keeps any entries that others have
+    added to the ConfigMap. `prune` removes retired CAs from a bundle."""
     desired = _client_ca_config_map()
     data = dict((local.get(desired) or {}).get("data") or {})
     for key, bundle in (("client-ca-file", authority), ("requestheader-client-ca-file", front_proxy_authority)):
@@ -298,7 +298,7 @@ def _json_list(text: str) -> list[Any]:
 
 
 def dns_service(address: str) -> Object:
-    """Service kube-system/kube-dns. It has no selector, because each node serves DNS at its address."""
+    """Service kube-system/kube-dns. It has no selector, because each node serves DNS at the Service's address."""
     labels = {"k8s-app": "kube-dns", "kubernetes.io/name": "CoreDNS", "kubernetes.io/cluster-service": "true"}
     ports = [{"name": "dns", "port": 53, "protocol": "UDP"}, {"name": "dns-tcp", "port": 53, "protocol": "TCP"}]
     return _service("kube-system", "kube-dns", labels, {"clusterIP": address, "ports": ports})

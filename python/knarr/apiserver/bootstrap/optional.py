@@ -30,7 +30,8 @@ def storage_class() -> Object:
 
 
 def ensure_storage_class(local: Local) -> None:
-    """Create the class `local-path` if no StorageClass exists, or restore it if disabling the component removed it."""
+    """Create the class `local-path` if no StorageClass exists. Also restore the class if it was removed when the
+    component was disabled."""
     classes, saved = local.list("storage.k8s.io", "v1", "storageclasses"), _saved_class(local)
     wanted = saved or storage_class()
     found = local.get(wanted)
@@ -75,7 +76,7 @@ def remove_metrics_role(local: Local) -> None:
 
 
 def free_metrics_server_role(local: Local) -> None:
-    """Earlier releases created metrics-server's role. Delete it, unless somebody has changed or bound it."""
+    """Delete the metrics-server role that earlier releases created, unless somebody has changed or bound the role."""
     found = local.get(policy.parse_role([_METRICS_SERVER_ROLE]))
     if found is None:
         return

@@ -57,7 +57,7 @@ class Repairer:
 
     @property
     def is_urgent(self) -> bool:
-        """Whether an object waits for its second check."""
+        """Whether a missing object still needs its second check."""
         return None in self._missing.values()
 
     def check(self) -> None:
@@ -80,7 +80,7 @@ class Repairer:
             return {name for name, _ in self._machinery.revisions(group, version, plural)}
 
         def is_present(address: _Address) -> bool:
-            if address.plural == "storageclasses":  # Any other class takes the place of the default one.
+            if address.plural == "storageclasses":  # The default class counts as present if any class exists.
                 return bool(names_of(*address[:3]))
             if address.plural == "servicecidrs":
                 found = self._read(address)

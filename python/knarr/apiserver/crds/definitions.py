@@ -65,7 +65,7 @@ class DefinitionController:
         self._thread.start()
 
     def stop(self) -> None:
-        """Stop the thread. Stop the gateway first, because the thread waits on it."""
+        """Stop the thread. The caller must stop the gateway first, because the thread waits on the gateway."""
         self._ended.set()
         if self._thread.ident is not None:
             self._thread.join()
@@ -198,7 +198,8 @@ class DefinitionController:
             where = known.summary.group, version, known.plural
             instances = local.list(*where)
             if instances:
-                # This write fails if the CRD has changed, which protects the objects of a recreated CRD.
+                # Write the condition before deleting. The write fails if the CRD has changed, so the objects of a
+                # recreated CRD are not deleted.
                 running = "InstanceDeletionInProgress", "CustomResource deletion is in progress"
                 conditions = custom_kinds.with_condition(status["conditions"] or (), "Terminating", True, running, now)
                 definition = self._patch(local, definition, {"status": {"conditions": conditions}}, "status")

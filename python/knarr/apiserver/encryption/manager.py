@@ -130,7 +130,7 @@ class EncryptionManager:
         self._thread.start()
 
     def stop(self) -> None:
-        """Stop after the current step. The next start continues there."""
+        """Stop after the current step. The next start resumes from that point."""
         self._stopped.set()
         self._core.wake()
         if self._thread.ident is not None:
@@ -145,8 +145,8 @@ class EncryptionManager:
             return False
         if self._store.standing()["level"] < ENCRYPTION_FEATURE_LEVEL:
             raise Conflict("encryption is held back until all masters are upgraded and `knarr upgrade finish` has run")
-        # Refuse during `knarr keys rotate`. A lagging master could not unwrap the first encryption key, so it could not
-        # read that rotation's Secret either.
+        # Refuse during `knarr keys rotate`, which replaces the keys that wrap the first encryption key. A lagging
+        # master could not unwrap the encryption key, and so could not read the Secret of that rotation either.
         if self._is_rotating_keys():
             raise Conflict("the cluster's keys are being replaced; finish `knarr keys rotate` first")
         return self._begin_key_change(state, self._first_key(), self._shared_keys(), KeyChange(was_plain=True))
@@ -295,8 +295,8 @@ class EncryptionManager:
         if not state.change.was_plain or report.clean_since:
             self._store.purge(state.revision("rewritten"))
             return replace(report, purged=state.keyring)
-        # Delay the purge while a backup runs. The backup may have unencrypted values, but its file would be newer than
-        # the purge, so it would not be reported as an unencrypted copy.
+        # Delay the purge while a backup runs, because the backup may contain unencrypted values. Only files older than
+        # the purge are reported as unencrypted copies, so a backup that finishes later would be missed.
         with _try_lock(self._data_dir / _BACKUP_SCRATCH) as is_free:
             if not is_free:
                 return report

@@ -1,9 +1,9 @@
-"""The records in which the masters coordinate a change of the key. Enabling is a change from no key.
+"""The records through which the masters coordinate a key change. Enabling encryption counts as a key change too.
 
-    keyring        the current key; while a master lacks it, also its handover (rust/knarr-encryption)
-    change         how far the latest change is, written by the leader
+    keyring        the current key, plus the handover while any master lacks the key (rust/knarr-encryption)
+    change         the progress of the latest change, written by the leader
     rewritten      the keyring for which all Secrets have the current key; history before this record is purged
-    masters/NAME   how far that master is
+    masters/NAME   the progress of that master
 
     keyring changes -> each master saves the key -> the leader rewrites the Secrets and ends the handover
                     -> each master purges its files -> finished
@@ -27,7 +27,7 @@ from knarr import _core
 class KeyChange:
     """The progress of the latest key change."""
 
-    purge: bool = True  # False while the cluster has the key that it was created with.
+    purge: bool = True  # Whether old values must be purged. False while the cluster has its original key.
     was_plain: bool = False  # Whether the cluster ever stored unencrypted Secrets.
     finished: bool = False
     down: list[str] = field(default_factory=list)  # The change waits for these unresponsive masters.
@@ -93,7 +93,7 @@ class EncryptionState:
         return decode(MasterProgress, self._value(f"masters/{name}", b"{}"))
 
     def report(self, master: Master) -> MasterProgress:
-        """A master's last report, unless that came from an earlier member with the same name."""
+        """A master's last report. If an earlier member with the same name wrote it, only `clean_since` is kept."""
         last = self.last_report(master.name)
         return last if last.member == master.member else MasterProgress(master.member, clean_since=last.clean_since)
 

@@ -30,7 +30,7 @@ class Start(NamedTuple):
 
     revision: int
     time: float
-    is_handover: bool = False  # Otherwise the start is the creation of the live Namespace.
+    is_handover: bool = False  # True: the handover to a tenant. False: the creation of the live Namespace.
 
 
 READ_HISTORY: Final = Right("get", "knarr.dev", "history")
@@ -45,15 +45,15 @@ def home_of(group: str, resource: str, namespace: str, name: str) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Sources:
-    """What `Access` asks the server."""
+    """The callbacks through which `Access` queries the server."""
 
-    is_allowed: Callable[[Right, str], bool]  # In this namespace; "" is the whole cluster.
+    is_allowed: Callable[[Right, str], bool]  # Takes a right and a namespace; "" means the whole cluster.
     start: Callable[[str], Start | None]  # None if the Namespace does not exist.
     namespaces: Callable[[], Iterable[str]]
 
 
 class Access:
-    """The rights of one user, for the time of one request."""
+    """The rights of one user, cached for the duration of one request."""
 
     def __init__(self, user: str, sources: Sources) -> None:
         self._user = user
@@ -101,7 +101,7 @@ class Access:
         return self._reaches(change)
 
     def visible_gaps(self, gaps: Iterable[Object], home: str | None) -> list[Object]:
-        """The gaps in the history that the user may see. Unless `home` is None, only those of that namespace."""
+        """The gaps in the history that the user may see. If `home` is set, only that namespace's gaps."""
         visible = []
         for gap in gaps:
             if None not in (home, gap["namespace"]) and gap["namespace"] != home:

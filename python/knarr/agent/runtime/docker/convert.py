@@ -149,7 +149,8 @@ def container_document(
                     "Source": mount.host_path,
                     "Target": mount.container_path,
                     "ReadOnly": mount.readonly,
-                    # Since API 1.44, submounts are read-only too by default. In Kubernetes they are not.
+                    # Keep submounts writable, as Kubernetes does. Since API 1.44, Docker's default is to make the
+                    # submounts of a read-only mount read-only too.
                     "BindOptions": {
                         "Propagation": PROPAGATION[mount.propagation],
                         "ReadOnlyNonRecursive": mount.readonly,

@@ -124,7 +124,7 @@ class Engine:
             raise_reported_error(line)
 
     async def flush_images(self) -> None:
-        """Make the images that the Engine has unpacked survive a power cut."""
+        """Sync the Engine's unpacked images to disk, so that they survive a power cut."""
         await asyncio.to_thread(flush_images, await self.image_directory())
 
     async def image_directory(self) -> str:

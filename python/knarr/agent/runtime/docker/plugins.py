@@ -148,7 +148,7 @@ async def _execute_plugin(program: str, stdin: bytes, environment: Mapping[str, 
 
 
 def capability_arguments(spec: SandboxSpec) -> dict[str, Any]:
-    """The values of the CNI capabilities that plugins may request, except host ports. They match containerd's."""
+    """The values of the CNI capabilities that plugins may request, except host ports, as containerd sets them."""
     bandwidth: dict[str, int] = {}
     for direction in ("ingress", "egress"):
         if text := spec.annotations.get(f"kubernetes.io/{direction}-bandwidth"):

@@ -1,7 +1,7 @@
 """Runs pods on Docker Engine, by implementing the CRI's sandboxes and containers with the Engine's API.
 
-Only containers with this runtime's label are seen, stopped or removed. Images that others have pulled or built count as
-pinned, so the node never removes them to free its disk.
+Only containers with this runtime's label are seen, stopped or removed. An image counts as pinned if somebody else
+pulled or built it. So the node never removes such an image to free disk space.
 """
 
 from __future__ import annotations
@@ -128,7 +128,8 @@ class DockerRuntime:
         return sandbox_id
 
     async def _disconnect_removed_sandboxes(self) -> None:
-        """Free the addresses and host ports of sandboxes that others removed, as `docker container prune` does."""
+        """Free the addresses and host ports of sandboxes that were removed outside knarr, for example by
+        `docker container prune`."""
         async with self._releasing:
             # Read the records before listing, or a sandbox created in between would look removed.
             connected = self._plugins.connected()
@@ -350,7 +351,7 @@ class DockerRuntime:
             return await asyncio.open_connection(sock=made)
 
         async def connect(port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-            """Like containerd, also reach a program that listens only on IPv6."""
+            """Connect to a port in the pod. As with containerd, this works even if the program listens only on IPv6."""
             try:
                 return await connect_to("127.0.0.1", port)
             except ConnectionRefusedError:
@@ -440,13 +441,17 @@ class DockerRuntime:
         return found.id
 
     async def _pull_from_mirror(self, reference: str) -> bool:
-        """Pull by the mirror's name, then retag: Docker itself only mirrors docker.io. Returns whether it worked."""
+        """Pull the image under its name on a mirror, then retag it. Returns whether the pull succeeded.
+
+        This is needed because Docker itself uses mirrors only for docker.io.
+        """
         name = full_name(reference)
-        if "@" in reference:  # Docker cannot give an image a name with a digest
+        if "@" in reference:  # Docker cannot retag an image to a name that contains a digest.
             return False
         for mirror, login in self._mirrors(name.partition("/")[0]):
             mirrored = f"{mirror}/{self._mirrored_path(name)}"
-            if mirrored == name:  # A registry that is listed as its own mirror only tells containerd to use plain HTTP.
+            # Skip a registry that is listed as its own mirror. Such an entry only tells containerd to use plain HTTP.
+            if mirrored == name:
                 continue
             was_present = await self.image(mirrored) is not None
             try:
@@ -507,7 +512,7 @@ def _socket_in_netns(pid: int, family: socket.AddressFamily) -> socket.socket:
 
 
 def _create_mount_sources(spec: ContainerSpec) -> None:
-    """Create missing mount sources as directories, like a CRI runtime. Docker would reject them."""
+    """Create missing mount sources as directories, like a CRI runtime. Docker would reject a missing source."""
     for mount in spec.mounts:
         if not os.path.lexists(mount.host_path):
             os.makedirs(mount.host_path, exist_ok=True)

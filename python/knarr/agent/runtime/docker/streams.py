@@ -68,7 +68,7 @@ class Stream:
             self._received.get_nowait()
 
     async def write(self, data: bytes) -> None:
-        """Send data to the client. Raises OSError if it has disconnected, or has reset the stream."""
+        """Send data to the client. Raises OSError if the client has disconnected or has reset the stream."""
         if not self._session.spdy.data(self._number, data):
             raise ConnectionResetError("the client has reset the stream")
         await self._session.flush()
@@ -164,8 +164,8 @@ class StreamingServer:
             reading, serving = asyncio.create_task(session.run()), asyncio.ensure_future(serve(session))
             try:
                 await asyncio.wait((reading, serving), return_when=asyncio.FIRST_COMPLETED)
-                # Wait for the client to read everything and close. If it has disconnected early, the command gets
-                # EOF on stdin and CLOSE_SECONDS to exit.
+                # Wait for the client to read everything and close. If the client has disconnected early, the command
+                # gets EOF on stdin, and then has CLOSE_SECONDS to exit.
                 async with asyncio.timeout(CLOSE_SECONDS):
                     await asyncio.gather(reading, serving)
             finally:

@@ -11,7 +11,7 @@ from .. import RuntimeCallError
 
 
 def apply_unified(container_id: str, pid: int, settings: Mapping[str, str], root: Path = Path("/")) -> None:
-    """Write the settings into the cgroup of a container, unless it has ended. Raises RuntimeCallError."""
+    """Write the settings into a container's cgroup, unless the container has ended. Raises RuntimeCallError."""
     group = _cgroup_of(container_id, pid, root)
     if group is None:
         return
@@ -24,7 +24,8 @@ def apply_unified(container_id: str, pid: int, settings: Mapping[str, str], root
 
 
 def _cgroup_of(container_id: str, pid: int, root: Path) -> Path | None:
-    """Find the container's cgroup by its id: the process may be in a child group, or its pid may have been reused."""
+    """Find the container's cgroup by the container id. The pid alone is not enough: the process may be in a child
+    cgroup, or the pid may have been reused."""
     try:
         lines = (root / f"proc/{pid}/cgroup").read_text().splitlines()
     except FileNotFoundError, ProcessLookupError:

@@ -79,7 +79,7 @@ class Expansion:
                 "lastTransitionTime": timestamp(time.time_ns()),
                 "message": f"failed to expand pvc with {error}",
             }
-            # If the request has changed, mark this attempt infeasible, so that the resizer picks up the new size.
+            # If the requested size has changed, mark this attempt infeasible, so that the resizer uses the new size.
             requested = whole_value(resource_amount(claim["spec"]["resources"].get("requests"), "storage"))
             has_failed = any(each["type"] == "NodeResizeError" for each in claim["status"].get("conditions") or ())
             is_superseded = has_failed and requested != size_bytes

@@ -37,7 +37,8 @@ async def call(socket: Path, method: str, request: Mapping[str, Any], seconds: f
 
 
 def _open_socket(socket: Path) -> AbstractContextManager[int]:
-    """Open the socket's file, to connect by descriptor. Its path may exceed the 107 bytes of a socket address."""
+    """Open the socket file, so that the caller can connect through the descriptor. The real path may be too long for a
+    socket address, which holds 107 bytes."""
     return tree.open_nofollow(socket.resolve())
 
 

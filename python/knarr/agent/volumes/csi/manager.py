@@ -125,8 +125,8 @@ class CsiManager:
     # Volumes
 
     async def wait_for_attachment(self, record: Record) -> dict[str, str]:
-        """Wait until the volume is attached, and return its publish context. It stays attached until `release`. Raises
-        VolumeError."""
+        """Wait until the volume is attached, and return its publish context. The volume stays attached until `release`.
+        Raises VolumeError."""
         name = unique_volume_name(*record.volume)
         self._pod_attachments.setdefault(record.pod_uid, set()).add(name)
 
@@ -147,7 +147,7 @@ class CsiManager:
         return dict(status.get("attachmentMetadata") or {})
 
     async def check_attach_limit(self, record: Record) -> None:
-        """If the driver has no room for the volume, refresh its limit and raise AttachLimitExceeded."""
+        """If the driver has no room for the volume, refresh the driver's limit and raise AttachLimitExceeded."""
         with suppress(ApiError):  # The caller reports that the volume is not attached.
             attachment = await self.client.get(VOLUME_ATTACHMENTS, attachment_name(*record.volume, self.node_name))
             error = (attachment.get("status") or {}).get("attachError") or {}

@@ -8,7 +8,7 @@ The layout is kubelet's. Below the root, which drivers know as /var/lib/kubelet:
     plugins/kubernetes.io/csi/volumeDevices/publish/VOLUME/UID   a published block device
     plugins/kubernetes.io/csi/volumeDevices/staging/VOLUME       a staged one
 
-Nothing here removes a directory with contents: they may be a volume's data. All functions block.
+Nothing here removes a non-empty directory, because it may hold a volume's data. All functions block.
 """
 
 from __future__ import annotations
@@ -69,7 +69,7 @@ def staging_path(root: Path, driver: str, handle: str, name: str, block: bool) -
 
 
 def write(pods_dir: Path, record: Record) -> None:
-    """Write a volume's record. The first four keys are kubelet's, because some drivers read them."""
+    """Write a volume's record. The first four keys match kubelet's, because some drivers read them."""
     fields = {
         "specVolID": record.name,
         "driverName": record.driver,

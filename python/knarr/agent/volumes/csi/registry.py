@@ -67,7 +67,10 @@ async def notify_plugin(registration: Path, error: Exception | None = None) -> N
 
 
 class Registry:
-    """Tracks drivers. `announce` reports them to the API, and raises ApiError, or VolumeError to reject a driver."""
+    """Tracks the registered drivers.
+
+    announce: reports the drivers to the API. It may raise ApiError. It raises VolumeError to reject a driver.
+    """
 
     def __init__(
         self,
@@ -89,7 +92,10 @@ class Registry:
         return {driver.name: driver for driver in self._registered.values()}
 
     async def run(self, announced: bool) -> None:
-        """Register and withdraw drivers as sockets come and go. announced: the API may list old drivers."""
+        """Register and withdraw drivers as their sockets appear and disappear.
+
+        announced: whether the API may still list drivers from an earlier run.
+        """
         tasks = TaskSet("csi-registration")
         known: dict[Socket, asyncio.Task[None]] = {}
         self._registered.clear()
@@ -98,7 +104,8 @@ class Registry:
             while True:
                 found = sockets(self._directory)
                 for socket in known.keys() - found:
-                    # Wait for an announcement in progress. A cancelled request could still arrive after the withdrawal.
+                    # Let a running announcement finish before cancelling the task. Otherwise the cancelled request
+                    # could still reach the API after the driver was withdrawn.
                     async with self._announcing:
                         known.pop(socket).cancel()
                         self._is_stale |= self._registered.pop(socket, None) is not None

@@ -1,5 +1,5 @@
 """ValidatingAdmissionPolicyBinding: where a ValidatingAdmissionPolicy applies, with which parameters, and what happens
-to a request that it does not allow."""
+to a request that violates the policy."""
 
 from knarr.api._shared.admission import BINDING_COLUMNS, MATCH_RESOURCES, RESERVED_NAME
 from knarr.api._shared.shorthands import if_present

@@ -38,7 +38,7 @@ _REMOTE = (
         all_of(is_value(_INSECURE, True), is_set("caBundle")),
         fail_at(_INSECURE, "invalid", "may not be true if caBundle is present"),
     ),
-    # Never aggregate these groups: the server reads them from its own store, and aggregation could not be undone.
+    # Never aggregate these groups. The server reads them from its own store, and aggregating one would be irreversible.
     when(is_unset("group"), fail_at("service", "forbidden", "the core group cannot be aggregated")),
     when(
         is_value("group", "apiregistration.k8s.io"),

@@ -1,4 +1,4 @@
-"""StatefulSet: runs pods with stable names and volumes, which are started and replaced one after the other."""
+"""StatefulSet: runs pods with stable names and volumes. The pods are started and replaced one after the other."""
 
 from knarr.api._shared.claim import CLAIM_SPEC
 from knarr.api._shared.pod_spec import LATE_DEFAULTS, POD_TEMPLATE
@@ -73,7 +73,8 @@ STATEFULSET_SPEC = TypeRules(
         on_create(at("serviceName", text("dns1123Label"))),
         at("selector", required(pointer=True), native("workloadSelector", of="statefulset", malformed="")),
         native("templateLabels"),
-        # The controller sets each pod's hostname and adds claim volumes, so validate the template in that form.
+        # Validate the template without its hostname and with the claim volumes added, because the controller sets each
+        # pod's hostname and adds those volumes.
         altered(
             steps.clear("template.spec.hostname"),
             steps.clear("template.spec.subdomain"),

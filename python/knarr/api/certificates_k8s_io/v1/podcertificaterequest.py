@@ -1,4 +1,4 @@
-"""PodCertificateRequest: a node asks a signer for a pod's certificate. The gateway checks who may sign it."""
+"""PodCertificateRequest: a node asks a signer for a pod's certificate. The gateway checks who may sign."""
 
 from __future__ import annotations
 

@@ -81,7 +81,7 @@ _CSI_FIELDS = (
 )  # fmt: skip
 
 
-# The Secret for expansion may be added later, so that volumes older than that driver feature can still expand.
+# An update may add the Secret for expansion, because a volume may have been created before its driver could expand it.
 _EXPAND_SECRET = "spec.csi.controllerExpandSecretRef"
 _OTHER_SOURCE = any_of(
     *(has_changed(f"spec.{field}") for field in MEMBERS if field != "csi"),

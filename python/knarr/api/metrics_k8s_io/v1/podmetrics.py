@@ -1,4 +1,4 @@
-"""PodMetrics: a pod's current usage. It is read from its node, never stored (apiserver/routes/metrics.py)."""
+"""PodMetrics: a pod's current usage. It is read from the node, never stored (apiserver/routes/metrics.py)."""
 
 from knarr.declare import Kind
 

@@ -1,4 +1,4 @@
-"""IngressClass: selects the controller for an Ingress. An annotation makes one of them the default."""
+"""IngressClass: selects the controller for an Ingress. An annotation marks one class as the default."""
 
 from knarr.api._shared.reference import OBJECT_REFERENCE
 from knarr.api._shared.shorthands import fail_at, if_present

@@ -1,4 +1,4 @@
-"""ResourceClaim: a request for devices. The scheduler allocates them, and reserves the claim for its pods."""
+"""ResourceClaim: a request for devices. The scheduler allocates the devices, and reserves the claim for pods."""
 
 from knarr.api._shared.conditions import CONDITIONS
 from knarr.api._shared.device import BINDING_CONDITIONS, CLAIM, CONFIGURATION, REQUESTS, bounded_list, within_limit

@@ -1,5 +1,5 @@
-"""VolumeAttachment: requests that a volume is attached to a node. The driver's own controller does this and reports
-the result."""
+"""VolumeAttachment: requests that a volume is attached to a node. The driver's own controller attaches the volume
+and reports the result."""
 
 from knarr.api._shared.persistent_sources import ONE_SOURCE
 from knarr.api._shared.shorthands import UNCHANGED, fail_at, if_present
