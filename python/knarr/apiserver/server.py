@@ -289,10 +289,10 @@ class ApiServer:
             raise OpenError(str(error), "docs/guides/scheduling.md lists the supported fields") from None
 
     def reload_certificates(self, options: Options) -> None:
-        """Use the current CAs, token keys and certificates in the files. Raises OSError, ValueError; whatever could
+        """Reload the CAs, token keys and certificates from their files. Raises OSError, ValueError; whatever could
         not be loaded then keeps its previous value."""
         pki = Path(options.pki_dir)
-        with self._reload_lock:  # The lock keeps an earlier read from replacing a later one.
+        with self._reload_lock:  # Without the lock, a concurrent reload could overwrite newer keys with older ones.
             ca = (pki / "ca.crt").read_bytes()
             self.gateway.set_keys(ca, (pki / "sa.key").read_bytes(), _token_keys(pki))
             self.set_documents(ca)
@@ -302,7 +302,7 @@ class ApiServer:
             self.aggregator.load_certificate(pki)
 
     def stop(self) -> None:
-        """Stop serving, then leading and scheduling, then the store."""
+        """Stop serving requests, then stop the leader's tasks and the scheduler, and finally close the store."""
         if self._streams is not None:
             self._streams.stop()
         self.gateway.stop()

@@ -1,6 +1,7 @@
 """Rejects a new Service range that overlaps a range of pods, or contains a node's address.
 
-The service proxy would take those addresses. Kubernetes checks neither: its API server does not know the pods' ranges.
+The service proxy would intercept the traffic to those addresses. Kubernetes makes neither check, because its API server
+does not know the pod ranges.
 """
 
 from __future__ import annotations

@@ -27,7 +27,7 @@ def share_holder(user: str) -> str:
 
 
 class RouteCpuLimiter:
-    """Shares the CPU time of routes. They all need the GIL, so one busy handler slows every step of the others."""
+    """Divides the routes' CPU time among users. All handlers need the GIL, so one busy handler slows all the others."""
 
     def __init__(self) -> None:
         self._share = CpuShare(CORES_PER_USER)

@@ -1,4 +1,4 @@
-"""Runs the streamed responses of cold routes. They share one event loop, which starts with the first of them."""
+"""Runs the streamed responses of cold routes. They share one event loop, which is started on first use."""
 
 from __future__ import annotations
 

@@ -48,12 +48,12 @@ class Countdown:
 
 
 def is_held(store: _core.Store) -> bool:
-    """Whether the feature level is held back. Level 0 belongs to a new store, which gets its level without delay."""
+    """Whether the feature level is held back. Level 0 marks a new store, whose level is raised without delay."""
     return bool(0 < store.standing()["level"] < _core.FEATURE_LEVEL)
 
 
 def describe(store: _core.Store, local: Local) -> Upgrade:
-    """The state of an upgrade that is held. Raises StatusError."""
+    """The state of an unfinished upgrade. Raises StatusError."""
     standing = store.standing()
     levels = {each["name"]: each["level"] for each in store.members()[1]}
     if "applied" not in standing:  # etcd lists only the masters that run.
@@ -86,7 +86,7 @@ def finish(store: _core.Store, local: Local) -> None:
 
 
 def read_countdown(local: Local) -> tuple[Countdown, str]:
-    """The countdown to this build's level, and its ConfigMap's resourceVersion, which is empty if there is none.
+    """Returns the countdown to this build's level, and the ConfigMap's resourceVersion ("" without a ConfigMap).
 
     The countdown begins anew if it is missing, damaged, or leads to another level. Raises StatusError.
     """

@@ -48,9 +48,9 @@ _TIMEOUT: Final = 5.0  # seconds
 # The timeout in seconds for slow nodes, which no request waits for. Two samples must fit in one CPU window.
 _SLOW_TIMEOUT: Final = 45.0
 _PARALLEL_READS: Final = 32
-_BATCH: Final = 512  # nodes whose first and second samples are taken together
+_BATCH: Final = 512  # The number of nodes in a batch. Their first and second samples are taken together.
 _READS_PER_SECOND: Final = 100  # A large cluster caches metrics longer, to stay below this rate.
-_WAIT_SECONDS: Final = 15.0  # How long a request waits for nodes without metrics.
+_WAIT_SECONDS: Final = 15.0  # How long a request waits for nodes that have no metrics yet.
 _PORT: Final = 10250
 _UNREACHABLE: Final = (errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH)
 _VALUE_MAX: Final = 2**63
@@ -70,8 +70,8 @@ class AgentRefused(OSError):
 
 
 class AgentUnreachable(OSError):
-    """The TCP connection to a node's server failed. A server that is only slow does not cause this, because its
-    kernel accepts connections for it."""
+    """The TCP connection to a node's server failed. A server that is merely slow does not cause this error, because
+    the node's kernel still accepts connections."""
 
 
 class Sample(NamedTuple):
@@ -243,7 +243,7 @@ class UsageCache:
             self._samples.pop(name, None)
 
     def _sample(self, timeout_seconds: float, node: Object) -> tuple[Sample | None, bool]:
-        """The node's sample, if it responds, and whether it was slow."""
+        """Returns the node's sample (None on failure), and whether the node was slow."""
         began = time.monotonic()
         try:
             sample = parse_sample(self._fetch(node, timeout_seconds), time.monotonic())

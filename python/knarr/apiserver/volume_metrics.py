@@ -14,11 +14,12 @@ from knarr.kits.prometheus import Family, Sample, render_text
 
 
 def volume_backup_metrics(local: Local) -> str:
-    """Three series for each claim that is not excluded."""
+    """Render three time series for each claim, unless the claim is excluded from backups."""
     try:
-        # For a moment, a claim's old volume and its new one may both be Bound. A series must not appear twice.
+        # For a moment, a claim's old volume and its new one may both be Bound. Keep one volume for each claim,
+        # because a series must not appear twice.
         by_claim = {(each.namespace, each.claim): each for each in _list_states(local) if each.verdict != "excluded"}
-    except StatusError:  # the other metrics matter most when the store cannot be read
+    except StatusError:  # Do not fail the scrape: the other metrics matter most when the store is unreadable.
         return ""
 
     def gauge(name: str, text: str, value: Callable[[VolumeBackupState], float]) -> Family:

@@ -7,7 +7,7 @@ from typing import IO, Any, Final
 
 from knarr.kits.text.color import Style, paint, wants_color
 
-#: The style applies to each pattern's group. The patterns fit `why`, `status`, `check` and errors.
+#: Each style colours its pattern's capture group. The patterns match errors and the output of `why`, `status`, `check`.
 _RULES: Final[tuple[tuple[str, Style], ...]] = (
     (r"^(error|down|failing)\b", "red"),
     (r"^(warning|unknown|progressing|stopping)\b", "yellow"),

@@ -13,7 +13,7 @@ from knarr.cli.root import root
 from knarr.kubectl.completion import complete_objects, format_candidates
 
 _CLAIMS: Final = "persistentvolumeclaims"
-#: The kind of the objects that each command takes as arguments; "" if the arguments include the kind.
+#: The kind of the objects that each command takes as arguments; "" if the user types the kind as an argument.
 _KIND_BY_COMMAND: Final = {
     "why": "",
     "history": "",

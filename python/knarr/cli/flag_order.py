@@ -21,8 +21,8 @@ COMMAND_WORDS: Final = "knarr.command_words"  # The key in click's context for t
 _ALIASES: Final = (("list", "ls"), ("remove", "rm", "delete"))
 #: These flags are not global, but many commands have them. Their value may look like a command: `--data-dir store`.
 _COMMON_WITH_VALUE: Final = ("--data-dir", "--config", "--output", "-o")
-#: The --kubeconfig of these commands selects the cluster, like the global flag. For a host's commands it names a file
-#: to write.
+#: For these commands, --kubeconfig selects the cluster, as the global flag does. For commands that manage a host,
+#: --kubeconfig names a file to write.
 _READ_KUBECONFIG: Final = ("controllers", "scheduler")
 
 
@@ -93,7 +93,8 @@ def _flag_name(word: str) -> str:
 
 
 def _global_flag(name: str) -> Flag | None:
-    from knarr.kubectl.session import GLOBAL  # Roles never get here, so they do not keep this module in memory.
+    # Imported late, so that the server, controllers and agent do not keep this module in memory.
+    from knarr.kubectl.session import GLOBAL
 
     return next((each for each in GLOBAL if name.replace("_", "-") in (f"--{each.name}", f"-{each.short}")), None)
 
@@ -120,7 +121,7 @@ def _pop_flag(context: click.Context, rest: list[str], levels: Sequence[_Level])
 
 
 def _refuse_other_meaning(context: click.Context, name: str, levels: Sequence[_Level], depth: int) -> None:
-    """Refuse a global flag that stands before a command with an option of the same name.
+    """Refuse a global flag that is written before a command, if that command has its own option of the same name.
 
     In that position the flag has kubectl's meaning, so it must not be taken for the command's option.
     """

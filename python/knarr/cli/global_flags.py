@@ -1,7 +1,8 @@
-"""kubectl's global flags, such as --context, for those of knarr's own commands that are clients of any cluster.
+"""Adds kubectl's global flags, such as --context, to knarr's own commands that can work with any cluster.
 
 Decorate a command or its group with `session_flags` and call `open_session`, or with `connection_flags` and call
-`open_connection`. A command that works in a namespace declares -n itself. flag_order.py lets them stand anywhere.
+`open_connection`. A command that works in a namespace declares -n itself. flag_order.py allows the global flags
+anywhere on the command line.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ class ConnectionOption(click.Option):
 
 
 class SessionOption(ConnectionOption):
-    """Marks a command that also obeys the flags about requests."""
+    """Marks a command that also obeys the flags that affect requests, such as --request-timeout."""
 
     def admits(self, flag: str) -> bool:
         return flag != "namespace"

@@ -104,7 +104,7 @@ def run(arguments: list[str]) -> int:
 
 
 def _command_of(action: str) -> Command:
-    """The real command, with the flags that its plan has."""
+    """The real command for `action`, with its flags adapted for `knarr plan`."""
     if action == "compose":
         from knarr.cli.plan_compose import COMMAND as command
     else:

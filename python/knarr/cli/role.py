@@ -15,8 +15,9 @@ from knarr.kits.build_stamp import BUILD
 from knarr.kits.log_format import log_to_stderr, set_python_level
 from knarr.kits.system.memory import use_one_arena
 
-# GC settings: how many objects are created between two runs, and how rarely older ones are checked. The roles create
-# few reference cycles and hold tens of thousands of objects; with the defaults, GC would take a tenth of their time.
+# GC thresholds: how many objects are created between two collections, and how rarely older generations are checked.
+# A role holds tens of thousands of objects, but creates few reference cycles. With the default thresholds, GC would
+# take a tenth of the role's time.
 GC_THRESHOLDS = (20_000, 20, 50)
 
 

@@ -134,7 +134,7 @@ class Verbs(click.Group):
 
 
 def _history_entry(words: list[str]) -> AbstractContextManager[None]:
-    """Make all writes of a command one entry of the cluster's history."""
+    """Group all writes of a command into one entry of the cluster's history."""
     if not words or words[0] in _LONG_RUNNING:
         return nullcontext()
     from knarr.client.command_headers import one_command
@@ -143,7 +143,7 @@ def _history_entry(words: list[str]) -> AbstractContextManager[None]:
 
 
 def _with_k3s_hint(error: click.NoSuchOption | click.BadOptionUsage) -> click.UsageError:
-    """If a command that takes a host's settings got a flag of k3s, say what to use instead."""
+    """If the unknown option is a k3s flag, say what to use instead. Applies to commands that take host settings."""
     from knarr.cluster.settings import k3s_settings
 
     if error.option_name == "--docker" and isinstance(error, click.BadOptionUsage):

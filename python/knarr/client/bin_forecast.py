@@ -1,4 +1,4 @@
-"""Asks the nodes whether their bins would keep the data of claims that are about to be deleted."""
+"""Before claims are deleted, asks their nodes whether the data would be kept in the node's recycle bin."""
 
 from __future__ import annotations
 
@@ -34,7 +34,10 @@ class BinProblem(NamedTuple):
 
 
 async def bin_problems(client: HttpClient, volume_names: Iterable[str]) -> dict[str, BinProblem]:
-    """The problems of the volumes that are meant to go to a bin, by name. Volumes that cannot be read are omitted."""
+    """Why each volume's data would not stay in the bin, by volume name.
+
+    Volumes that are not meant for a bin, or cannot be read, are omitted.
+    """
     inventories: dict[str, Object] = {}
     problems = {}
     for name in volume_names:

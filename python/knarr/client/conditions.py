@@ -63,7 +63,7 @@ def _has_condition(item: Mapping[str, Any], kind: str, expected: str) -> bool:
 
 
 def _has_value(matches: list[list[Any]], expected: str | None, lenient: bool) -> bool:
-    """Whether the match has the expected value, or any value if that is None."""
+    """Whether the match has the expected value. If `expected` is None, any value will do."""
     if not matches or not matches[0]:
         return False
     if len(matches) > 1 or len(matches[0]) > 1:

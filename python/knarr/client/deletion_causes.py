@@ -32,7 +32,7 @@ def is_deletion(change: Change) -> bool:
 
 
 async def deletion_cause(client: Client, change: Change, depth: int = _DEPTH_MAX) -> Change | None:
-    """The edit that deleted the object, its namespace, its kind or an owner. None if no such edit can be read."""
+    """The edit that deleted the object, its namespace, its CRD or an owner. None if no such edit can be read."""
     if not depth or not is_deletion(change) or change.before is None:
         return None
     metadata = change.before.get("metadata") or {}
@@ -66,9 +66,9 @@ def _containers_of(change: Change) -> list[tuple[Filters, str]]:
 
 
 async def _deletion_before(client: Client, revision: int, filters: Filters, uid: str) -> Change | None:
-    """The first request before `revision` to delete the object with this uid.
+    """The first delete request for the object with this uid. Only changes before `revision` are searched.
 
-    Without a uid, the object is the one that had the name in `filters` at `revision`.
+    Without a uid, this looks for the object that matched the name in `filters` at `revision`.
     """
     changes: list[Change] = []
     with suppress(Forbidden):

@@ -1,5 +1,5 @@
 """Status responses as exceptions, with one class for each reason that callers treat differently. Each derives from the
-server's class of that name in knarr.errors, so either catches it.
+server's class of the same name in knarr.errors, so an `except` clause may name either class.
 
 The class depends on the `reason` of the Status, never on its text. A response without a Status (a page from a proxy,
 an empty body) is classified by its HTTP code. Source: apimachinery `pkg/apis/meta/v1/types.go`, StatusReason.
@@ -87,7 +87,7 @@ class ServiceUnavailable(ApiError, errors.ServiceUnavailable):
 
 
 class ConnectionFailed(ApiError):
-    """No server responded. If the connection broke after a write was sent, it is unknown whether it took effect."""
+    """No server responded. If the connection broke after a write was sent, the write may have taken effect."""
 
     def __init__(self, message: str) -> None:
         super().__init__(0, "", message)

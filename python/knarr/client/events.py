@@ -30,7 +30,7 @@ _REFILL_SECONDS: Final = 300.0  # seconds until one more event is allowed
 _SIMILAR_MAX: Final = 10
 _SIMILAR_WINDOW_SECONDS: Final = 600.0
 _CACHE_ENTRIES_MAX: Final = 4096  # entries of each table
-_PENDING_MAX: Final = 1000  # events waiting to be sent; on overflow, the busiest namespace drops its newest
+_PENDING_MAX: Final = 1000  # unsent events; on overflow, the newest event of the busiest namespace is dropped
 _COMBINED: Final = "(combined from similar events): "
 _MESSAGE_MAX: Final = 1024  # characters, the API's bound
 
@@ -135,7 +135,7 @@ class Recorder:
         due = {key: each for group in sorted(self._pending.values(), key=len) for key, each in group.items()}
         self._pending, self._pending_count = {}, 0
         expired = await self._send(due)
-        if expired:  # An Event expires an hour after its last update, so create new ones.
+        if expired:  # An Event expires an hour after its last update. Send these again to create new Events.
             await self._send(expired)
 
     async def _send(self, due: dict[tuple[str, ...], _PendingEvent]) -> dict[tuple[str, ...], _PendingEvent]:

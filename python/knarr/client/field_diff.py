@@ -36,7 +36,7 @@ def field_changes(before: Object | None, after: Object | None, *, status: bool =
 
 
 def without_noise(item: Object, *, status: bool = False) -> Object:
-    """A shallow copy without the fields that say nothing about what somebody changed."""
+    """A shallow copy of `item` without bookkeeping fields, which would only clutter a diff."""
     left_out = ("apiVersion", "kind") if status else ("apiVersion", "kind", "status")
     kept = {name: value for name, value in item.items() if name not in left_out}
     metadata = {name: value for name, value in item.get("metadata", {}).items() if name not in _NOISY_METADATA}

@@ -25,7 +25,7 @@ from knarr.conventions.helm import LOCKING_STATUSES, Record, Release
 from knarr.kits.objects import labels_of
 
 DURATION_MAX: Final = timedelta(hours=6)  # the longest that a Helm command is assumed to run
-#: The longest gap between two writes of a command that does not wait for anything.
+#: The longest gap between two writes of a command, unless the command is waiting for something.
 _STEP: Final = timedelta(seconds=3)
 #: How long a command may write before its first record (to install CRDs, for example), and after its last record (to
 #: clean up).
@@ -34,7 +34,7 @@ _MARGIN: Final = timedelta(minutes=1)
 #: rollback if it follows within this time. Helm's default timeout is 5 minutes.
 _TIMEOUT_MAX: Final = timedelta(minutes=15)
 #: A command's id contains the low bits of its first record's revision, so the command can be found from its id. The
-#: high bits come from the id of that record's stored entry, so that an id of another cluster finds nothing.
+#: high bits come from the id of that record's stored entry, so that an id from another cluster matches nothing.
 _REVISION_COUNT: Final = 2**28
 _ID_FACTOR: Final = 0x9E3779B97F  # Multiplying by an odd number is reversible, and keeps ids from looking alike.
 _ID_COUNT: Final = 16**10
@@ -132,7 +132,7 @@ def _status(write: Change, *, is_former: bool = False) -> str:
 
 
 def _verb_of(write: Change) -> str:
-    """The command that this write would begin, or ""."""
+    """The verb of the Helm command that could start with this write, or ""."""
     status = _status(write)
     former = _status(write, is_former=True)
     if write.operation == "create":

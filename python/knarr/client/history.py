@@ -35,7 +35,7 @@ class Change:
     revision: int
     time: datetime
     entry: str = ""  # the id of the change's entry
-    user: str = ""  # empty if the master that made the write records no history
+    user: str = ""  # empty if the write went through a master that does not record history
     program: str = ""  # the User-Agent
     command: str = ""  # such as `knarr apply`, if the program sent one
     verb: str = ""  # the request's verb; a deletion that waits for finalizers is an update with the verb `delete`
@@ -47,7 +47,7 @@ class Change:
     kind: str = ""  # may be empty
     namespace: str = ""
     name: str = ""
-    values_lost: bool = False  # a Secret whose values were not kept, or can no longer be decrypted
+    values_lost: bool = False  # true for a Secret whose values were not kept, or can no longer be decrypted
     #: If this change is an undo that recreates a deleted object, the deleted object's uid. Always None from a master of
     #: release 0.5.
     recreates: str | None = None
@@ -56,7 +56,7 @@ class Change:
 
     @property
     def fields(self) -> list[FieldChange]:
-        """The fields that changed. The status counts only in a change of the status."""
+        """The fields that changed. Status fields are included only if the category is `status`."""
         return field_changes(self.before, self.after, status=self.category == "status")
 
     @property

@@ -1,5 +1,8 @@
-"""Reads the history with one entry for each command of Helm. The stored entries stay as they are, so this also works
-for the history and the masters of release 0.5. helm_commands.py decides what belongs together."""
+"""Reads the history, and regroups it into one entry for each Helm command.
+
+The stored entries are not changed, so this also works with the history and the masters of release 0.5.
+helm_commands.py decides which changes belong together.
+"""
 
 from __future__ import annotations
 
@@ -49,7 +52,7 @@ async def read_commands(client: Client, *, limit: int | None = None, **filters: 
 
 
 async def join_commands(client: Client, history: History) -> History:
-    """A history's changes, grouped by command. If none is Helm's, this makes no request and returns its argument."""
+    """Group a history's changes by command. If no change is from Helm, returns `history` and makes no request."""
     changes = _changes_of(history)
     commands, is_stale = await _commands_near(client, changes)
     if not commands:

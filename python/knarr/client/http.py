@@ -170,7 +170,7 @@ class HttpClient:
         return await self.call("GET", resource.path(namespace), query)
 
     async def _list_page(self, resource: Resource, namespace: str, params: Params) -> Page:
-        """Like `list`, but each object is decoded only when it is taken."""
+        """Like `list`, but each object is decoded only when the caller iterates to it."""
         path = _with_query(resource.path(namespace), params)
         page: Page = await self._send("GET", path, None, timeout=self.timeout_seconds, form="page")
         return page

@@ -11,8 +11,8 @@
 
 The sink gets the bytes as the server sent them, so that a view in the core can parse them without Python objects.
 `ObjectSink` turns them into callbacks with dicts, for users that watch only a few objects (the agent). The back-off
-starts at 0.8 s and doubles up to 30 s, with jitter, as in client-go's reflector. If a working watch breaks, it
-starts at 0.2 s.
+starts at 0.8 s and doubles up to 30 s, with jitter, as in client-go's reflector. If a working watch breaks, the
+back-off starts at 0.2 s.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _BACKOFF_URGENT_MAX: Final = 2.0  # seconds
 _WATCH_MIN: Final = 300  # seconds; the requested duration of a watch is random, from this to twice as long
 _SHORT_WATCHES_MAX: Final = 100  # After this many short watches in a row, the informer backs off.
 _WORKING_SECONDS: Final = 5.0  # seconds after which a watch counts as working
-# seconds of failures before they are reported; a restart of the server takes less
+# Failures are reported only after they have lasted this long. A restart of the server takes less time.
 _REPORT_FAILURE_SECONDS: Final = 20.0
 _RECOVERY_SECONDS: Final = 1.0  # seconds that an accepted watch must last to end a series of failures
 _ITEMS_START: Final = re.compile(r'\{"kind":"\w+","apiVersion":"[^"]*","metadata":\{[^{}]*\},"items":\[')
@@ -57,7 +57,7 @@ class Sink(Protocol):
     """The receiver of an informer's data. The informer calls it from its event loop."""
 
     def begin(self) -> None:
-        """A list begins. Objects that it does not contain are gone when it ends."""
+        """A list begins. When the list ends, the objects that were not in it count as deleted."""
 
     def page(self, body: bytes) -> tuple[str, str]:
         """Process one page of a list. Returns its resourceVersion and continue token ("" at the end)."""

@@ -1,4 +1,7 @@
-"""kubectl's JSONPath, `{range .items[*]}{.metadata.name}{"\\n"}{end}`: the core's search, with kubectl's output."""
+"""kubectl's JSONPath templates, such as `{range .items[*]}{.metadata.name}{"\\n"}{end}`.
+
+The core evaluates a template, and this module formats the results as kubectl does.
+"""
 
 from __future__ import annotations
 

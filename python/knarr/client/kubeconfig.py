@@ -3,7 +3,7 @@
 They are interpreted as by kubectl. The files in $KUBECONFIG are merged; if a name occurs twice, the first entry
 counts. Relative file names are relative to the file that contains them. Exec plugins run when a token is needed.
 HTTPS_PROXY and NO_PROXY apply if `proxy-url` is not set. The old `auth-provider` plugins, which kubectl no longer
-supports, are refused by name.
+supports, are refused with an error that names `auth-provider`.
 """
 
 from __future__ import annotations
@@ -227,7 +227,7 @@ def _find_entry(merged: Object, section: str, name: str, where: str) -> Object:
 
 
 def _read_data_or_file(section: Object, field_name: str) -> bytes:
-    """`field-data` (base64), or the content of the file in `field`; the data has priority, as in client-go."""
+    """Decode the base64 in `<field_name>-data`, or else read the file that `<field_name>` names, as client-go does."""
     data = section.get(f"{field_name}-data")
     if data:
         return base64.b64decode(data, validate=True)
@@ -276,7 +276,7 @@ def _exec_plugin_config(user: Object, cluster: Object, server: str) -> Object:
 def proxy_of_environment(server: str) -> str:
     """The proxy for a server, from HTTPS_PROXY, or HTTP_PROXY for plain HTTP.
 
-    Returns "" if the server is on this machine, or if NO_PROXY contains its host, one of its domains, or `*`.
+    Returns "" if the server is on this machine, or if NO_PROXY lists the server's host, a parent domain, or `*`.
     """
     parts = urlsplit(server)
     names = ("HTTPS_PROXY", "https_proxy") if parts.scheme == "https" else ("HTTP_PROXY", "http_proxy")

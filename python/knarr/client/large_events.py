@@ -1,8 +1,8 @@
 """Gives each namespace a share of the event loop's time for the watch events of its large objects.
 
-Decoding a megabyte blocks the loop for tens of milliseconds, once in each watch that delivers it. So the events of a
-namespace that has used up its share wait undecoded, and only the newest one of each object is kept. Deletions and small
-objects never wait.
+Decoding a megabyte blocks the loop for tens of milliseconds, once in each watch that delivers it. So when a namespace
+has used up its share, its events are queued undecoded. The queue keeps only the newest event of each object. Deletions
+and small objects are never queued.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ _rates: WeakKeyDictionary[asyncio.AbstractEventLoop, FairRate] = WeakKeyDictiona
 
 
 def decode_header(line: bytes) -> Object | None:
-    """Decode only a large event's type and object identity. None if it is small, or its field order is unusual."""
+    """Decode only a large event's type and its object's identity. None for a small event or an unusual field order."""
     if len(line) < LARGE_BYTES or (found := _HEADER.match(line)) is None:
         return None
     event: Object = json.loads(found[0] + b"}}}")

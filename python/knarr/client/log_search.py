@@ -83,7 +83,7 @@ class LogNotice(UserWarning):
 
 
 class PartialResult(Exception):
-    """Raised after the last line if a part of the logs could not be searched. nodes: those that did not respond."""
+    """Raised after the last line if some logs could not be searched. `nodes` names the nodes that did not respond."""
 
     def __init__(self, nodes: tuple[str, ...] = ()) -> None:
         super().__init__(nodes)
@@ -161,7 +161,7 @@ async def search(
     except (NotFound, Forbidden) as error:
         if error.details.get("kind"):
             raise
-        raise _unsupported_error() from None  # the error is about the path itself
+        raise _unsupported_error() from None  # The error names no kind, so it is about the search endpoint.
     except ConnectionFailed:
         if not started:
             raise

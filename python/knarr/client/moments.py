@@ -18,12 +18,12 @@ a datetime with a time zone)."""
 _EXPECTED: Final = "a time ago such as 2h, or a time such as 10:00, '2026-01-31 10:00' or 2026-01-31T10:00:00Z"
 _DATE: Final = re.compile(r"\d{4}-\d\d-\d\d", re.ASCII)
 _TIME_OF_DAY: Final = re.compile(r"(\d\d?):(\d\d(?::\d\d(?:\.\d+)?)?)", re.ASCII)
-_CLOCK_SKEW: Final = timedelta(seconds=10)  # A time that the server has reported may be ahead of this machine.
+_CLOCK_SKEW: Final = timedelta(seconds=10)  # The server's timestamps may be ahead of this machine's clock.
 _EPOCH: Final = datetime.fromtimestamp(0, UTC)
 
 
 def parse_moment(name: str, moment: Moment, now: datetime | None = None) -> datetime:
-    """The point in time, with a zone. A text without one is local. Raises InputError, which mentions `name`."""
+    """Convert a moment to UTC. A string without a time zone is local time. Raises InputError, which mentions `name`."""
     try:
         return max(_point_in_time(moment, now or clock.now()), _EPOCH).astimezone(UTC)
     except ValueError, TypeError, OverflowError:

@@ -1,5 +1,8 @@
-"""The one rule for retries in calls that wait or follow: a read is repeated for half a minute if the server does not
-respond, is overloaded, or has an internal error. Writes are never repeated, because they may have taken effect."""
+"""The retry policy of all calls that wait for something or follow a stream.
+
+A read is repeated for half a minute if the server does not respond, is overloaded, or has an internal error. Writes are
+never repeated, because they may have taken effect.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +28,7 @@ def is_outage(error: ApiError) -> bool:
 
 
 class Outage:
-    """Times the failures of one read or stream. deadline: the caller's own limit, on the monotonic clock."""
+    """Tracks how long one read or stream has been failing. deadline: the caller's own limit, on the monotonic clock."""
 
     def __init__(self, wire: Wire, deadline: float = math.inf) -> None:
         self._wire = wire

@@ -1,6 +1,6 @@
 """Reads the objects of a knarr cluster as they were at an earlier time.
 
-The server serves the whole API as of an earlier time below one path prefix. A client of the past is an ordinary client
+The server serves the whole API as of an earlier time below one path prefix. `client_at` returns an ordinary client
 that adds this prefix to each request, so all code that reads objects can use that client.
 """
 
@@ -39,14 +39,14 @@ class _PastWire:
 
 
 def client_at(http: HttpClient, time: datetime) -> HttpClient:
-    """A client of the past that shares the connections of `http`."""
+    """A client that reads objects as they were at `time`. It shares the connections of `http`."""
     past = copy.copy(http)
     past.wire = _PastWire(http.wire, time)
     return past
 
 
 async def check_past(http: HttpClient, time: datetime, namespace: str | None) -> Forbidden | None:
-    """Check that the history covers `time`. Without this check, a missing route would look like a missing object.
+    """Check that the history covers `time`. Otherwise a 404 for the history's path would look like a missing object.
 
     Raises HistoryUnavailable or BadRequest if the cluster knows nothing of that time. If the user may not read the
     namespace's history, returns the Forbidden error instead of raising it.
@@ -62,5 +62,5 @@ async def check_past(http: HttpClient, time: datetime, namespace: str | None) ->
 
 
 def time_of(http: HttpClient) -> datetime | None:
-    """The time that a client reads, or None for the present."""
+    """The past time at which a client reads objects, or None if the client reads the present."""
     return http.wire.time if isinstance(http.wire, _PastWire) else None

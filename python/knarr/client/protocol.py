@@ -25,7 +25,7 @@ def _cached_quote(name: str) -> str:
 
 
 def _quoted(name: str) -> str:
-    """Quote a name for a path. Long names are not cached, because a reference may contain a megabyte."""
+    """Quote a name for a path. Long names are not cached, because a name in a reference can be a megabyte long."""
     return _cached_quote(name) if len(name) <= 253 else quote(name, safe="")
 
 

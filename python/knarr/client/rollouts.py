@@ -26,8 +26,8 @@ class RolloutFailed(Exception):
 
 
 def rollout_status(item: Object, revision: int = 0) -> tuple[str, bool]:
-    """The rollout's status message, and whether it is complete. Raises RolloutFailed, or InputError if it is not at
-    `revision` (0: any)."""
+    """Returns a status message, and whether the rollout is complete. Raises RolloutFailed, or InputError if the
+    rollout is not at `revision` (0: any)."""
     match item["kind"]:
         case "Deployment":
             return _deployment_status(item, revision)

@@ -1,5 +1,7 @@
-"""Byte streams to the API server, for the two things that `HttpClient` hides: `proxy` passes any headers and upgrades
-on unchanged, and `join` reads the header Date."""
+"""Raw byte streams to the API server, for two commands that need details that `HttpClient` hides.
+
+`proxy` forwards all headers and protocol upgrades unchanged. `join` reads the Date header.
+"""
 
 from __future__ import annotations
 

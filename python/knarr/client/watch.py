@@ -23,8 +23,11 @@ async def watch_changes(
     fields: str = "",
     deadline: float = math.inf,
 ) -> AsyncGenerator[WatchEvent]:
-    """Every change after a revision ("": the existing objects first), until the deadline on the monotonic clock. A
-    watch is resumed after an outage. Raises ApiError; Expired if the server no longer has the changes."""
+    """Yield every change after `revision`, until `deadline` on the monotonic clock.
+
+    If `revision` is "", the existing objects come first. The watch is resumed after an outage.
+    Raises ApiError; Expired if the server no longer has the changes.
+    """
     outage = Outage(http.wire, deadline)
     while (left := deadline - time.monotonic()) > 0:
         try:

@@ -1,8 +1,8 @@
 """Waits for the core, either in an asyncio loop or by blocking.
 
 Every method of the core that waits takes `on` as its first argument. `on` is a pair (result queue, future), or None to
-block. A `Wire` hides this choice, so that everything above it is written only once, as coroutines. `finish` runs a
-coroutine that uses a `Blocking` wire to its end, without an event loop. The asyncio wire is in looping.py,
+block. A `Wire` hides this choice, so that everything above it is written only once, as coroutines. With a `Blocking`
+wire, `finish` runs such a coroutine to completion without an event loop. The asyncio wire is in looping.py,
 because importing asyncio takes longer than most commands.
 """
 
@@ -31,7 +31,7 @@ class Blocking:
 
 
 def finish[T](work: Coroutine[Any, Any, T]) -> T:
-    """Run a coroutine with a Blocking wire to its end."""
+    """Run a coroutine to completion. The coroutine must use a Blocking wire."""
     try:
         work.send(None)
     except StopIteration as done:

@@ -32,8 +32,9 @@ def source_address(host: str) -> str:
 
 
 def routed_address(hosts: Iterable[str] = DEFAULT_ROUTE_PROBES) -> str | None:
-    """The local address of connections to the first of these hosts that has a route; by default, the address of the
-    default route.
+    """The source address for connections to the first routable host in `hosts`.
+
+    By default, this is the source address of the default route.
     """
     for host in hosts:
         with suppress(OSError, UnicodeError):
@@ -78,7 +79,7 @@ def is_local(address: str) -> bool:
 
 
 def is_on_vpn(address: str) -> bool:
-    """Whether this host has the IPv4 address on a link without ARP, or a point-to-point link, as VPNs create."""
+    """Whether this host has the IPv4 address on a VPN link, meaning a link that is point-to-point or has no ARP."""
     with suppress(OSError), socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as probe:
         for each in list_addresses():
             if each.address == address:

@@ -24,7 +24,7 @@ _SPEED_FLAGS: Final = (
 )
 _DOCKER_ONLY: Final = re.compile(r"^\s*(SHELL|HEALTHCHECK|ONBUILD)\s", _LINES)
 _USE_DOCKER: Final = "or install Docker with its plugin buildx, which knarr then uses"
-#: Syntax that only some releases of buildah have, and how to do without it.
+#: Dockerfile syntax that only some releases of buildah support, each with a workaround.
 _NEWER_SYNTAX: Final = (
     (
         re.compile(r"""^[ \t]*(?:RUN|COPY|ADD)\s(?:.*\\\r?\n)*.*?(?<!<)<<-?["']?[A-Za-z_]""", _LINES),

@@ -44,7 +44,7 @@ def list_members(context: RouteContext, request: Request) -> Response:
 
 
 def announce_group(context: RouteContext, request: Request) -> Response:
-    """POST /knarr/v1/group: a master announces a newer group of masters, which makes this master stop."""
+    """POST /knarr/v1/group: another master announces its group. If that group is newer, this master stops."""
     if "system:masters" not in request.user.groups or context.host.on_peer_group is None:
         raise StatusError.forbidden("", "", "", "only a master can announce its group")
     context.host.on_peer_group(request.object("knarr.dev/v1", "Group").get("group"))
@@ -68,7 +68,7 @@ def require_removable(context: RouteContext, name: str) -> Object:
 def remove_member(context: RouteContext, request: Request) -> Response:
     """DELETE /knarr/v1/members/{name}: remove a member, and revoke its credentials.
 
-    With `leaving`, the credentials stay valid, because the member has them revoked later.
+    With `leaving`, the credentials stay valid, because the member itself requests their revocation later.
     """
     name = request.params["name"]
     leaving = request.query.get("leaving", "false")

@@ -113,7 +113,7 @@ def _nodes_by_name(context: RouteContext, names: set[str]) -> list[Object]:
 
 
 def _real_pod_metrics(pod: RunningPod, node_usage: NodeUsage) -> Object | None:
-    """The metrics of a pod's running containers; None if one of them has none yet."""
+    """The metrics of a pod's running containers; None if any container has no metrics yet."""
     keys = [(pod.namespace, pod.name, name) for name in pod.containers]
     if any(key not in node_usage.used for key in keys):
         return None

@@ -22,7 +22,7 @@ def get_state(context: RouteContext, _request: Request) -> Response:
 
 
 def receive_ledger(context: RouteContext, request: Request) -> Response:
-    """Keep another master's ledger for this master's next check, because the sender may be dead by then."""
+    """Store another master's ledger of sent notifications, because the sender may be dead by our next check."""
     try:
         is_object = isinstance(json_loads(request.body), dict)
     except ValueError:

@@ -9,7 +9,7 @@ from knarr.errors import StatusError
 
 
 def get_verdict(context: RouteContext, request: Request) -> Response:
-    # The result quotes objects and logs of all namespaces, so no role that allows reading URLs is enough.
+    # The result quotes objects and logs of all namespaces, so RBAC access to the URL is not enough.
     if "system:masters" not in request.user.groups:
         raise StatusError.forbidden("", "", "", f"{request.user.name} is not in the group system:masters")
     scope = request.query.get("scope", "all")

@@ -32,7 +32,7 @@ Address = tuple[str, int]
 
 
 def get_webhook_trial(context: RouteContext, request: Request) -> Response:
-    # This request makes a master open connections, so no role that allows reading URLs is enough.
+    # This request makes a master open connections, so RBAC access to the URL is not enough.
     if "system:masters" not in request.user.groups:
         raise StatusError.forbidden("", "", "", f"{request.user.name} is not in the group system:masters")
     resource, name, wanted = (request.query.get(each, "") for each in ("resource", "name", "webhook"))

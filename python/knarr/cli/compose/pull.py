@@ -44,7 +44,7 @@ def pull(
         target = examine(stored.client, project, data_directory(open_session().kubeconfigs))
         components = convert(project, target).components
         titles = set(services)
-        # Each service is listed after its dependencies, so one backward pass also finds the indirect ones.
+        # Each service is listed after its dependencies, so one backward pass also finds indirect dependencies.
         for each in reversed(components) if include_deps else ():
             if each.title in titles:
                 titles.update(dependency.title for dependency in each.dependencies)

@@ -69,7 +69,7 @@ def stream_flags[Decorated: Callable[..., Any]](function: Decorated) -> Decorate
 
 
 def wants_terminal(flags: Mapping[str, Any]) -> bool:
-    """Whether to allocate a terminal. A terminal changes line ends, so redirected input or output gets none."""
+    """Whether to allocate a terminal. Not if input or output is redirected, because a TTY changes line endings."""
     return not flags["no_tty"] and sys.stdin.isatty() and sys.stdout.isatty()
 
 

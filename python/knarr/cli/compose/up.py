@@ -17,7 +17,8 @@ if TYPE_CHECKING:
     from knarr.compose.reader import Selection
     from knarr.releasing.change import Rollback
 
-#: The same default as for any release. Importing the constant would slow down `--help`.
+#: How long a rollout is watched by default. This repeats the default of all rollouts, because importing that constant
+#: would slow down `--help`.
 _WATCH: Final = "10s"
 
 

@@ -91,7 +91,7 @@ def command(**given: Any) -> None:
 
 
 def _validate(request: _Request) -> None:
-    """Check the command line, and move an id among the arguments to `entry`. Raises click.UsageError."""
+    """Check the command line. If an argument is an entry id, move it to `request.entry`. Raises click.UsageError."""
     if request.entry is None:
         entry, request.arguments = split_entry_id(request.arguments)
         request.entry = entry or None

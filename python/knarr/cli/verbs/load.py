@@ -82,7 +82,7 @@ def command(
     connection = _connect()
     if html is not None and (is_dir(Path(html)) or not os.access(Path(html).absolute().parent, os.W_OK)):
         raise Refusal(f"{html} cannot be written", "name a file in an existing, writable folder")
-    logging.getLogger("knarr").addHandler(logging.NullHandler())  # Hide logs: the result counts failures.
+    logging.getLogger("knarr").addHandler(logging.NullHandler())  # Hide logs: failures are in the result.
     held = False
 
     def show(result: report.Result) -> None:

@@ -8,7 +8,7 @@ import click
 class _Command(click.Command):
     """A click command that passes its arguments on to the planned command, unparsed.
 
-    click exits with 2 on a usage error. For `plan`, that exit code means a harmful change.
+    click must not parse them, because it exits with 2 on a usage error. For `plan`, 2 means a harmful change.
     """
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:

@@ -127,7 +127,7 @@ def format_status(report: Status, verdict: Diagnosis) -> str:
 
 
 def version_lines(report: Status) -> list[str]:
-    """The installed build, and the processes that still run another one."""
+    """Status lines for the installed version, and for each process that still runs a different version."""
     lines = [f"version     {report['version']}"]
     for name, role in report["roles"].items():
         if "version" in role and role["version"] != report["version"]:
@@ -175,7 +175,7 @@ def master_lines(report: Status) -> list[str]:
     lines = [f"masters     {len(members)}, term {standing['term']}, {size:.0f} MiB"]
     for each in members:
         role = "leader" if each["leads"] else "voter" if each["voter"] else "learner"
-        # Until a voter responds, a new leader reports its whole log as that voter's lag. Do not show such a lag.
+        # Until a voter responds, a new leader reports the full log length as that voter's lag. Hide that false lag.
         lags = each["lag"] and each["heard"] and (not each["voter"] or each["lag"] < standing["applied"])
         behind = f", {each['lag']} entries behind" if lags else ""
         silent = "" if each["heard"] or not expects_heartbeats(standing, each) else ", not responding"

@@ -29,9 +29,9 @@ def command(data_dir: str | None, detach: bool, take_over: bool, **given: Any) -
     """
     config = options.start_config(data_dir, given)
     if take_over and not given["disable"] and supervisor_of(config) is not None:
-        # The configuration file may differ from the running settings. Keep the running ones, so that the systemd unit
-        # does not fail. --disable is the exception: it can change on a running master, and the change spreads only if
-        # the full settings are used.
+        # The configuration file may differ from the running settings. Keep the running settings, so that the systemd
+        # unit does not fail. --disable is the exception, because it can change on a running master. That change
+        # propagates only if the full settings from `start_config` are used.
         running = resolve_config(data_dir, given)
         if pending := running.differing_flags(config):
             options.warn(f"warning: {', '.join(pending)} will change at the next restart")

@@ -69,7 +69,7 @@ def upload(container: Container, source: Path, path: str, *, preserve: bool = Tr
 
 
 class _ArchiveSender(threading.Thread):
-    """Sends an archive to a command, while another thread reads what it prints."""
+    """Sends an archive to a command, while another thread reads the command's output."""
 
     def __init__(self, session: Session, source: Path, name: str) -> None:
         super().__init__(daemon=True)
@@ -177,7 +177,7 @@ class _RemoteArchive:
             self._start_tar(self._bytes + 1)
 
     def finish(self) -> Session:
-        """Wait for tar to end. What it prints after the archive matters only if it has failed."""
+        """Wait for tar to exit. Its messages after the archive are passed on only if tar has failed."""
         rest = [message for message in self._messages if message[0] != STDOUT]
         for message in rest if self._session.exit_code else ():
             self._container.output(*message)

@@ -1,7 +1,7 @@
 """Follows the log of one run of a container: waits for its start, and resumes without a lost or repeated line.
 
 The end of a stream proves nothing, because Kubernetes also ends it normally when a node's connection breaks. The log is
-complete only after a read that began when the pod's status already said that the run had ended.
+complete only after a final read. That read must begin after the pod's status shows that the run has ended.
 
 Source: kubelet `validateContainerLogStatus` in `pkg/kubelet/kubelet_pods.go`, and cri-client `pkg/logs/logs.go`.
 """
@@ -60,7 +60,7 @@ class LogRequest:
 
 
 class LogFollower:
-    """One followed log. The server's lines always have timestamps, which are removed again unless they are wanted."""
+    """One followed log. Timestamps are always requested, and stripped unless the caller asked for them."""
 
     def __init__(self, http: HttpClient, pod: Object, request: LogRequest) -> None:
         self._http = http
@@ -134,7 +134,7 @@ class LogFollower:
     # ---- reading ----
 
     async def _attempt(self) -> AsyncGenerator[bytes]:
-        """Read what is missing, and then follow the log if its run goes on."""
+        """Read the missing lines, and then follow the log unless the run has ended."""
         if self._tail is not None:
             yield await self._read_tail(self._tail)
             self._tail = None

@@ -39,14 +39,14 @@ def _time_of(stamp: bytes) -> int:
 
 
 class LogPosition:
-    """Tells new lines from those that earlier responses contained. Each line must include its timestamp."""
+    """Recognizes which lines are new, and which were in an earlier response. Each line must include its timestamp."""
 
     def __init__(self) -> None:
         self._line = b""
         self._stamp = b""
-        self._counts: Counter[bytes] = Counter()  # the last lines, which all have `_stamp`
-        self._copies_ahead = 0  # how often `_line` is still to come in this response
-        self.has_newer = False  # whether this response had a line from clearly after the position
+        self._counts: Counter[bytes] = Counter()  # counts the latest lines, which all have the timestamp `_stamp`
+        self._copies_ahead = 0  # how many copies of `_line` this response has yet to repeat
+        self.has_newer = False  # whether this response had a line that is clearly newer than the position
 
     @property
     def is_set(self) -> bool:

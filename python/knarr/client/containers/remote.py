@@ -58,7 +58,7 @@ class Session:
 
     async def read(self) -> tuple[int, bytes] | None:
         """The next (channel, bytes); None when the command has ended, and then `exit_code` is set. Raises
-        ConnectionFailed if the connection ends before the command, and TimeoutError after its timeout."""
+        ConnectionFailed if the connection ends before the command does, and TimeoutError at the session's deadline."""
         while (message := await _do_until(self._deadline, self._wire, self._channels.next)) is not None:
             channel, data = message
             if channel == _ERROR:

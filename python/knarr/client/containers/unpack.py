@@ -22,10 +22,10 @@ class UnsafeArchiveError(OSError, tarfile.TarError):
 
 
 def unpack(archive: tarfile.TarFile, top: str, target: Path, skip: OnSkip | None = None) -> None:
-    """Write the entry `top` as `target`, and the others below it. Raises OSError.
+    """Extract the entry `top` to `target`, and all other entries below `target`. Raises OSError.
 
     With `skip` it works like kubectl: only contents are copied, and symbolic links and unsafe entries are left out.
-    Without it, links, times and the harmless permission bits are kept, and an unsafe entry is an error.
+    Without `skip`, links, times and the harmless permission bits are kept, and an unsafe entry is an error.
     """
     root = target.resolve()
     for member in archive:
@@ -41,7 +41,7 @@ def unpack(archive: tarfile.TarFile, top: str, target: Path, skip: OnSkip | None
 
 
 def _extract_entry(archive: tarfile.TarFile, member: tarfile.TarInfo, path: Path, original: Path | None) -> None:
-    """Extract one entry. original: the earlier file that a hard link names."""
+    """Extract one entry. original: for a hard link, the already extracted file that it points to."""
     path.parent.mkdir(parents=True, exist_ok=True)
     if member.isdir():
         path.mkdir(exist_ok=True)

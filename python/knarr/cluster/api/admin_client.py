@@ -150,7 +150,7 @@ def why_unavailable(config: Config, path: str) -> str:
 
 
 def ready_condition(config: Config) -> Object:
-    """The condition Ready of this host's Node. If the Node cannot be read, it is Unknown and says why."""
+    """The Ready condition of this host's Node. If the Node cannot be read, returns status Unknown and the reason."""
     try:
         return condition(call(config, "GET", f"/api/v1/nodes/{config.node_name}", seconds=SECONDS_MAX), "Ready")
     except NotFound:

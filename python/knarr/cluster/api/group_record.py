@@ -36,7 +36,7 @@ class Group:
 
     id: str
     recoveries: int = 0  # How many recoveries and restores led to this group.
-    founded: int = 0  # The group's creation in Unix time, always after its predecessors'; 0 for the first group.
+    founded: int = 0  # Creation time in Unix seconds, later than that of all predecessors; 0 for the first group.
 
     def succeeds(self, other: Group) -> bool:
         return self.id != other.id and self.founded > other.founded
@@ -73,7 +73,7 @@ class GroupRecord:
     applied: int = 0  # A log index that this master's store is known to have applied.
     address: str = ""  # The address at which this master last served.
     masters: dict[str, str] = field(default_factory=dict)  # The members' addresses, by name.
-    former: tuple[str, ...] = ()  # The masters of earlier groups, which must stop if they return.
+    former: tuple[str, ...] = ()  # The masters from before a recovery or restore. They must stop if they return.
     removed: bool = False  # If set, this master must not serve again.
     superseded_by: Group | None = None  # The group that replaced this one. If set, this master stops too.
     # LEVEL/ID: the feature level of the installed release, and a random id. The id changes whenever a release with
@@ -90,7 +90,7 @@ class GroupRecord:
 
 
 def read(config: Config) -> GroupRecord | None:
-    """Read the group record; None if it is missing or damaged. It is then rebuilt from the store or a master."""
+    """Read the group record; None if it is missing or damaged. A lost record is rebuilt from the store or a master."""
     record = read_file(config.paths.group)
     label = read_label(config.paths.store) if config.master else None
     if label is not None and (record is None or label.succeeds(record.group)):
@@ -122,7 +122,7 @@ def _progress_line(record: GroupRecord) -> bytes:
 
 
 def read_file(file: Path) -> GroupRecord | None:
-    """A record as it was saved, whatever the store's label says; None if it is missing or damaged."""
+    """Read a record from its file, ignoring the store's label; None if the file is missing or damaged."""
     return _parse_record(_read_json(file))
 
 

@@ -18,7 +18,10 @@ State = Literal["ready", "not ready", "down"]
 
 
 def stop_warning(config: Config) -> str:
-    """The warning to show before this host stops, or "". On etcd there is none, because no master needs the others."""
+    """The warning to show before this host stops, or "".
+
+    With etcd as the store there is no warning, because no master needs the others.
+    """
     if not config.master or config.store:
         return ""
     if not (voters := _other_voters(config)):

@@ -122,7 +122,7 @@ async def watch_masters(
 
 
 def with_member_ports(ready: Sequence[str], members: Sequence[str]) -> list[str]:
-    """Replace the port of each ready address by its member's port, because the EndpointSlice has only the leader's."""
+    """Give each ready address the port of the member on that host. The EndpointSlice has only the leader's port."""
     by_host = {each.rpartition(":")[0]: each for each in members}
     return [each if each in members else by_host.get(each.rpartition(":")[0], each) for each in ready]
 

@@ -1,4 +1,4 @@
-"""Asks other masters directly whether they serve, and in which group. This needs no leader and no credentials."""
+"""Asks other masters directly whether they are ready, and which group they are in. Needs no leader or credentials."""
 
 from __future__ import annotations
 
@@ -50,8 +50,9 @@ def probe(config: Config, addresses: Iterable[str], authority: bytes | None = No
 def try_connection(address: str) -> Literal["held", "closed", "unreachable"]:
     """Open a TCP connection to the address, and report what happens to it.
 
-    held: the kernel keeps it open, as it does for a stalled master. closed: the host runs no server, or is a proxy
-    whose master is gone. unreachable: the host may be off, or only cut off from this host.
+    held: the peer's kernel keeps the connection open, as happens with a stalled master.
+    closed: the peer runs no server, or is a proxy whose master is gone.
+    unreachable: the peer may be powered off, or only cut off from this host.
     """
     host, _, port = address.rpartition(":")
     try:

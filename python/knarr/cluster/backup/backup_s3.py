@@ -87,7 +87,7 @@ class Bucket:
         ]
 
     def upload(self, file: Path, url: Url) -> None:
-        """Upload a file as a new object, and read it back. An object that differs is deleted."""
+        """Upload a file as a new object, and read it back. The object is deleted if it differs from the file."""
         with file.open("rb") as content:
             expected = hashlib.file_digest(content, "sha256").digest()
         # The library cannot make a multipart upload conditional, so reserve the name with an empty object first.

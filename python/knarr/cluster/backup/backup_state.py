@@ -85,7 +85,7 @@ def write(config: Config, state: BackupState, fallback: bool = False) -> None:
 
 
 def move(source: Path, target: Path) -> None:
-    """Move the states from one directory to another, where they replace any others. Raises OSError."""
+    """Move the state files from `source` to `target`, overwriting existing ones. Raises OSError."""
     for file in (Paths(source).backup_state, Paths(source).fallback_state):
         if exists(file):
             shutil.move(file, target / file.name)

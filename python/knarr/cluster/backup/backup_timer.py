@@ -73,7 +73,7 @@ class BackupTimer:
                 retry_at = time.monotonic() + min(backup_state.RETRY_SECONDS, following - time.time())
 
     def _is_last_missing(self, state: BackupState) -> bool:
-        """Whether `snapshot-dir` lacks the last backup. A bucket is not asked: the server loads no library for S3."""
+        """Whether `snapshot-dir` lacks the last backup. S3 is not checked, because the server loads no S3 library."""
         last = backup_state.last_in_target(self.config, state)
         if last is None or backup_settings.bucket_prefix(self.config):
             return last is None

@@ -1,6 +1,6 @@
 """Makes one backup in the directory or bucket of backups, and deletes old ones.
 
-Each step is recorded before it is taken, so the next backup finishes or removes what a killed one has left:
+Each step is recorded before it is taken, so the next backup can finish or clean up after a killed backup:
 
     note the name -> write and verify a temp file -> note its size -> rename it -> note it as good -> delete old ones
 
@@ -55,7 +55,7 @@ def create_backup(config: Config) -> Backup:
 
 
 def _save_fallback(config: Config) -> Backup | None:
-    """Make a backup in the data directory, unless there is one since the last scheduled time. None if that fails."""
+    """Make a backup in the data directory, or reuse one made after the last scheduled time. Returns None on failure."""
     if backup_settings.target(config) == str(config.paths.backups):
         return None
     try:
@@ -70,7 +70,7 @@ def _save_fallback(config: Config) -> Backup | None:
 
 
 def _expire_fallbacks(config: Config) -> None:
-    """Delete each fallback that has `snapshot-retention` newer backups. Raises OSError."""
+    """Delete the fallback backups that are not among the newest `snapshot-retention` backups. Raises OSError."""
     if not exists(config.paths.fallback_state):
         return
     fallbacks = _resolve_pending_backup(backup_state.read(config, fallback=True)).backups
@@ -100,7 +100,7 @@ def _save_locally(config: Config, fallback: bool = False) -> Backup:
         backup = Backup(str(file), snapshots.temp_path_of(file).stat().st_size, now)
         backup_state.write(config, replace(state, pending=backup), fallback)
         snapshots.publish_temp_file(file)
-    # Backups in an earlier directory are left alone.
+    # Backups in a previously configured directory are left alone.
     backups = (*(each for each in state.backups if Path(each.path).parent == directory and is_intact(each)), backup)
     _apply_retention(config, backups, os.unlink, fallback)
     return backup

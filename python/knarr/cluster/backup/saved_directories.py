@@ -36,8 +36,8 @@ class Directory:
 
 
 def read_directory(path: str, is_admission: bool) -> Directory:
-    """The files that a master would use. A manifest that others could have written is omitted, because a restore would
-    make it trusted."""
+    """Read the files of a directory that a master would use. A manifest is omitted if other users could have written
+    it, because the restored copy would be trusted."""
     found = Directory(path, is_admission)
     if is_admission:
         try:

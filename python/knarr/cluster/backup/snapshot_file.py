@@ -1,7 +1,7 @@
 """The file of a snapshot: a tar archive, optionally encrypted with age.
 
 Its members are `about.json`, the keys and settings that a new master needs, `store` (the data, in the store's own
-format), the members that saved_directories.py adds, and `SHA256SUMS` of them all. Files of earlier releases have
+format), the members that saved_directories.py adds, and `SHA256SUMS` of them all. Snapshots from earlier releases have
 checksums only inside `store`.
 """
 

@@ -47,8 +47,8 @@ class Description(About):
 
 
 def save(config: Config, file: Path) -> About:
-    """Save everything acknowledged so far, while the cluster keeps running. Returns the same as `status`. Raises
-    Refusal, OSError."""
+    """Save a snapshot with all acknowledged writes, while the cluster keeps running. Returns the same as `status`.
+    Raises Refusal, OSError."""
     with lock_scratch(config):
         if os.path.lexists(file):
             raise Refusal(f"{file} exists", "name a new file")
@@ -116,7 +116,7 @@ def publish_temp_file(file: Path) -> None:
 
 
 def save_store(config: Config) -> tuple[About, Path]:
-    """Let the server write its store. Returns the description and the file. Raises Refusal, OSError."""
+    """Have the server copy its store to a file. Returns the description and the file. Raises Refusal, OSError."""
     members = get_members(config)
     # Estimate the space from the live data, because the file's size is known only after the server has written it.
     backup_settings.require_free_bytes(
