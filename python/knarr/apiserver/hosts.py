@@ -1,4 +1,4 @@
-"""Records which host holds a name, and so whose certificates are valid.
+"""Records which host holds each node name. Only that host's certificates are valid for the name.
 
 A host's certificates state when it joined. The gateway rejects a certificate if that time is before `valid-from` in the
 Secret kube-system/knarr-host-NAME (`authn/revocation.rs`). Nodes must check the clients of their own port too, but
@@ -21,7 +21,9 @@ KEYS_SECRET: Final = "knarr-keys"
 SECRET_PREFIX: Final = "knarr-host-"
 JOIN_TIME_KEY: Final = "knarr.dev/joined"  # in a node's `extra`
 REMOVED_MASTER, REMOVED_NODE = "removed-master.", "removed-node."  # prefixes of keys in KEYS_SECRET
-REMOVALS_MAX: Final = 200  # The limit for each prefix, because every change is sent to all nodes.
+# The maximum number of listed removals for each prefix. The list must stay short, because every change to it is sent to
+# all nodes.
+REMOVALS_MAX: Final = 200
 _TRIES_MAX: Final = 20
 
 Data = dict[str, str]

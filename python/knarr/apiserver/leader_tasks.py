@@ -31,7 +31,7 @@ from knarr.kits.ticks import until_tick
 
 log = logging.getLogger("knarr.apiserver")
 
-_POLL_SECONDS: Final = 1.0  # A master that cannot serve leaves the endpoints within 5 seconds.
+_POLL_SECONDS: Final = 1.0  # A master that cannot serve is removed from the endpoints within 5 seconds.
 _REPAIR_SECONDS: Final = 10.0  # How often deleted objects and changed endpoints are restored.
 _API_SERVICE: Final = {
     "apiVersion": "v1",
@@ -67,7 +67,7 @@ class LeaderTasks:
         self._thread.start()
 
     def stop(self) -> None:
-        """Stop the thread. Stop the gateway first, because the thread waits on it."""
+        """Stop the thread. The caller must stop the gateway first, because the thread blocks in a gateway call."""
         self._stopped.set()
         if self._thread is not None:
             self._thread.join()

@@ -1,8 +1,8 @@
 """Pins a loaded image by giving it a second tag, which is derived from its content.
 
-A digest would not be enough: no registry has the image, and the nodes drop it when another image is loaded under its
-tag. The second tag is an ordinary entry in the cluster's list of loaded images. So it stays as long as a workload or
-an earlier revision refers to it.
+A digest would not be enough: no registry has the image, and the nodes drop the image when another one is loaded under
+the same tag. The second tag is an ordinary entry in the cluster's list of loaded images. So that tag is kept as long as
+a workload or an earlier revision refers to it.
 """
 
 from __future__ import annotations

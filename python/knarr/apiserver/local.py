@@ -87,7 +87,10 @@ class Local:
 
 
 def list_master_nodes(local: Local, query: Mapping[str, str] | None = None) -> list[Object]:
-    """The masters' Nodes. Unlike the list in etcd, they include masters that are down. A removed host has no Node."""
+    """The masters' Nodes. Unlike the list of masters in etcd, this includes masters that are down.
+
+    Removed hosts are not included, because they have no Node.
+    """
     selected = {"labelSelector": CONTROL_PLANE, **(query or {})}
     nodes: list[Object] = local.request("list", "", "v1", "nodes", query=selected)["items"]
     return nodes

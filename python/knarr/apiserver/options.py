@@ -24,13 +24,13 @@ NODE_PORTS = (30000, 32767)
 class HostHooks:
     """Callbacks into the program that runs the server. The defaults suit a standalone server."""
 
-    metrics: Callable[[], str] = str  # Returns more text for /metrics.
+    metrics: Callable[[], str] = str  # Returns extra text to append to /metrics.
     # Returns whether other masters may have a different CA key or token key, because of a key rotation.
     is_rotating_keys: Callable[[], bool] = bool
     group: Callable[[], Object] | None = None  # Returns this master's group: id, recoveries, founded.
     on_peer_group: Callable[[Any], None] | None = None  # Gets the group that another master announces.
     set_log_level: Callable[[str], None] = log_format.set_level
-    compute: Callable[[Callable[[], bytes]], bytes] = operator.call  # May call the function in another process.
+    compute: Callable[[Callable[[], bytes]], bytes] = operator.call  # Calls its argument, maybe in another process.
     verdict: Callable[[str], Object] | None = None  # Returns the faults of the scope `all` or `host`.
     notifier_state: Callable[[], bytes] = bytes  # Returns the JSON that this master's notifier has published, if any.
     # Adds the host's own rules to the configuration in `Options.login`, and returns the result.
@@ -53,7 +53,7 @@ class Options(CheckedFields):
     address: str
     port: int
     service_cidr: str
-    pod_ranges: tuple[str, int] | None = None  # The pod network and a node's prefix length. None assigns no ranges.
+    pod_ranges: tuple[str, int] | None = None  # Pod network and per-node prefix length. If None, nodes get no range.
     fsync: bool = True
     settings: Mapping[str, Any] = field(default_factory=dict)  # Joining hosts inherit these settings.
     member: Mapping[str, Any] | None = None  # The Raft membership, for `_core.Store.open`.

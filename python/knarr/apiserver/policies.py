@@ -1,7 +1,7 @@
 """Type checks of ValidatingAdmissionPolicies.
 
-The leader compares the expressions of each new policy with the schemas of the kinds that it matches, and writes what
-it finds to the policy's status. The check itself is in knarr-admission (type_check.rs). In Kubernetes, this is a task
+The leader checks each new policy's expressions against the schemas of the kinds that the policy matches, and writes the
+results to the policy's status. The check itself is in knarr-admission (type_check.rs). In Kubernetes, this is a task
 of the controller manager; it is here because the server knows all schemas.
 """
 

@@ -1,6 +1,6 @@
 """The masters agree on the store's quota: each publishes its own value in the store, and all use the smallest.
 
-The core enforces it (`rust/knarr-machinery/src/quota.rs`). A master of an earlier release publishes none.
+The core enforces the quota (`rust/knarr-machinery/src/quota.rs`). A master of an earlier release publishes no value.
 """
 
 from __future__ import annotations

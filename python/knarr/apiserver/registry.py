@@ -60,7 +60,7 @@ class Registry:
         self._publish(served)
 
     def follow_feature_level(self) -> None:
-        """Tell the store which masters must agree on a feature level, and add that level's kinds to discovery."""
+        """Tell the store which masters must agree on a feature level. Add the current level's kinds to discovery."""
         if self._store.standing()["level"] < _core.FEATURE_LEVEL:
             with suppress(StatusError):  # An unreadable Node must not keep custom kinds from being served.
                 nodes = list_master_nodes(self.local, ANY_REVISION)
@@ -104,7 +104,7 @@ def _without_compiled_parts(document: Object) -> Object:
 
 
 def _parse_kind_without_schema(document: bytes) -> Object:
-    """A kind's document for discovery and OpenAPI, without its rules and a custom kind's schema."""
+    """Parse a kind's document for discovery and OpenAPI. The rules are dropped, and so is a custom kind's schema."""
     known = _without_compiled_parts(json.loads(document))
     known["subresources"] = list(map(_without_compiled_parts, known["subresources"]))
     if "custom" in known:

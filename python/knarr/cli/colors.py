@@ -7,7 +7,8 @@ from typing import IO, Any, Final
 
 from knarr.kits.text.color import Style, paint, wants_color
 
-#: Each style colours its pattern's capture group. The patterns match errors and the output of `why`, `status`, `check`.
+#: Each style colours its pattern's capture group. The patterns match the output of `why`, `status` and `check`, and
+#: error messages.
 _RULES: Final[tuple[tuple[str, Style], ...]] = (
     (r"^(error|down|failing)\b", "red"),
     (r"^(warning|unknown|progressing|stopping)\b", "yellow"),

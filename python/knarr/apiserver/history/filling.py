@@ -1,10 +1,11 @@
 """`Filler`: copies what a master's history lacks from the other masters.
 
-The missing ranges are the history's gaps and the time before it began. A round asks each other master for all of them.
-A new round starts when more is missing or the masters change. Rounds also repeat, with a growing delay, while a master
-has not answered or a gap remains. Asking again helps, because the other master may still be copying. Also, a master's
-history ends at its last recorded change. If only heartbeats have followed, that master can fill the range only after
-the next change.
+The missing ranges are the history's gaps and the time before the history began. In one round, every other master is
+asked for all these ranges. A new round starts when a new range is missing, or when the set of masters changes.
+
+Rounds also repeat, with a growing delay, while a master has not answered or a gap remains. Asking again helps, because
+the other master may still be copying. Also, a master's history ends at its last recorded change. If only heartbeats
+have followed that change, the master can supply the range only after the next recorded change.
 """
 
 from __future__ import annotations
@@ -145,7 +146,7 @@ class Filler:
 
     def _copy_from(self, peer: str) -> None:
         if earlier := earlier_range(self._history.state()):
-            self._copy_piece(peer, earlier)  # The peer sends its oldest piece, so the rest becomes a gap.
+            self._copy_piece(peer, earlier)  # The peer sends its oldest piece. The rest of the range becomes a gap.
         asked: set[Range] = set()
         while gap := next((each for each in gaps_of(self._history.state()) if each not in asked), None):
             asked.add(gap)

@@ -171,7 +171,7 @@ def _visible_start(context: RouteContext, history: _core.History, user: User, na
 def _versions(history: _core.History, live: Object, creation: Start) -> list[tuple[Start, Object]]:
     """The known versions of a Namespace, oldest first.
 
-    If the history lacks the write of a version, that version gets the Namespace's creation time.
+    If the history has no record of when a version was written, the Namespace's creation time is used.
     """
     versions = {resource_version_of(live): live}
     times: dict[int, float] = {}

@@ -26,7 +26,8 @@ _ACCOUNTS: Final = "system:serviceaccount"
 def find_handover(versions: Iterable[tuple[Start, Object]], user: str, groups: Iterable[str]) -> Start | None:
     """When this user last became a tenant of the namespace; None if the namespace never had a tenant.
 
-    A tenant may have given a role to a user who is not a tenant. For that user, returns when the last tenant was added.
+    The user need not be a tenant, because a tenant can give roles to others. The result is then the time at which the
+    last tenant was added.
     versions: oldest first.
     """
     added: dict[Subject, Start] = {}

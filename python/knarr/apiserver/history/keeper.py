@@ -55,7 +55,7 @@ class HistoryKeeper:
         self._lock = threading.Lock()
 
     def switch(self, is_on: bool) -> None:
-        """Start to record, or stop and set aside all that was recorded."""
+        """Turn recording on or off. Turning it off also moves the recorded files aside."""
         options = self._options
         with self._lock:
             if options is None or self._is_stopped:
@@ -101,7 +101,7 @@ class HistoryKeeper:
                 self._filler.start()
 
     def status(self) -> Object:
-        """The document of `knarr status`."""
+        """The state of the history, as `knarr status` reports it."""
         history, filler = self._history, self._filler
         if history is None:
             return {"enabled": False, "problem": self._move_problem, "setAside": self._earlier_histories()}
@@ -152,7 +152,7 @@ class HistoryKeeper:
 
 
 def _move_history(directory: Path) -> None:
-    """Move a history's files to `replaced/history-TIME`. Its directory stays if it is a mount or a link.
+    """Move a history's files to `replaced/history-TIME`. `directory` itself stays if it is a mount or a link.
 
     Files are only renamed, because a copy from another disk could fill the store's disk. Raises OSError.
     """
@@ -166,7 +166,7 @@ def _move_history(directory: Path) -> None:
             for entry in entries:
                 entry.rename(target / entry.name)
         finally:
-            with suppress(OSError):  # The target is empty, and so is removed, only if nothing could be moved.
+            with suppress(OSError):  # rmdir removes the target only if nothing could be moved into it.
                 target.rmdir()
         log.warning("the history is off, and its files are set aside", extra={"directory": str(target)})
     with suppress(OSError):

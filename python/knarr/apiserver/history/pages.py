@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from knarr import _core
 
 PAGE_BYTES_MAX: Final = 8 << 20
-SCAN_SECONDS_MAX: Final = 1.0  # After this time, a page ends where the scan is.
+SCAN_SECONDS_MAX: Final = 1.0  # After this time, the scan stops and returns a short page.
 _STATES: Final = ("before", "after")
 _COPIED: Final = (
     *("revision", "entry", "user", "program", "command", "verb", "subresource", "class", "operation"),
@@ -42,7 +42,7 @@ def read_page(
     """Read one page of the matching changes that the user may see. Raises StatusError (400, 403)."""
     page = _scan(history, access, _narrowed(access, query), clock)
     if query.resource and query.home is not None and not (page.changes or page.next or query.before):
-        # Check the right only after an empty scan, because the user may be allowed to read just some of the names.
+        # Check the permission only if the scan found nothing, because the user may have access to only some objects.
         access.require(query.home, Right("get", query.group, query.resource, query.name))
     return page
 

@@ -72,8 +72,10 @@ def parse_target(path: str) -> Target | None:
 
 
 def check_kind(target: Target, kinds: Iterable[Object]) -> None:
-    """Raises StatusError unless the kind is stored and the path matches the kind's scope. With a wrong scope, the roles
-    of a namespace would give access to cluster-scoped objects."""
+    """Raises StatusError unless the kind is stored and the path matches the kind's scope.
+
+    Without the scope check, a namespace's roles would give access to cluster-scoped objects.
+    """
     kind = next((each for each in kinds if (each["group"], each["version"], each["plural"]) == target[:3]), None)
     if kind is None:
         raise no_such_path()
@@ -91,7 +93,7 @@ def find_moment(history: _core.History, when: str, now: float, is_stale: bool) -
     """
     state = history.state()
     begins = state["begins"]
-    # Round the time up, so that a request for the time in this message succeeds.
+    # Round up, so that a request succeeds if it uses the time that this message shows.
     too_early = f"the history begins at {format_time(begins['time'] + 1)}"
     if is_whole_number(when):
         revision = int(when)

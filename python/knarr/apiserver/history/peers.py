@@ -17,7 +17,7 @@ _CREDENTIALS: Final = ("ca.crt", "admin.crt", "admin.key")  # The same as for al
 
 
 def fetch_piece(store: _core.Store, pki_dir: str, keep_seconds: int, address: str, missing: tuple[int, int]) -> bytes:
-    """Fetch the oldest piece of a range from another master, without the changes that are older than `keep_seconds`.
+    """Fetch the oldest piece of a revision range from another master. Changes older than `keep_seconds` are omitted.
 
     Returns b"" if there is no such piece. Raises OSError, ValueError.
     """

@@ -143,7 +143,7 @@ class FanOut:
             await asyncio.gather(*waiting, return_exceptions=True)
 
     async def _node_items(self, node: str, query: LogQuery | None) -> Source:
-        """A node's items, with a mark after its stored lines. With follow, it reconnects until the node is deleted.
+        """Yield a node's items, with a marker after the stored lines. With follow, reconnect until the node is deleted.
 
         Without a query, the search resumes at the node's cursor.
         """

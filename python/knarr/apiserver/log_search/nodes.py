@@ -40,7 +40,7 @@ class NodeList:
     """The nodes to search: all but hollow ones, or the node named `only`. Raises StatusError if that node is missing.
 
     without_store: the nodes whose host has not set `logs.store`. Hosts of release 0.5 do not report the setting, so
-    they are never listed there.
+    they are never in `without_store`.
     """
 
     def __init__(self, local: Local, only: str) -> None:

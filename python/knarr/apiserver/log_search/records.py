@@ -1,4 +1,4 @@
-"""The records of a search, one JSON object a line, and the checks on those that a node sends.
+"""Defines the records of a search, and validates the records that nodes send. Each record is one line of JSON.
 
     {"time":"2026-01-31T10:00:00.000000000Z","node":"a",...,"message":"text"}     a log line
     {"notice":{"node":"a","reason":"Retention","message":"...","lines":12}}       lines are missing
@@ -94,7 +94,7 @@ class NodeDecoder:
 
     def _items(self, encoded: list[bytes]) -> Iterator[Item]:
         lines: list[bytes] = []
-        # Parsing is most of a search's cost. So the fields that all lines of a container share are parsed only once.
+        # Parsing is most of a search's cost. All lines of a container have the same source fields, so parse those once.
         checked: set[bytes] = set()
         for text in filter(None, encoded):
             source = _source_fields(text) if self._is_new is None else b""

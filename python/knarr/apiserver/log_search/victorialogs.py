@@ -89,8 +89,9 @@ class _Client:
         """Yield pages of the matching lines in [`start`, `stop`). Each page is sorted by time and has no duplicates.
 
         `size` limits the rows of the first page.
-        VictoriaLogs scans a query's whole time range, and sorts slowly. So the density of the last page decides the
-        time span of the next, and VictoriaLogs is asked to sort only if that span has too many rows for a page.
+        VictoriaLogs scans a query's whole time range, and sorts slowly. So each page queries a limited time span.
+        The span is chosen from the row density of the previous page. VictoriaLogs is asked to sort only if the span
+        has too many rows for a page.
         """
         span, size = stop - start, min(size or PAGE_ROWS_MAX, PAGE_ROWS_MAX)
         while start < stop:
@@ -141,7 +142,7 @@ class _Client:
                 try:
                     for more in self._query.decode_in_steps(chunk):
                         rows += more
-                        await asyncio.sleep(0)  # a pattern can take minutes, and other searches share this loop
+                        await asyncio.sleep(0)  # Yield to other searches: matching a pattern can take minutes.
                 except ValueError:
                     raise StoreError("its response was cut off or invalid") from None
                 size += len(chunk)

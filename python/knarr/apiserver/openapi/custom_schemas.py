@@ -1,7 +1,7 @@
 """OpenAPI schemas of custom kinds, as pure functions of the schemas in their definitions.
 
-OpenAPI v2 can say less than v3, and kubectl would misunderstand some of it, so Kubernetes leaves out what it cannot
-express. Source: apiextensions-apiserver `pkg/controller/openapi/{builder,v2}`.
+OpenAPI v2 is less expressive than v3, and kubectl would misread some constructs. So Kubernetes leaves out whatever v2
+cannot express. Source: apiextensions-apiserver `pkg/controller/openapi/{builder,v2}`.
 """
 
 from __future__ import annotations

@@ -261,7 +261,7 @@ def root_types(kinds: Iterable[Kind]) -> Iterator[str]:
 
 @dataclass
 class BuiltInDocuments:
-    """The documents of the built-in kinds, built at their first request."""
+    """The documents of the built-in kinds. Each is built when it is first requested."""
 
     kinds: Sequence[Kind]
     info: Object
@@ -371,8 +371,8 @@ def _are_identical(kinds: Sequence[Kind], others: Sequence[Kind]) -> bool:
 
 
 class Documents:
-    """All OpenAPI documents for one set of kinds. Each part is built at its first request, or reused from `before` if
-    it is unchanged. `remote` has the documents of aggregated APIs."""
+    """All OpenAPI documents for one set of kinds. Each part is built on first use, or reused from `before` if
+    the part is unchanged. `remote` has the documents of aggregated APIs."""
 
     def __init__(
         self,
@@ -453,7 +453,10 @@ class Documents:
 
     @cached_property
     def _remote_v2(self) -> Object:
-        """The paths and definitions of aggregated APIs. If names collide, the local entry wins, or else the first."""
+        """The paths and definitions of aggregated APIs.
+
+        If definitions have the same name, a local definition wins. Among aggregated APIs, the first one wins.
+        """
         merged: Object = {"paths": {}, "definitions": {}}
         parts = [json.loads(each.v2) for each in self.remote.values() if each.v2]
         local = self._local_fragments() if parts else []

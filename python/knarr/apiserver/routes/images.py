@@ -36,7 +36,7 @@ from knarr.kits.objects import Object, annotations_of, at, is_ready, labels_of, 
 from knarr.pods import Placement
 from knarr.values import selector_text
 
-#: The most nodes to pull on. If more nodes could run the pod, pulling on all of them would cost more than it saves.
+#: The maximum number of nodes that pull the images. Pulling on more nodes would cost more than it saves.
 NODES_MAX: Final = 8
 _LISTED_MAX: Final = 250
 _RESPONSE_SECONDS: Final = 10.0

@@ -48,7 +48,7 @@ ADDRESS_ANNOTATION = "knarr.dev/address"  # annotation of a node's Lease: the ho
 MASTER_TOKEN_GROUP = "system:bootstrappers:knarr:masters"  # the group of a token for masters
 KEYS = ("ca.crt", "ca.key", "sa.key", "sa.pub")
 ROTATION_FILE = "rotation.state"  # This file exists in `pki` once a key has been replaced.
-RAFT_CA_LEVEL = 5  # From this feature level on, masters accept only the Raft CA from each other.
+RAFT_CA_LEVEL = 5  # From this feature level on, masters accept each other only with certificates from the Raft CA.
 KUBELET_PORT = 10250
 NODE_LEASES = ("coordination.k8s.io", "v1", "leases", "kube-node-lease")
 PROBE_SECONDS = 3.5  # TCP repeats a lost SYN after 1 and 3 seconds
@@ -60,7 +60,7 @@ SETTINGS_OF_0_4 = (
     *("pod_routing", "control_plane_endpoint", "logs_store", "logs_forward"),
     *("disable", "api_address", "load_balancer_pool", "changed_at"),
 )
-#: The type of each optional field of a request to join, and its name for messages.
+#: For each optional field of a join request: its type, and how error messages name that type.
 _OPTIONAL_FIELDS: dict[str, tuple[type, str]] = {
     "settingsOnly": (bool, "true or false"),
     "replaces": (bool, "true or false"),
@@ -149,7 +149,8 @@ def _settings_for(context: RouteContext, body: Object) -> Object:
     known = body.get("knownSettings")
     names = known if isinstance(known, list) else SETTINGS_OF_0_4
     settings = {name: value for name, value in context.settings.items() if name in names}
-    # Drop the change times of the omitted settings too, or the host would take their defaults for changed values.
+    # Drop the change times of the omitted settings too. Otherwise the host would conclude that those settings had been
+    # changed to their defaults.
     if "changed_at" in settings:
         settings["changed_at"] = [each for each in settings["changed_at"] if each.partition("=")[0] in names]
     return settings
@@ -282,7 +283,7 @@ def _require_outside_service_ranges(context: RouteContext, address: str) -> None
 
 
 def check_name(context: RouteContext, name: str, address: str) -> None:
-    """Raises StatusError for an invalid name, or one whose certificate could impersonate a host, Service or pod."""
+    """Raises StatusError if the name is invalid, or if its certificate could impersonate a host, Service or pod."""
     if len(name) > 253 or not NODE_NAME.fullmatch(name):
         raise invalid_error(f"{name!r} is not a node name")
     if re.fullmatch(r"\d+(\.\d+){3}", name) and name != address:
@@ -386,7 +387,7 @@ def claim_name(context: RouteContext, name: str, address: str, may_replace: bool
 
     may_replace: whether the host may replace a live node that has the same address. A matching address alone proves
     nothing, because anybody can claim it.
-    may_move: whether the host's address may differ from that of the name's holder, who is known to be down.
+    may_move: whether the host may take over the name at a new address, because the current holder is known to be down.
     """
     now = datetime.datetime.now(datetime.UTC)
     wanted: Object = {
@@ -430,7 +431,7 @@ def current_seconds(lease: Object) -> float:
 
 
 def record_address(context: RouteContext, name: str, address: str) -> None:
-    """Note a node's current address in its Lease, which frees the previous one for other hosts."""
+    """Record a node's current address in its Lease. This frees the previous address for other hosts."""
     patch = {"metadata": {"annotations": {ADDRESS_ANNOTATION: address}}}
     with suppress(NotFound):
         context.local.request("patch", *NODE_LEASES, name, body=patch, content_type="application/merge-patch+json")

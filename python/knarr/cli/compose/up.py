@@ -17,8 +17,7 @@ if TYPE_CHECKING:
     from knarr.compose.reader import Selection
     from knarr.releasing.change import Rollback
 
-#: How long a rollout is watched by default. This repeats the default of all rollouts, because importing that constant
-#: would slow down `--help`.
+#: The default of --watch. It repeats `releasing.change.WATCH_SECONDS`, because that import would slow down `--help`.
 _WATCH: Final = "10s"
 
 

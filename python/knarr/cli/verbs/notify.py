@@ -39,7 +39,7 @@ def test(data_dir: str | None) -> None:
 def _require_current_settings(saved: Config, configured: Config) -> None:
     """Refuse to test receivers whose settings have changed since knarr started.
 
-    The test would reach the old receivers, and the user would think that it had tested the new ones.
+    The test would reach the old receivers, but the user would believe that the new receivers had been tested.
     """
     for field in ("notify_url", "notify_command", "heartbeat_url"):
         if getattr(saved, field) != getattr(configured, field):

@@ -25,7 +25,7 @@ def unpack(archive: tarfile.TarFile, top: str, target: Path, skip: OnSkip | None
     """Extract the entry `top` to `target`, and all other entries below `target`. Raises OSError.
 
     With `skip` it works like kubectl: only contents are copied, and symbolic links and unsafe entries are left out.
-    Without `skip`, links, times and the harmless permission bits are kept, and an unsafe entry is an error.
+    Otherwise it keeps links, times and the harmless permission bits, and an unsafe entry is an error.
     """
     root = target.resolve()
     for member in archive:
