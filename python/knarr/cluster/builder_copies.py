@@ -31,7 +31,10 @@ class _Copy(NamedTuple):
 
 
 def record(config: Config, builder: tuple[str, ...], name: str, say: Say) -> None:
-    """Record the image that was just built, for later removal. If recording fails, only warn: the builder keeps it."""
+    """Record the image that was just built, for later removal.
+
+    If recording fails, this only warns, and the image stays with the builder.
+    """
     try:
         built = [_Copy(builder, name, image_id) for image_id, names in names_by_id(builder).items() if name in names]
         _write(config, [each for each in _read(config) if each not in built] + built)

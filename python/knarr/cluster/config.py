@@ -57,13 +57,13 @@ FIELD_VALIDATORS["role"] = lambda value: value in ("master", "node")
 
 
 def is_primary(config: Config) -> bool:
-    """Whether this is the cluster that commands use without --data-dir and --config."""
+    """Whether this is the default cluster. Commands use it if neither --data-dir nor --config is given."""
     in_host_file = config.config_file == config_file.DEFAULT_PATH and "data_dir" in config.file_fields
     return in_host_file or config.data_dir == default_data_dir()
 
 
 def is_given(value: Any) -> bool:
-    """Whether a flag with this value was used."""
+    """Whether this value of a flag means that the user has given the flag."""
     return value is not None and value != ()
 
 
@@ -159,8 +159,11 @@ def resolve_data_dir(data_dir: str | None) -> str:
 
 
 def absolute_path(flag: str, path: str) -> str:
-    """The absolute path. Raises Refusal for an empty one (an unset variable), and for characters that would break files
-    and command lines that contain it."""
+    """Make a flag's path absolute.
+
+    Raises Refusal if the path is empty, as from an unset variable. Also raises Refusal if the path has characters that
+    are unsafe in files and command lines.
+    """
     try:
         path.encode()
     except UnicodeEncodeError:

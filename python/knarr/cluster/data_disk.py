@@ -27,7 +27,7 @@ def refuse_absent(directory: str) -> None:
     if not (mounted := _mount_points(MOUNTS)):
         return
     # fstab may name a symbolic link, such as /home. Resolve only the entries that are this directory or its parents,
-    # because other mounts may hang.
+    # because resolving other entries could block on a hanging mount.
     named = _mount_points(FSTAB) & {path, *path.parents, Path(directory), *Path(directory).parents}
     cures = {Path(os.path.realpath(point)): f"remove its line from {FSTAB}" for point in named}
     for point, record in _records(path).items():
@@ -41,7 +41,7 @@ def refuse_absent(directory: str) -> None:
 
 
 def remember(directory: str) -> None:
-    """Record whether the data directory is on a disk of its own. A user who may not write there gets no record."""
+    """Record whether the data directory is on a disk of its own. Does nothing if the user may not write the record."""
     mounted = _mount_points(MOUNTS)
     for point, record in _records(Path(os.path.realpath(directory))).items():
         with suppress(OSError):

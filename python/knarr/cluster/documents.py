@@ -1,7 +1,7 @@
 """The shapes of the JSON documents that a host stores, sends or prints.
 
-Import this module only under `TYPE_CHECKING`, so that it costs no process any memory. Documents whose keys are all
-optional may be empty, or come from an earlier release.
+Import this module only under `TYPE_CHECKING`, so that it costs no process any memory. Some documents declare all keys
+as optional, because those documents may be empty or come from an earlier release.
 """
 
 from __future__ import annotations

@@ -1,5 +1,7 @@
-"""`knarr secrets`, and the key file in joins and backups. The masters themselves carry out a change of the key
-(apiserver/encryption); the commands only begin it and wait."""
+"""Implements `knarr secrets`, and handles the key file in joins and backups.
+
+The commands only begin a change of the key, and wait. The masters carry the change out (apiserver/encryption).
+"""
 
 from __future__ import annotations
 
@@ -79,7 +81,7 @@ def enable(config: Config, say: Say) -> EncryptionStatus:
 
 
 def rotate(config: Config, say: Say) -> EncryptionStatus:
-    """Change the key, or wait for a change that is not finished. Raises Refusal."""
+    """Change the key. If a change is already in progress, wait for that change instead. Raises Refusal."""
     if not status(config)["enabled"]:
         raise Refusal("Secrets are not encrypted", "run `knarr secrets enable`")
     with translate_api_errors("cannot rotate the key", "see docs/operating/encryption.md"):

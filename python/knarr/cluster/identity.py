@@ -1,4 +1,4 @@
-"""The id of a cluster, which tells its backups from those of other clusters.
+"""A cluster's id, which distinguishes the cluster's backups from those of other clusters.
 
 The id is a prefix of the hash of the first CA's key, so the hosts and snapshots of earlier releases have an id too.
 Before that CA is replaced, the id is saved in `Config.cluster_id`, which reaches all hosts like a synced setting. So

@@ -38,7 +38,7 @@ NO_BUILDER = "run `sudo apt-get install buildah`; `knarr image load` takes an im
 def local_docker_endpoint(config: Config) -> str:
     """The Docker that `docker` would use: the daemon in DOCKER_HOST, or the node's own.
 
-    Raises Refusal for a remote one.
+    Raises Refusal if that daemon is remote.
     """
     given = os.environ.get("DOCKER_HOST", "") or config.docker or SOCKET
     if not given.startswith(("unix://", "/")):
@@ -115,7 +115,7 @@ def build(config: Config, recipe: Recipe, name: str, nodes: Sequence[str], say: 
 
 
 def build_by_content(config: Config, recipe: Recipe, name: str, say: Say) -> str:
-    """Build an image, and put it on all nodes with its id as the tag. Returns that name. Raises Refusal.
+    """Build an image, tag it with its id, and put it on all nodes. Returns the tagged name. Raises Refusal.
 
     The builder's cache gives the same id as long as the Dockerfile's inputs are unchanged.
     """
@@ -192,7 +192,8 @@ def _find_builder(config: Config) -> tuple[str, ...]:
 def _load_built(
     config: Config, builder: tuple[str, ...], name: str, nodes: Sequence[str], say: Say, *, names_users: bool = True
 ) -> None:
-    if builder == BUILDAH or config.docker_endpoint is None:  # Otherwise the builder's copy is the node's own image.
+    # If Docker is both the builder and the node's runtime, its copy is the node's own image, so it is not recorded.
+    if builder == BUILDAH or config.docker_endpoint is None:
         builder_copies.record(config, builder, name, say)
     if builder == BUILDAH:
         with tempfile.TemporaryDirectory(dir=config.data_dir, prefix="image-") as scratch:

@@ -67,8 +67,8 @@ def _choose(unused: UnusedImages, node: Object) -> list[Entry]:
 def _sizes(node: Object, images: Iterable[Entry]) -> dict[Entry, int]:
     """The sizes of the images that the node has.
 
-    The size that the node reports is preferred. An entry has the size of its whole archive, which may have held other
-    images too.
+    The size that the node reports is preferred, because `Entry.size` is the size of the whole archive. That archive may
+    have held other images too.
     """
     listed = node.get("status", {}).get("images") or ()
     sizes = {name: image.get("sizeBytes", 0) for image in listed for name in image["names"]}

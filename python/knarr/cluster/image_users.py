@@ -1,4 +1,4 @@
-"""Warns of the pods that will not get a newly loaded image, with the reason and a command that fixes it."""
+"""Warns of pods that will not get a newly loaded image. Each warning gives the reason, and a command as a fix."""
 
 from __future__ import annotations
 

@@ -121,11 +121,11 @@ async def _remove_excess(client: HttpClient, say: Say) -> None:
 async def wait_for_nodes(entry: Entry, list_nodes: Callable[[], Awaitable[Sequence[Any]]], say: Say) -> list[str]:
     """Wait until all Ready nodes have the image. Returns the nodes that are not Ready and lack the image.
 
-    Raises Refusal, with each node's reason, once no node makes progress.
+    Raises Refusal when all nodes have stopped making progress. The message gives each node's reason.
     """
     deadline, last_message = Deadline(STALL_SECONDS), ""
-    # Nodes abort stalled transfers, so a running transfer counts as progress. A retry counts once it outlasts the
-    # earlier attempts.
+    # Nodes abort stalled transfers, so a running transfer counts as progress. A retry is progress only when it has run
+    # longer than all earlier attempts.
     longest: dict[tuple[str, str], int] = {}
     while True:
         nodes = await list_nodes()

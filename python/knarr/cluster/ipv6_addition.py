@@ -61,7 +61,7 @@ def add(
         service_cidr = _new_service_cidr(added, service_cidrs) if added.services else None
         if service_cidr:  # Dry-run the ServiceCIDR first, because an admission policy may forbid it.
             call(config, "POST", f"{SERVICE_CIDRS}?dryRun=All", service_cidr)
-        if added.pods:  # The pod ranges come first, because a Service with IPv6 needs pods that have it.
+        if added.pods:  # The pod ranges come first, because an IPv6 Service needs pods with IPv6 addresses.
             confirm(list(_risks(config, added, stored, nodes)))
             system["metadata"]["annotations"] = ipv6.annotations_with(system, added)
             call(config, "PUT", NAMESPACE_PATH, system)
@@ -109,7 +109,7 @@ def check(added: Ipv6Ranges, stored: Ipv6Ranges, nodes: Sequence[Object], restor
 
 
 def _check_node_ranges(added: Ipv6Ranges, nodes: Sequence[Object], restore: bool) -> bool:
-    """Whether Nodes already have parts of the new pod range.
+    """Whether Nodes already have subnets of the new pod range.
 
     If they do, raises Refusal, unless that range was lost and is being restored.
     """

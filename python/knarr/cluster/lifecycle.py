@@ -207,8 +207,11 @@ def run_preflight(config: Config, say: Say) -> None:
 
 
 def refuse_abandoning_pods(config: Config) -> None:
-    """Raises Refusal if the node's name or runtime changes while pods may be running. The node would not find them:
-    they would run a second time on the same volumes, and `knarr down` would miss the old ones."""
+    """Raises Refusal if the node's name or runtime changes while pods may be running.
+
+    After the change, the node would not find those pods. It would start them a second time on the same volumes, and
+    `knarr down` would miss the old pods.
+    """
     if os.geteuid() != 0 or not saved_settings(config.data_dir):
         return
     before = load(config.data_dir)
@@ -314,7 +317,7 @@ def enable_unit(config: Config, say: Say, unit: systemd.Unit) -> bool:
 def start_unit(config: Config, say: Say, unit: systemd.Unit) -> None:
     """Let systemd run the supervisor, and wait until the cluster serves. Raises Refusal.
 
-    If the supervisor ends, the unit is stopped: systemd would otherwise retry a start that the user saw fail.
+    If the supervisor ends, the unit is stopped: systemd would otherwise retry after the user has seen the start fail.
     """
     config.paths.unit_failure.unlink(missing_ok=True)
     newly_enabled = enable_unit(config, say, unit)
@@ -381,7 +384,7 @@ def down(config: Config, say: Say) -> None:
     from knarr.cluster.supervision import node_netns
 
     with ExitStack() as stack:
-        # Open the namespace first, while its processes still keep it alive.
+        # Open the network namespace first, because it may disappear once its processes have stopped.
         node = node_netns.find(config)
         if node is not None:
             stack.callback(os.close, node)
@@ -394,7 +397,7 @@ def down(config: Config, say: Say) -> None:
 
 
 def stop_servers(config: Config, say: Say) -> None:
-    """Stop the supervisor and the roles, including those left by an earlier supervisor, recorded or not."""
+    """Stop the supervisor and the roles. Also stops roles that an earlier supervisor left behind, recorded or not."""
     supervisor = supervisor_of(config)
     supervisors = [*([supervisor] if supervisor else []), *find_by_command_line("up", config.data_dir)]
     for unit in find_units(config.data_dir):
@@ -423,7 +426,7 @@ def stop_servers(config: Config, say: Say) -> None:
 def tear_down_node(config: Config, node: int | None, say: Say) -> None:
     """Remove the pods, then the network. `node` is the descriptor of the node's network namespace.
 
-    The network goes last, because it includes the owner mark by which a retry recognizes the namespace.
+    The network is removed last, because it includes the owner mark. A retry needs that mark to recognize the namespace.
     """
     from knarr.agent import AgentError, remove_node
     from knarr.cluster.supervision import node_netns

@@ -51,7 +51,7 @@ class Paths:
     volume_backup_target = _Entry("volume-backup-target")  # The id and the location of `volume-backup-dir`.
     volume_backup_cache = _Entry("run/restic-cache")
     built_images = _Entry("built-images.json")  # The copies that `knarr image build` has left with the builder.
-    compose_builds = _Entry("compose-builds.json")  # The image that each build of `compose up` gave.
+    compose_builds = _Entry("compose-builds.json")  # The resulting image of each build by `compose up`.
     notifications = _Entry("notifications.json")  # The reported faults, and the messages that are yet to be sent.
     agent = _Entry("agent")
     logs = _Entry("logs")
@@ -60,7 +60,7 @@ class Paths:
     state = _Entry("run/state.json")
     handover = _Entry("run/handover")  # The pid of a server that must hand over its leadership before it stops.
     log_level = _Entry("run/log-level")
-    snapshot_scratch = _Entry("run/snapshots")  # New snapshots are verified here. It is locked meanwhile.
+    snapshot_scratch = _Entry("run/snapshots")  # New snapshots are verified here, with the directory locked.
     controllers_metrics = _Entry("run/controllers.sock")  # The server reads the controllers' metrics here.
     renewal_failures = _Entry("run/renewal-failures")  # The number of failed certificate renewals.
     node_netns = _Entry("run/netns")  # The inode of the node's network namespace.

@@ -44,7 +44,7 @@ Confirm = Callable[[list[str]], None]
 
 
 class RangeUsage(NamedTuple):
-    """How many nodes have a subnet of a range, and how many fit into it."""
+    """How many node subnets of a pod range are taken, and how many the range has in total."""
 
     network: IPv4Network | IPv6Network
     nodes: int
@@ -73,7 +73,10 @@ def add(
     restore: bool = False,
     confirm: Confirm = lambda _risks: None,
 ) -> RangeUsage:
-    """Add an IPv4 pod range. `restore` allows a range that was lost while Nodes still use it. Raises Refusal."""
+    """Add an IPv4 pod range. Raises Refusal.
+
+    restore: allow adding a lost range again, although Nodes still use it.
+    """
     try:
         network = parse_range(text)
     except ValueError as error:
@@ -110,7 +113,7 @@ def _check_ranges(config: Config, network: IPv4Network, ranges: Sequence[IPv4Net
 
 
 def _check_nodes(config: Config, network: IPv4Network, restore: bool) -> bool:
-    """Whether Nodes already have parts of the range. Raises Refusal."""
+    """Whether Nodes already have subnets of the range. Raises Refusal."""
     is_in_use = False
     for node in list_nodes(config):
         name, annotations = node["metadata"]["name"], node["metadata"].get("annotations") or {}

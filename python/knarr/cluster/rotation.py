@@ -1,4 +1,4 @@
-"""`knarr keys`: takes a rotation through its stages (rotation_state.py), and says who has not followed.
+"""`knarr keys`: takes a rotation through its stages (rotation_state.py), and reports what lags behind.
 
 Its only state is the cluster's Secret, which it updates by compare-and-swap. So the command can be killed at any
 moment, and continued on any master.
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
     from knarr.cluster.documents import LaggardEntry, RotationStatus
 
 SECRETS = f"/api/v1/namespaces/{NAMESPACE}/secrets"
-FOLLOWED_KEY = "followed"  # The Secret's key with SERIAL:TIME, the time when all hosts had reached `renewed`.
+FOLLOWED_KEY = "followed"  # A key in the Secret. Its value is SERIAL:TIME, when all hosts had reached `renewed`.
 ROTATION_LEVEL = 5  # the feature level whose masters follow a rotation
 PAGE = 500
 POLL_SECONDS = 0.25
@@ -89,7 +89,7 @@ def read_published(config: Config) -> PublishedState:
     """Read the rotation state from the Secret, or from the local copy if that is newer. Raises ApiError, Refusal."""
     require_master(config)
     pki = config.paths.pki
-    # Read the local state first, so that a race cannot make it newer than the Secret.
+    # Read the local state first. Otherwise a concurrent update could make the local state seem newer than the Secret.
     own = rotation_state.read_local(pki)
     try:
         secret = call(config, "GET", f"{SECRETS}/{SECRET}")
@@ -183,7 +183,7 @@ class RotationDriver:
     config: Config
     say: Say
     seconds: float  # How long a stage may make no progress.
-    skipped: Sequence[str] = ()  # Patterns for the names of nodes and objects not to wait for.
+    skipped: Sequence[str] = ()  # Name patterns. The rotation does not wait for nodes and objects that match.
 
     def rotate(self, keys: Sequence[str], pause: bool) -> Rotation:
         """Start or continue a rotation, until all hosts reach the stage `renewed`. With `pause`, stop at `trusted`.

@@ -85,7 +85,8 @@ def merge_settings(data_dir: str | None, path: str | None, flags: Mapping[str, A
     used, origins, overridden = {}, {}, []
     for name, value in file.values.items():
         where, entry = f"{file.path}, line {file.lines[name]}", f"{name}={json.dumps(value)}"
-        # An earlier flag overrides the file until the file's value is edited, so that a reboot changes nothing.
+        # A flag from an earlier start keeps overriding the file, so that a reboot changes nothing. The override ends
+        # when the value in the file is edited.
         if name not in given and entry in saved.get("overridden", ()):
             say(f"warning: an earlier {flag_of(name)} still overrides {where}")
             overridden.append(entry)
@@ -129,7 +130,10 @@ def refuse_emptied_file(file: ConfigFile, saved: Mapping[str, Any]) -> None:
 def without_repeated(
     values: Mapping[str, Any], saved: Mapping[str, Any], say: Say, outdated: Collection[str] = ()
 ) -> dict[str, Any]:
-    """Keep a synced setting only if it is new to this master. An old file or script must not undo a later change."""
+    """Drop each synced setting from `values`, unless its value is new to this master.
+
+    Otherwise an old file or script would undo a later change.
+    """
     kept, last = dict(values), {each.partition("=")[0]: each for each in saved.get("last_given", ())}
     for name in (each for each in declarations.SYNCED if values.get(each) is not None):
         value = DEFAULTS[name] if values[name] in (OFF, (OFF,)) else values[name]
@@ -142,7 +146,8 @@ def without_repeated(
                 why = "only a master can change it" if is_node else later
                 say(f"warning: {flag_of(name)} stays {describe_value(current)}, as in the cluster: {why}")
         elif value == ():
-            kept[name] = (OFF,)  # An empty list in the file resets the setting. As (), it would mean an unused flag.
+            # An empty list in the file resets the setting. Use OFF for that, because () means "flag not given".
+            kept[name] = (OFF,)
         last[name] = entry
     return kept | {"last_given": tuple(last.values())} if last else kept
 
@@ -268,8 +273,11 @@ def no_address_error(config: Config) -> Refusal:
 
 
 def detected_address(config: Config) -> str | None:
-    """The address that this host would move to: its address towards other masters, else the default route's address,
-    else its only address. None if that address is loopback or of another family, or would take the host off its VPN.
+    """The address that this host would move to.
+
+    The first choice is the source address of the route to other masters, then that of the default route, then the
+    host's only address. Returns None if the chosen address is loopback or of another family, or would take the host
+    off its VPN.
     """
     hosts = [each.rpartition(":")[0].strip("[]") for each in masters.known_addresses(config)]
     others = [host for host in hosts if not config.master or host != config.node_ip]

@@ -36,8 +36,8 @@ def check_root(_config: Config, _host: Host) -> Iterable[Result]:
 def select_checks(config: Config, starting: bool) -> dict[str, Check]:
     """The checks for these settings, by name.
 
-    `starting` omits the checks that the agent is about to make itself, and the checks of programs that the settings do
-    not need.
+    With `starting`, the checks that the agent is about to run itself are left out. So are the checks for programs that
+    the settings do not need.
     """
     always: dict[str, Check] = {
         "system": kernel.check_system,

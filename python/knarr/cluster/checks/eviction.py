@@ -1,4 +1,4 @@
-"""Checks the setting `eviction-hard`. As in kubelet, it replaces all default thresholds, which is easy to miss."""
+"""Checks the setting `eviction-hard`. It is easy to miss that the setting replaces all defaults, as in kubelet."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """Checks of firewalls. They read the kernel's rules, which is faster than asking ufw or firewalld, and shows what is in
 force in this network namespace.
 
-The agent opens iptables for the pods by itself. It cannot override a drop in another nftables table, and it opens no
-port to other hosts.
+The agent itself adds iptables rules that allow the pods' traffic. But the agent cannot override a drop in another
+nftables table, and it opens no port to other hosts.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def iptables_rules(family: Family = IPV4) -> str:
 
 
 def nftables_rules(family: Family = IPV4) -> dict[str, str]:
-    """The rules of the firewalls' tables that see this family, by `FAMILY NAME`. Raises OSError."""
+    """The rules of each firewall table that filters this address family, keyed by `FAMILY NAME`. Raises OSError."""
     try:
         with closing(Nft()) as nft:
             pattern = rf"^table ((?:{family.ip}|inet) (?!knarr)\S+) \{{(.*?)^\}}"

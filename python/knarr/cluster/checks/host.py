@@ -9,7 +9,7 @@ from pathlib import Path
 
 from knarr.kits.system import user_namespace
 
-# The RPM names of the Debian packages that are named differently.
+# Maps Debian package names to RPM package names, where the two differ.
 RPM_PACKAGES = {
     "iproute2": "iproute",
     "iptables": "iptables-nft",

@@ -98,7 +98,7 @@ def check_table(ranges: Ipv6Ranges, table: str, rules: str) -> Iterator[Result]:
 
 
 def _ranges_missing_from_rules(ranges: Ipv6Ranges, rules: str) -> list[IPv6Network]:
-    """The pod ranges that the rules do not mention, either as a network or through the bridge."""
+    """The pod ranges that no network in the rules covers. Empty if the rules name the pods' bridge."""
     if AgentConfig.bridge in rules:
         return []
     named = list(networks(re.findall(r"[0-9a-f]*:[0-9a-f:]+/\d+", rules)))

@@ -57,7 +57,8 @@ def check_modules(config: Config, host: Host) -> Iterator[Result]:
         unloaded = error("br_netfilter is not loaded, and an unprivileged container cannot load it", fix)
         yield ok("br_netfilter is loaded") if "br_netfilter" in present else unloaded
         return
-    # If the module lists are missing, as in a container, built-in modules look absent, so check only br_netfilter.
+    # The kernel's lists of modules may be missing, as in a container. Built-in modules would then look absent, so
+    # check only br_netfilter in that case.
     missing = [name for name in (MODULES if loadable else ["br_netfilter"]) if name not in present | loadable]
     for name in missing:
         optional = config.cri is not None or (name == "vxlan" and config.pod_routing != "vxlan")

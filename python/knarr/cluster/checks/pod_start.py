@@ -1,4 +1,4 @@
-"""Checks of what starts pods: runc and its shim, the runtime's files, and the agent's last trial pod."""
+"""Checks whether pods can start. Covers runc and its shim, the runtime's files, and the agent's last trial pod."""
 
 from __future__ import annotations
 

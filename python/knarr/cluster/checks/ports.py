@@ -119,8 +119,10 @@ def process_name(pid: str) -> str:
 
 
 def listener_inodes(address: str, port: int) -> set[str]:
-    """`socket:[INODE]` of the listener on this port, at this address or at all addresses. Source: proc_net_tcp:
-    addresses are hexadecimal 32-bit words in the machine's byte order."""
+    """The sockets that listen on this port, at this address or at all addresses. Each is given as `socket:[INODE]`.
+
+    The kernel lists addresses as hexadecimal 32-bit words in the machine's byte order. Source: proc_net_tcp.
+    """
     packed = ipaddress.ip_address(address).packed
     words = "".join(
         packed[at : at + 4][:: 1 if sys.byteorder == "big" else -1].hex() for at in range(0, len(packed), 4)
@@ -133,7 +135,7 @@ def listener_inodes(address: str, port: int) -> set[str]:
             continue
         for fields in rows:
             local, _, number = fields[1].rpartition(":")
-            # An IPv6 socket contains a mapped IPv4 address at its end.
+            # Compare only the end, because an IPv6 socket may have an IPv4-mapped address.
             is_bound_here = not local.strip("0") or local.endswith(words.upper())
             if fields[3] == TCP_LISTEN and int(number, 16) == port and is_bound_here:
                 inodes.add(f"socket:[{fields[9]}]")

@@ -1,4 +1,4 @@
-"""Makes this master take over the volume backups of a lost master. This master's running service picks them up."""
+"""Makes this master take over the volume backups of a lost master. The running backup service picks them up."""
 
 from __future__ import annotations
 

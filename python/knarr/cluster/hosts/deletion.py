@@ -54,7 +54,10 @@ class Volume:
 
     @property
     def is_disposable(self) -> bool:
-        """Whether `leave` deletes this volume. The policy must come from the API, as the recorded one may be stale."""
+        """Whether `leave` deletes this volume.
+
+        The reclaim policy must come from the API, because the recorded policy may be stale.
+        """
         return self.is_inside and self.is_current and self.details.policy == "Delete"
 
 
@@ -72,7 +75,10 @@ def volumes_in(data_dir: Path, volumes_dir: str | None = None) -> list[Volume]:
 
 
 def bin_entries_in(data_dir: Path, volumes_dir: str | None = None) -> tuple[list[BinEntry], list[BinEntry]]:
-    """The entries of a host's bins: those in the data directory, which are deleted with it, and the others."""
+    """The entries of a host's bins, in two lists: those inside the data directory, and those outside.
+
+    The entries inside are deleted with the data directory.
+    """
     local = LocalVolumes(data_dir, Path(volumes_dir) if volumes_dir else None)
     entries = [entry for entry in local.bin.entries() if entry.reason != "purging"]
     inside = [entry for entry in entries if entry.path.parent == local.default / BIN_DIRECTORY]
@@ -250,7 +256,7 @@ def delete_data(config: Config, keeps_backups: bool = False, spares_volumes: boo
 def _move_volumes_to_bin(data_dir: Path) -> list[Path]:
     """Put the data directory's volumes into its bin.
 
-    Returns the paths that must stay for the bin, if the bin has entries.
+    Returns the paths that the caller must keep to preserve the bin; none if the bin is empty.
     """
     local = LocalVolumes(data_dir)
     for each in volumes_in(data_dir):
@@ -317,7 +323,7 @@ def delete_after_leaving(config: Config, doomed: Collection[str], say: Say, spar
 
 
 def _refuse_mounts(data_dir: Path, kept: Collection[Path], deleted: Collection[Path] = ()) -> None:
-    """Refuse if a mount point would be deleted. deleted: the paths below `kept` that are deleted nevertheless."""
+    """Refuse if a mount point would be deleted. deleted: paths to delete although they are below `kept`."""
     directory = data_dir.resolve()
     for point in map(Path, mount_points(directory)):
         path = data_dir / point.relative_to(directory)

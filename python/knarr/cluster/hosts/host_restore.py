@@ -42,7 +42,7 @@ from knarr.kits.text.wording import format_names
 if TYPE_CHECKING:
     from knarr.cluster.volumes.documents import Options
 
-PODS_SECONDS_MAX: Final = 180.0  # how long to wait while no further pod becomes ready
+PODS_SECONDS_MAX: Final = 180.0  # give up if no further pod becomes ready for this long
 REMINDER_SECONDS: Final = 20.0
 POLL_SECONDS: Final = 0.25
 _AGAIN: Final = "run the same command again, which continues"
@@ -252,7 +252,7 @@ class HostRestore:
         """Wait for the pods whose claims were restored from the lost host to another node.
 
         A pod that also uses a claim on the lost host cannot run, and is skipped.
-        expected: the claims whose deleted pods have a controller."""
+        expected: the claims that should get a new pod, because their deleted pod had a controller."""
         volumes = await objects.local_claims(self._client)
         stranded = {claim for claim, each in volumes.items() if objects.host_of(each) == host.label}
         restored = {claim for claim, each in volumes.items() if host.label in left_behind(each)} - stranded

@@ -49,7 +49,7 @@ def record(data_dir: Path, places: Iterable[Path]) -> None:
 
 
 def _path_in_data_dir(data_dir: Path, place: Path) -> Path | None:
-    """The place below `data_dir` once links are followed; None if it is elsewhere."""
+    """Resolve the links in `place`, and return it as a path below `data_dir`; None if it lies outside."""
     real = place.resolve()
     directory = data_dir.resolve()
     return data_dir / real.relative_to(directory) if real.is_relative_to(directory) else None

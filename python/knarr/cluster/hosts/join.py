@@ -51,7 +51,7 @@ def join(
         raise Refusal(f"--ca-hash {ca_hash!r} is invalid; a hash looks like sha256:HEX", NEW_COMMAND_HINT)
     directory = resolve_data_dir(data_dir)
     if saved_settings(directory):
-        from knarr.cluster.hosts.rejoin import rejoin  # This module loads much that a first join does not need.
+        from knarr.cluster.hosts.rejoin import rejoin  # Imported late: a first join does not need its many imports.
 
         known = load(directory)
         rejoin(known, JoinTarget(url, token, ca_hash), master, {**given, **_move_to_vpn(known, url, given)}, say)
@@ -105,8 +105,10 @@ def join(
 
 
 def _move_to_vpn(known: Config, url: str, given: Mapping[str, Any]) -> dict[str, Any]:
-    """The settings that move a node to its VPN address. Empty unless it detected a non-VPN address earlier, and now
-    reaches the server through a VPN."""
+    """The settings that move a node to its VPN address.
+
+    Empty unless the node detected a non-VPN address earlier, and now reaches the server through a VPN.
+    """
     if known.master or not known.node_ip_detected or known.node_ip_on_vpn or given.get("node_ip") not in (None, "auto"):
         return {}
     source = routed_address([urlsplit(url).hostname or ""])

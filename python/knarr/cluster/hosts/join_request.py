@@ -1,7 +1,7 @@
 """The requests with which a host joins a cluster.
 
-The host first fetches the CA from the given server, and trusts it only if its key has the given hash. From then on
-it accepts only servers with a certificate of that CA.
+The host first fetches the CA from the given server. The CA is trusted only if its key has the given hash. From then on,
+the host accepts only servers with a certificate of that CA.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ def inherit_security(config: Config, cluster: Mapping[str, Any]) -> dict[str, An
 
 
 def find_ca(bundle: str, ca_hash: str) -> str:
-    """Find the CA in a PEM bundle whose key has this hash; "" if there is none. Raises ValueError."""
+    """Search a PEM bundle for the CA whose key has this hash; "" if there is none. Raises ValueError."""
     from knarr.kits.crypto.certificates import key_hash
 
     return next((each for each in pem_blocks(bundle) if key_hash(each.encode()) == ca_hash), "")
@@ -134,7 +134,7 @@ def join_as_master(
     config: Config, url: str, authority: str, token: str, given: Mapping[str, Any], say: Say, replaces: bool = False
 ) -> JoinResponse:
     """Join as a master: the response contains the cluster's private keys, and this host's identity among the masters.
-    replaces: whether it takes the place of the member with its name. Raises Refusal."""
+    replaces: whether this host takes the place of an existing member with the same name. Raises Refusal."""
     request: JoinRequest = {
         "name": config.node_name,
         "address": config.node_ip,
@@ -155,7 +155,7 @@ def join_as_master(
         if response.get("raftCARequired"):
             contents[f"pki/{raft_ca.REQUIRED}"] = b""
         return JoinResponse(settings, response["masters"], contents, group, response.get("encryptionKeys", ""))
-    # Files that this host's flags name override those of the cluster.
+    # If a flag of this host names a file, that file overrides the cluster's file.
     settings |= inherit_settings(response["store"]["settings"], given)
     for name, content in response["store"]["files"].items():
         if given.get(name) is None:

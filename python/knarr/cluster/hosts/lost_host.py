@@ -52,7 +52,10 @@ class LostHost(NamedTuple):
 
     @classmethod
     def recorded(cls, name: str, volumes: Iterable[Object]) -> LostHost:
-        """The host with this name or host name, whose Node is gone."""
+        """Read a host's record from the annotations of its volumes. Use this when the host's Node is gone.
+
+        name: the Node's name, or the host name by which volumes refer to the host.
+        """
         for volume in volumes:
             with suppress(KeyError, ValueError, TypeError):
                 host = cls(**json.loads(annotations_of(volume)[objects.LOST_HOST]))
@@ -122,7 +125,7 @@ class SilenceCheck:
     async def await_missed_heartbeat(self, say: Say) -> None:
         """Wait until the host misses a heartbeat, without trusting any other host's clock.
 
-        A host behind a firewall answers no connection, but still reaches the API.
+        This detects a live host behind a firewall, which answers no connection but still sends heartbeats to the API.
         """
         node = await objects.find(self._client, NODES, self._host.name)
         end = self._began + node_leases.renewal_seconds_max(self._host.interval)

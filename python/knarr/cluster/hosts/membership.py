@@ -83,7 +83,7 @@ def require_other_host(config: Config, name: str) -> None:
 def require_removable(config: Config, name: str, force: bool) -> str:
     """Check that a host can be removed. Returns its ADDRESS:PORT for Raft if it is a master, else "".
 
-    Raises Refusal if `expel` would, or if the host is unknown and `force` is not set.
+    Raises Refusal if `expel` would refuse the host, or if the host is unknown and `force` is not set.
     """
     member = _require_known(config, name, force)
     if member is not None and not config.store:
@@ -125,9 +125,9 @@ def expel(config: Config, name: str, say: Say) -> str:
 
 
 def _note_on_volumes(config: Config, name: str, node: Object) -> None:
-    """Annotate the host's volumes with the facts from its Node that a later restore needs.
+    """Copy facts from the host's Node into an annotation on the host's volumes, for a later restore.
 
-    If this fails, the restore only reports less, so the removal goes on.
+    A failure does not stop the removal, because the restore would only report fewer details.
     """
     label = labels_of(node).get(objects.HOSTNAME, name)
     with suppress(ApiError):
@@ -245,7 +245,7 @@ def drain(config: Config, say: Say) -> None:
 
 
 def request_eviction(config: Config, meta: dict[str, Any]) -> str:
-    """Evict a pod unless it is terminating already. Returns why it is still there."""
+    """Evict a pod unless it is terminating already. Returns the reason why the pod still exists."""
     namespace, name = meta["namespace"], meta["name"]
     try:
         if "deletionTimestamp" not in meta:

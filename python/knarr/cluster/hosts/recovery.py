@@ -1,4 +1,4 @@
-"""`knarr recover`: makes one master a new group, after a majority of the old one is lost for good."""
+"""`knarr recover`: starts a new Raft group from one master, after a majority of the masters is lost for good."""
 
 from __future__ import annotations
 
@@ -119,7 +119,7 @@ def recover_store(config: Config) -> str:
         except OSError as cause:
             if not getattr(cause, "unusable", False) or not exists(member):
                 raise
-        member.rename(damaged)  # Retry without this file: it may be the only damage, and is no longer needed.
+        member.rename(damaged)  # Retry without this file: it is no longer needed, and the rest may be intact.
         try:
             return _core.Store.recover(config.paths.store, config.node_name, config.member_address)
         except OSError:

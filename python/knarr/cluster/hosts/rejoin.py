@@ -1,5 +1,8 @@
-"""`knarr join` on a host that has joined before: starts it, and first replaces its store or certificates if they are
-lost, damaged or no longer accepted. Its volumes, images, logs and backups stay."""
+"""`knarr join` on a host that has joined before.
+
+The command starts the host. It first replaces the store or the certificates if they are lost, damaged or no longer
+accepted. The host's volumes, images, logs and backups stay.
+"""
 
 from __future__ import annotations
 
@@ -165,7 +168,10 @@ def reason_to_replace_identity(known: Config, cluster: JoinTarget, authority: st
 
 
 def add_known_master(known: Config, cluster: JoinTarget, authority: str, say: Say) -> None:
-    """Add the named master to a node's list, in case all masters that it knows are lost. Raises Refusal, OSError."""
+    """Add the master from the join command to this node's list of masters, in case all listed masters are lost.
+
+    Raises Refusal, OSError.
+    """
     is_new = cluster.address not in masters.known_addresses(known) and (
         bool(authority) or cluster.address != known.join
     )

@@ -110,8 +110,8 @@ def restore_snapshot(
         known = contents.about.get("masters", [])
         new_id = unpack_store(config, file, identities, contents, scratch)
         unlisted_volumes = inspect_objects(config, scratch / "store", is_copy, say)
-        # A copy gets a group without predecessors, so the original's nodes do not switch to the copy, and the
-        # original's masters do not stop when they meet it.
+        # A copy's group of masters is not a successor of the original's group. So the original's nodes do not
+        # switch to the copy, and the original's masters do not stop when they reach the copy.
         if is_copy:
             config = restored_copy.settings_of_copy(config, contents.about["settings"], given, say)
             group, former = Group(new_id), []
@@ -158,7 +158,8 @@ def restore_snapshot(
 def is_same_cluster(host: Config, contents: SnapshotContents) -> bool:
     """Whether a snapshot is of this host's cluster. A host that has lost its cluster id accepts any snapshot."""
     record = group_record.read(host)
-    # Accept the same group too, because an earlier release did not save the cluster's id before a CA rotation.
+    # Also accept a snapshot of the same group of masters. Its cluster id may differ, because an earlier release did
+    # not save the id before a CA rotation.
     is_same_group = record is not None and record.group.id == contents.about["cluster"]
     return is_same_group or identity.cluster_id(host) in ("", contents.cluster_id)
 
@@ -166,7 +167,7 @@ def is_same_cluster(host: Config, contents: SnapshotContents) -> bool:
 def require_saving_host(config: Config, contents: SnapshotContents, responding: Sequence[peers.Peer]) -> None:
     """Raises Refusal unless this host saved the snapshot. Only that host may take over without a flag.
 
-    Both its name and its address must match, because a spare host in another network may have the same address.
+    The host's name and address must both match, because a spare host in another network may have the same address.
     """
     if config.node_name != contents.about.get("by") or not replaces_saved_master(config, contents, responding):
         message = f"this host is not a master of cluster {contents.cluster_id}, which may still be in use"
@@ -216,8 +217,10 @@ def require_stopped_masters(
 
 
 def inspect_objects(config: Config, store: Path, is_copy: bool, say: Say) -> dict[str, Record]:
-    """Separate a copy's objects from the original. Returns the volumes of this host that have no PersistentVolume in
-    the store, by name. Raises Refusal, OSError."""
+    """Separate a copy's objects from the original. Raises Refusal, OSError.
+
+    Returns this host's volumes by name, except those that have a PersistentVolume in the restored store.
+    """
     volumes = LocalVolumes(config.paths.data_dir)
     records = {name: volumes.record(name) or Record() for name in volumes.names()}
     if not records and not is_copy:

@@ -51,8 +51,8 @@ def settings_of_copy(config: Config, saved: Mapping[str, Any], given: Mapping[st
         say(f"the copy does not use the {flag_of(name)[2:]} in its configuration file until you change that value")
     values["volume_backup_schedule_cron"] = NEVER
     say("the copy makes no backups of volumes; give it a --volume-backup-dir and a --volume-backup-schedule-cron")
-    # The configuration file may be the original's, so its values for the reset settings are ignored until they are
-    # edited. Synced settings work that way already; the others are marked as overridden.
+    # The configuration file may be the original's. So for each setting that was reset above, ignore the file's value
+    # until that value is edited. Synced settings work that way already; the other settings are marked as overridden.
     overridden = [name for name in values if name in config.file_fields and name not in FOLLOWED]
     values["file_fields"] = tuple(name for name in config.file_fields if name not in overridden)
     values["overridden"] = (*config.overridden, *(f"{name}={json.dumps(given[name])}" for name in overridden))
@@ -60,8 +60,10 @@ def settings_of_copy(config: Config, saved: Mapping[str, Any], given: Mapping[st
 
 
 def separate_objects(objects: Local, say: Say) -> None:
-    """Delete the Nodes, so that `exec` and routes do not lead to the original's pods. Switch ACME off, because the
-    original gets the challenges, and failed challenges count against its account. Raises StatusError.
+    """Separate the copy's objects from the original cluster. Raises StatusError.
+
+    Deletes the Nodes, so that `exec` and routes do not lead to the original's pods. Switches ACME off, because the
+    copy's challenges would reach the original and fail. Those failures count against the original's account.
     """
     for node in objects.list("", "v1", "nodes"):
         name, no_finalizers = node["metadata"]["name"], {"metadata": {"finalizers": None}}

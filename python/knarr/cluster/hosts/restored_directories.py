@@ -43,8 +43,8 @@ def _put_back(config: Config, saved: Directory, root: Path, is_copy: bool, say: 
     missing = [name for name in saved.files if not os.path.lexists(root / name)]
     changed = [name for name, content in saved.files.items() if name not in missing and present.get(name) != content]
     # A restore as a copy skips a non-empty directory, because the original cluster may use the same directory.
-    # An edited admission directory is skipped too: a policy that has moved to another file would be defined twice,
-    # and no master starts with such a duplicate.
+    # An edited admission directory is skipped too, because a policy may have moved to another file. Restoring the old
+    # file would define that policy twice, and no master starts with such a duplicate.
     is_left_alone = bool(present) if is_copy else saved.is_admission and bool(added or changed)
     # If all files were omitted from the snapshot, create no directory: an empty one would disable their policies.
     if not saved.omitted or saved.files:

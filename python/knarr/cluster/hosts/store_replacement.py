@@ -55,7 +55,10 @@ def bring_back_history(paths: Paths, kept: Path) -> None:
 
 
 def move_entries(source: Path, target: Path, kept: list[Path] | None = None) -> None:
-    """Move each entry by itself, because either directory may be a mount. `kept` files are copied. Raises OSError."""
+    """Move the entries of `source` into `target` one by one, because either directory may be a mount.
+
+    The files in `kept` are copied instead. Raises OSError.
+    """
     make_directory(target, 0o700)
     for entry in _entries(source):
         if entry in (kept or ()):

@@ -60,7 +60,10 @@ def why_impossible(secret: str, hosts: Collection[str]) -> str:
 
 
 def failure_lines(by_namespace: Iterable[list[str]]) -> list[str]:
-    """One line for each failure, up to a limit. The namespaces take turns, so that none hides another's failures."""
+    """One line for each failure, up to a limit.
+
+    The lines are taken round-robin from the namespaces, so that no namespace crowds out the others.
+    """
     failures = [each for turn in zip_longest(*by_namespace) for each in turn if each]
     lines = [" ".join(each.split()) for each in failures[:FAILURES_LISTED_MAX]]
     return lines if len(lines) == len(failures) else [*lines, f"failures not shown: {len(failures) - len(lines)}"]

@@ -32,7 +32,7 @@ class Conflicts:
     """Collects the routes' claims. Call `add` for all routes, and then `faults_of` for each."""
 
     def __init__(self) -> None:
-        # At most two meanings per key, which is enough for a conflict.
+        # Only two meanings are stored per key, because two are enough to detect a conflict.
         self._claims: dict[Hashable, dict[Hashable, tuple[str, str]]] = {}
 
     def add(self, route: Object, claims: Iterable[Claim]) -> None:
@@ -81,7 +81,8 @@ def ingress_claims(ingress: Object) -> Iterator[Claim]:
 def http_route_claims(route: Object, listeners: Mapping[Parent, list[Object]]) -> Iterator[Claim]:
     """The claims of an HTTPRoute.
 
-    listeners: the listeners of the Gateways that Traefik serves. Rules with conditions besides the path claim nothing.
+    A rule claims nothing if it has conditions besides the path.
+    listeners: the listeners of the Gateways that Traefik serves.
     """
     statuses = entries_at(route, "status", "parents")
     if not any(_is_accepted_by_traefik(each) for each in statuses):

@@ -27,7 +27,7 @@ from knarr.kits.system.paths import short_id
 from knarr.kits.tasks import Latch, TaskSet
 from knarr.network.family import IPV4, IPV6
 
-SETTLE_SECONDS: Final = 5.0  # The wait for all nodes to get their IPv6 ranges, so that one update is enough.
+SETTLE_SECONDS: Final = 5.0  # Time for all nodes to get their IPv6 ranges, so that one rolling update is enough.
 RECHECK_SECONDS: Final = 30.0  # The poll interval while a pod has no IPv6. Its node may get a range later.
 REPLACED: Final = "knarr.dev/replaced-for-ipv6"
 """An annotation on the pods: a hash of the nodes for which they were last replaced.
@@ -75,7 +75,7 @@ async def _extend_service(client: HttpClient, service: Object | None) -> None:
 
 
 async def _replace_pods(client: HttpClient, daemon_set: Object | None, pods: list[Object]) -> bool:
-    """Start an update if it would give a pod IPv6. Returns whether any pod lacks it."""
+    """Start a rolling update if that would give a pod IPv6. Returns whether any pod lacks IPv6."""
     if not daemon_set or not is_own(daemon_set):
         return False
     present = _replaced_annotation(daemon_set["spec"]["template"])

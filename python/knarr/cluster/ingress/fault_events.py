@@ -61,7 +61,7 @@ class FaultEvents:
     async def _write_differences(self, wanted: dict[tuple[str, str], tuple[Object, Fault]]) -> bool:
         """Write the Events that differ, and return whether there were any.
 
-        Namespaces take turns, so that none delays another.
+        The writes go round-robin over the namespaces, so that no namespace delays another.
         """
         self._retry_at = {name: at for name, at in self._retry_at.items() if at > time.monotonic()}
         due = sorted(key for key in wanted.keys() ^ self._stored.versions.keys() if key[0] not in self._retry_at)

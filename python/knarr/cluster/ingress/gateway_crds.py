@@ -44,8 +44,8 @@ _MEMBER: Final = re.compile(rf"{MODULE}@{VERSION}/config/crd/standard/{GROUP}_[a
 async def crds_to_install(client: HttpClient, settings: IngressSettings, source: Path | None) -> list[Manifest]:
     """The Gateway API CRDs to install. Raises Refusal.
 
-    If `source` is given, they are read from it. Otherwise they are downloaded: the CRDs that Traefik lacks, and
-    upgrades of the CRDs that knarr has installed.
+    If `source` is given, the CRDs are read from there. Otherwise this downloads the missing CRDs that Traefik needs,
+    and newer versions of the CRDs that knarr has installed.
     """
     plurals = {each.plural for each in (await served_resources(client)).values() if each.group == GROUP}
     found = [await find(client, CUSTOM_RESOURCE_DEFINITIONS, f"{plural}.{GROUP}") for plural in sorted(plurals)]

@@ -67,7 +67,7 @@ async def load_settings(client: Client) -> IngressSettings:
 
 
 async def inspect_leftovers(client: Client) -> IngressStatus:
-    """Report an installation that has lost its settings and their copy; empty if there is no such installation."""
+    """Report an installation if both its settings and their saved copy are lost. Otherwise the result is empty."""
     own_class = await find(client, INGRESS_CLASSES, NAME)
     if not own_class or not is_own(own_class) or await find(client, CONFIG_MAPS, SETTINGS):
         return {}
@@ -181,9 +181,9 @@ async def _published(client: Client, name: str) -> list[str]:
 
 
 async def _only_unready_node(client: Client, daemon_set: Object) -> str:
-    """If the DaemonSet has no node to run on, the name of a node that matches its selector but is not Ready.
+    """The name of a node that matches the DaemonSet's selector but is not Ready.
 
-    Otherwise "".
+    Returns "" if there is no such node, or if the DaemonSet has any node to run on.
     """
     if daemon_set.get("status", {}).get("desiredNumberScheduled"):
         return ""

@@ -75,7 +75,7 @@ async def _enable(
     if crds:
         await _apply(client, crds)
         say(f"installed {len(crds)} CRDs of the Gateway API")
-    # The settings come first, so that `status` and `disable` know of a partial installation.
+    # Apply the settings before Traefik's objects, so that `status` and `disable` notice a partial installation.
     await _apply(client, map(Manifest, [*account, settings.to_config_map(), *traefik]))
     if not settings.gateway_api:
         await _delete(client, [each for each in objects.base_objects() if each["kind"] == "GatewayClass"])

@@ -44,7 +44,7 @@ HOUR: Final = 3600.0
 ORDERS_AT_ONCE: Final = 4
 ORDERS_PER_HOUR: Final = 20  # the most orders per namespace
 ORDER_SECONDS_MAX: Final = 180
-RETRY_SECONDS_FIRST: Final = 120.0  # Doubling this gives five attempts in the first hour.
+RETRY_SECONDS_FIRST: Final = 120.0  # The delay doubles each time, which gives five attempts in the first hour.
 LOCAL_RETRY_SECONDS: Final = 30.0  # after a failure that has cost the ACME server nothing
 PAUSE_SECONDS: Final = 2.0  # between two rounds of a worker
 MESSAGE_CHARACTERS_MAX: Final = 800
@@ -190,7 +190,7 @@ class Issuer:
             await asyncio.sleep(PAUSE_SECONDS)
             space.changed.clear()
             owners = self._update_wanted(space)
-            # Certificates whose orders fail go last, so that they do not use up the budget of renewals.
+            # Handle certificates with failing orders last, so that they do not use up the budget that renewals need.
             for name, certificate in sorted(space.certificates.items(), key=lambda item: item[1].order_at):
                 if certificate.check_at <= time.monotonic():
                     await self._check(space, name, certificate, owners[name])
@@ -227,7 +227,8 @@ class Issuer:
                 log.info("certificate issued", extra={"namespace": space.name, "secret": name})
             certificate.error = ""
         except _TraefikNotReady:
-            # Record no error, because `knarr status` reports Traefik itself. The next check starts when it is ready.
+            # Record no error, because `knarr status` already reports that Traefik is not ready. The next check starts
+            # when Traefik is ready.
             certificate.error = ""
         except (ApiError, Refusal) as error:
             certificate.check_at = max(certificate.order_at, time.monotonic() + LOCAL_RETRY_SECONDS)
@@ -313,7 +314,7 @@ class Issuer:
 
 
 def _errors(space: _Namespace, request: _Request) -> Iterator[tuple[str, str]]:
-    """The Secrets of a route that lack their certificate, each with the reason."""
+    """For one route: each Secret that lacks its certificate, with the reason."""
     for name in request.hosts:
         if certificate := space.certificates.get(name):
             if certificate.error:

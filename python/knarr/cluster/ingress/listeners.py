@@ -1,6 +1,6 @@
-"""Finds Ingresses whose requests go to a Gateway's listener instead, which answers them with 404.
+"""Finds Ingresses whose requests are captured by a Gateway's listener. The listener answers them with 404.
 
-Traefik makes one router of each listener's host name, and the longest rule wins. The rule of a wildcard lists all
+Traefik creates a router for each listener's host name, and the longest rule wins. The rule of a wildcard lists all
 narrower listeners as exceptions, so it can grow longer than an Ingress's rule. Source: Traefik's buildListenerRule.
 """
 
@@ -31,7 +31,7 @@ class Listeners:
                     key = each["port"], str(each.get("hostname") or "")
                     owner = f"the listener {each.get('name')} of {ref_of(gateway)}" if each.get("name") in used else ""
                     self._owners[key] = self._owners.get(key) or owner
-        # For each listener, how many characters of its rule list the narrower hosts that it excludes.
+        # A listener's rule excludes narrower hosts. This is the length of those exceptions in characters, by listener.
         self._exceptions: Counter[_Listener] = Counter()
         for port, host in self._owners:
             for wider in _covering_wildcards(host):

@@ -86,7 +86,7 @@ async def _port_conflict(client: Client) -> str:
         if taken := [port for port in PORTS if f"TCP/{port}" in listening]:
             return f"port {taken[0]} is taken on node {node['metadata']['name']}"
     async for service in list_objects(client, SERVICES):
-        # A Service holds the ports recorded in its conditions even while it has no address.
+        # A Service's conditions record its ports. The Service keeps those ports even while it has no address.
         held = recorded_ports(service.get("status", {}).get("conditions"))
         if node_addresses.intersection(addresses_of(service)):
             held.update((each["protocol"], each["port"]) for each in service["spec"].get("ports") or ())

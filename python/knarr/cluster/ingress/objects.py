@@ -24,7 +24,7 @@ from knarr.kits.system.paths import short_id
 from knarr.network.virtual.pool import REQUESTED_ANNOTATION
 
 NODE_ADDRESSES: Final = "knarr.dev/node-addresses"
-WITHOUT_ACME: Final = "knarr.dev/without-acme"  # on pods whose plugin answers no challenge
+WITHOUT_ACME: Final = "knarr.dev/without-acme"  # marks the pods in which the plugin answers no ACME challenges
 OWN_GATEWAY_CLASS: Final = f"--providers.kubernetesgateway.gatewayclass={NAME}"
 OWN_GATEWAY_CLASS_BY_LABEL: Final = f"--providers.kubernetesgateway.labelselector={MANAGED_BY}={MANAGER}"
 """Traefik 3.7 knows only this option, which 3.8 deprecates."""
@@ -71,7 +71,7 @@ def traefik_objects(settings: IngressSettings, scope: Scope, thumbprint: str) ->
     by_kind["ConfigMap"]["data"]["acme.yaml"] = json.dumps(_plugin_configuration(thumbprint), indent=1)
     if settings.node_selector:
         template["spec"]["nodeSelector"] = settings.node_selector
-    # Traefik reads its files only once. So put their hash in the pod template, and a change replaces the pods.
+    # Traefik reads its files only once. Their hash goes in the pod template, so that a change replaces the pods.
     files = json.dumps([each["data"] for each in found if each["kind"] == "ConfigMap"])
     template["metadata"]["annotations"] = {"knarr.dev/files": short_id(files)}
     if not thumbprint:
@@ -118,8 +118,8 @@ def _plugin_configuration(thumbprint: str) -> Object:
         # A pod of release 0.4 may restart during an update, and read this file. Its entry point does not run the
         # plugin, so this router names the middleware too.
         "challenge": router | {"entryPoints": ["web"], "priority": _PRIORITY_MAX, "middlewares": ["challenge"]},
-        # The lowest priority lets a Gateway's own router win. A connection to a Gateway has its own TLS options, so
-        # any other router would answer with 421.
+        # Use the lowest priority, so that a Gateway's router wins. A connection to a Gateway uses that Gateway's TLS
+        # options, so any other router would answer with 421.
         "secure-challenge": router | {"entryPoints": ["websecure"], "priority": 1},
     }
     return {"http": {"middlewares": middlewares, "routers": routers}}

@@ -41,7 +41,7 @@ def parse_options(flags: Mapping[str, str | None]) -> dict[str, Any]:
 
 
 def parse_traefik_args(texts: Sequence[str]) -> list[str]:
-    """Each argument as --NAME=VALUE; none for `none`. Raises Refusal."""
+    """Convert each argument to the form --NAME=VALUE. The value `none` gives an empty list. Raises Refusal."""
     if list(texts) in ([OFF], [""]):
         return []
     if OFF in texts:

@@ -1,4 +1,4 @@
-"""Follows Traefik's own objects on the leading master, and decides when it can answer ACME challenges."""
+"""Follows Traefik's own objects on the leading master, and decides when Traefik can answer ACME challenges."""
 
 from __future__ import annotations
 
@@ -33,11 +33,11 @@ class Orders(IntEnum):
 
 
 class ChallengeGate:
-    """Allows orders once a rollout has ended, because the ACME server may ask any node.
+    """Delays ACME orders until Traefik's rollout has ended, because the ACME server may send a challenge to any node.
 
-    One stuck pod must not stop all orders, so the wait has a time limit. At that limit, it is possible that no ready
-    pod has the current files, which name the current ACME account. Then only renewals are allowed, because those pods
-    did answer the challenges of the existing certificates.
+    One stuck pod must not stop all orders, so the wait has a time limit. When the limit is reached, all ready pods may
+    still have outdated files, which may not name the current ACME account. Then only renewals are allowed, because the
+    outdated pods did answer the challenges for the existing certificates.
     """
 
     def __init__(self) -> None:

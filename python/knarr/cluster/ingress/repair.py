@@ -1,4 +1,4 @@
-"""Creates the objects of the ingress again when they are deleted while it is enabled.
+"""Recreates deleted objects of the built-in ingress, as long as the ingress is enabled.
 
 The Secret kube-system/knarr-ingress has a copy of each object. The copies survive a restart and the deletion of the
 objects' namespace. So the objects come back as they were, with the options, the ACME account and the address, and no
@@ -28,7 +28,7 @@ from knarr.kits.tasks import Latch, TaskSet
 from knarr.network.family import FAMILIES
 from knarr.network.virtual.pool import PREFERRED_ANNOTATION, parse_assignment
 
-PAUSE_SECONDS: Final = 2.0  # before a check, so that a series of changes needs only one
+PAUSE_SECONDS: Final = 2.0  # the pause before a check, so that one check covers a series of changes
 _KEPT: Final = (  # in the order of their creation
     (resources.NAMESPACES, NAMESPACE),
     (resources.SECRETS, names.ACCOUNT_SECRET),

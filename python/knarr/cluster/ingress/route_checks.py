@@ -38,7 +38,7 @@ class Facts:
     addresses: frozenset[str] = frozenset()  # Traefik's addresses
     has_acme: bool = False
     services: Mapping[Key, Object] = field(default_factory=dict)
-    secrets: Mapping[Key, str] = field(default_factory=dict)  # why each Secret is not a key pair, or ""
+    secrets: Mapping[Key, str] = field(default_factory=dict)  # what is wrong with each Secret's key pair, or ""
     ingress_classes: Mapping[str, str] = field(default_factory=dict)  # the controller of each class
     gateway_classes: Mapping[str, str] = field(default_factory=dict)
 
@@ -58,7 +58,8 @@ def find_faults(facts: Facts) -> list[tuple[Object, list[Fault]]]:
 def _until_malformed[T](route: Object, items: Iterable[T]) -> Iterator[T]:
     """Yield the items until a malformed route raises an error.
 
-    With other CRDs, a route can have any shape. The error must affect only this route.
+    A route can have any shape if the installed CRDs are not the standard ones. The error is only logged, so that it
+    affects no other route.
     """
     try:
         yield from items
@@ -124,8 +125,8 @@ class _Checker:
     def _class_faults(self, ingress: Object) -> Iterator[Fault]:
         """The faults of an Ingress's class.
 
-        Traefik's own addresses prove nothing, because Traefik leaves them in an Ingress that it no longer serves. Any
-        other address proves that another controller serves the Ingress, so there is no fault.
+        There is no fault if the Ingress's status has an address that is not Traefik's, because another controller then
+        serves the Ingress. Traefik's own addresses prove nothing, because they stay after Traefik stops serving it.
         """
         name, addresses = class_of(ingress), set(addresses_of(ingress))
         if name in self._facts.ingress_classes or not addresses <= self._facts.addresses:

@@ -79,7 +79,7 @@ def minor_of(image: str) -> int | None:
 
 
 def version_of(image: str) -> tuple[int, ...]:
-    """The three numbers in the image's tag; none if it does not have them all."""
+    """The major, minor and patch version in the image's tag; empty unless the tag has all three."""
     found = re.search(r":v?(\d+)\.(\d+)\.(\d+)[^/]*$", image)
     return tuple(map(int, found.groups())) if found else ()
 

@@ -1,4 +1,4 @@
-"""Tests the user's arguments before a working Traefik gets them, in a trial pod that receives no requests.
+"""Tests the user's arguments in a trial pod before the running Traefik gets them. The trial pod receives no requests.
 
 A rolling update alone is not safe enough. With bad arguments it keeps the old pods, but only until those pods or their
 hosts restart.

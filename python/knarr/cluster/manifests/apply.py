@@ -15,7 +15,7 @@ from knarr.cluster.manifests.reader import Manifest
 from knarr.files.own_files import FileError
 
 CRD: Final = "CustomResourceDefinition"
-SERVED_SECONDS_MAX: Final = 10.0  # How long the other objects wait for the kinds of new CRDs.
+SERVED_SECONDS_MAX: Final = 10.0  # How long to wait until the kinds of new CRDs are served.
 FILES_AT_ONCE: Final = 8
 _DEFINITIONS, _ORDINARY, _WEBHOOKS = range(3)
 _PHASES: Final = {

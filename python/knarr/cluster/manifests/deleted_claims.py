@@ -1,4 +1,7 @@
-"""Holds back new claims and StatefulSets whose earlier data is still in a node's bin. They would start empty."""
+"""Holds back new claims and StatefulSets whose earlier data is still in a node's bin.
+
+If they were created now, they would start with empty volumes.
+"""
 
 from __future__ import annotations
 

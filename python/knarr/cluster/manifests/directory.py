@@ -40,7 +40,7 @@ def scan(root: Path) -> dict[str, str]:
             continue
         if _is_protected(root, str(relative)):
             visited.add(real)
-        else:  # Follow no links that other users control: they could hide a directory, or lead through the whole disk.
+        else:  # Skip links that other users control. Such a link could hide a directory, or lead across the whole disk.
             directories[:] = [each for each in directories if not os.path.islink(os.path.join(parent, each))]
         directories[:] = sorted(each for each in directories if not each.startswith(_IGNORED_PREFIXES))
         for name in names:

@@ -35,7 +35,7 @@ POLL_SECONDS: Final = 2.0
 RETRY_SECONDS_MAX: Final = 60.0
 GONE_FILES_MAX: Final = 1000
 """The most deleted files that are remembered, so that a file that comes back does not count as edited."""
-# One manager for all files and masters, so that an object can move between them.
+# All files and masters share one field manager, so that an object can move to another file or master.
 FIELD_MANAGER: Final = "knarr-manifests"
 log = logging.getLogger(__name__)
 
@@ -47,7 +47,7 @@ class _File:
     digest: str = ""  # Empty until the file has been read.
     object_count: int = 0
     pending: list[Manifest] = field(default_factory=list)
-    applied: dict[str, tuple[int, str]] = field(default_factory=dict)  # The line and the title, by path in the API.
+    applied: dict[str, tuple[int, str]] = field(default_factory=dict)  # Each object's line and title, by API path.
     errors: list[FileError] = field(default_factory=list)  # Line 0 stands for the whole file.
     malformed: list[FileError] = field(default_factory=list)  # These errors stay until the file changes.
 

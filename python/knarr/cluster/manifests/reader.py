@@ -1,4 +1,4 @@
-"""Reads a manifest into objects that know their lines, so that the server's errors can name a line too."""
+"""Parses a manifest into objects with line numbers, so that an error from the server can be traced to a line."""
 
 from __future__ import annotations
 
@@ -110,7 +110,7 @@ def read_each_manifest(data: bytes) -> tuple[list[Manifest], list[FileError]]:
 
 
 def _syntax_trees_of(data: bytes) -> list[YamlNode]:
-    """The syntax trees, also of text that kubectl reads although it is not YAML. Empty if there are none."""
+    """Parse syntax trees; empty on failure. Also accepts text that kubectl reads although it is not valid YAML."""
     text = to_utf8(data).decode(errors="replace").replace("\N{BYTE ORDER MARK}", "")
     if text.lstrip().startswith("{"):
         text = re.sub(r"(?m)^\{", "--- {", text)

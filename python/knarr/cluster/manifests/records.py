@@ -1,8 +1,9 @@
 """Decides which master's copy of a file is in force, so that a master with an old copy never undoes a change.
 
-For each file name, the cluster records the digest of the copy in force and the masters that have applied it. A
+For each file name, the cluster records the digest of the copy in force and the masters that have applied that copy. A
 different copy takes over only if it is known to be newer: it comes from one of those masters, or it has just been
-edited. No clocks are compared. A record is a Secret, because a reader of the digest could guess a password in the file.
+edited. No clocks are compared. A record is stored as a Secret, because the digest could be used to guess a password in
+the file.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Notifies the cluster's owner about faults: a message once a fault persists, a daily reminder, and one when it ends.
+"""Notifies the cluster's owner about a fault: when the fault proves lasting, then daily, and when it ends.
 
 This package does not decide what a fault is. It takes the whole verdict from `status/`. Start reading at check.py.
 

@@ -42,7 +42,9 @@ log = logging.getLogger("knarr.notifier")
 class Host:
     """A check's interface to the outside world.
 
-    receivers: by setting. heartbeat: raises DeliveryError. save: keeps the state for the next check.
+    receivers: keyed by setting.
+    heartbeat: sends the heartbeat. Raises DeliveryError.
+    save: keeps the state for the next check.
     """
 
     judge: Callable[[], Sighting]
@@ -100,10 +102,10 @@ class Check:
         state.watch = watch.observe(state.watch, sighting, state.ledger.faults, self._elapsed)
 
     def _sender_penalty(self, is_sound: bool) -> int | None:
-        """This master's penalty in the choice of the sender. The lowest penalty wins. None if it has no receivers.
+        """This master's penalty in the choice of the sender; None without receivers. The lowest penalty wins.
 
-        The penalty is highest if none of its receivers works. It is next highest if this master has a poor view of the
-        cluster, or is hard to reach.
+        The penalty is highest if none of this master's receivers works. It is next highest if this master has a poor
+        view of the cluster, or is hard to reach.
         """
         if not self._host.receivers:
             return None

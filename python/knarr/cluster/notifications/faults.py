@@ -47,7 +47,7 @@ DISK_FAULTS: Final = frozenset(
 FAILED_WRITES: Final = frozenset({"AuditFailing", "ClusterBackupFailing", "HistoryFailing", "TasksFailing"})
 #: These faults are grouped, because the backups of the cluster and of volumes often go to one disk or bucket.
 FAILED_BACKUPS: Final = frozenset({"BackupFailing", "ClusterBackupFailing"})
-#: These fields tell apart the faults of one host that have the same reason.
+#: If several faults on one host have the same reason, these fields distinguish them.
 PART_FIELDS: Final = ("address", "backend", "issuer", "path", "setting")
 #: A workload can have these faults because one of its nodes is gone.
 DISPLACEMENTS: Final = frozenset(
@@ -73,10 +73,10 @@ DISPLACEMENTS: Final = frozenset(
 class Fault:
     """What is remembered of a finding. It has no log, no evidence and no age.
 
-    kind, name: its subject. The name begins with the namespace, if there is one.
+    kind, name: the fault's subject. The name begins with the namespace, if there is one.
     part: the subject's directory, address or setting that has the fault, or "".
-    host: where it is, or "" if that is unknown or everywhere.
-    workloads: the affected ones, each as `Deployment shop/web`.
+    host: the host that has the fault; "" if the host is unknown, or if the fault is everywhere.
+    workloads: the affected workloads, each as `Deployment shop/web`.
     """
 
     reason: str
@@ -174,14 +174,14 @@ def fault_of(finding: Finding) -> Fault:
 def _sanitized_ref(ref: ObjectRef) -> ObjectRef:
     """A reference that is safe to show.
 
-    A reference to an owner or a missing object can have any text as its kind and name.
+    The original may be unsafe: a reference to an owner or to a missing object can have any text as its kind and name.
     """
     kind = ref.kind if _PLAIN_KIND.fullmatch(ref.kind) else "KIND"
     return ref._replace(kind=kind, namespace=ref.namespace and plain_name(ref.namespace), name=plain_name(ref.name))
 
 
 def _top_workloads(finding: Finding) -> list[ObjectRef]:
-    """The workloads that users edit. A pod, ReplicaSet or Job counts only if nothing that could own it is named."""
+    """The workloads that users edit. A pod, ReplicaSet or Job counts only if the finding names no possible owner."""
     named = list(dict.fromkeys((finding.object, *finding.affected)))
     workloads = [each for each in named if workload_kind(each.api_version, each.kind)]
     if not workloads:

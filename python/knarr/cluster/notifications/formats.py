@@ -16,7 +16,7 @@ from knarr.cluster.notifications.ledger import Message
 from knarr.cluster.settings.notify_settings import Service
 from knarr.kits.text.wording import format_count, printable
 
-TEXT_BYTES_MAX: Final = 4000  # From 4,096 bytes on, ntfy makes an attachment.
+TEXT_BYTES_MAX: Final = 4000  # ntfy turns a message of 4,096 bytes or more into an attachment.
 SLACK_LENGTH_MAX: Final = 3000
 DISCORD_LENGTH_MAX: Final = 2000
 _DISCORD_SUPPRESS_EMBEDS: Final = 1 << 2
@@ -40,8 +40,8 @@ def encode(message: Message, service: Service) -> Body:
     if service == "slack":
         text = _shorten_to_fit(message, SLACK_LENGTH_MAX, _escape_for_slack)
         section = {"type": "section", "text": {"type": "plain_text", "text": text, "emoji": False}}
-        # Slack interprets markup in the top-level `text`, which phones show. So put only the title there, which has no
-        # text from the cluster.
+        # Phones show the top-level `text`, and Slack interprets markup in it. So put only the title there, because the
+        # title contains no text from the cluster.
         payload = {"text": message.title, "blocks": [section], "unfurl_links": False, "unfurl_media": False}
         return Body(_JSON, json.dumps(payload).encode())
     if service == "discord":
@@ -57,8 +57,11 @@ def _escape_for_slack(line: str) -> str:
 
 
 def _shorten_to_fit(message: Message, bytes_max: int, escape: Callable[[str], str]) -> str:
-    """The longest form of the message that fits. Hints are dropped from the end, and then entries. No line is cut,
-    because a part of a command could do harm."""
+    """The longest form of the message that fits.
+
+    Hints are dropped first, starting from the end. Then entries are dropped. No line is truncated, because a truncated
+    command could do harm.
+    """
     entries = [(escape(_neutralize_markup(line)), escape(_neutralize_markup(hint))) for line, hint in message.entries]
     shown = hinted = len(entries)
     while True:

@@ -13,8 +13,8 @@ from knarr.conventions.faults import by_turns
 from knarr.kits.text.wording import format_count, format_names
 
 REMINDER_SECONDS: Final = 24 * 3600.0
-ONSET_SECONDS: Final = 300.0  # The consequences of one cause show within this time.
-# How long an ended incident waits for other incidents to end, so that one message reports them all.
+ONSET_SECONDS: Final = 300.0  # Faults with a common cause appear within this time.
+# The report of an incident's end is delayed by up to this long, so that one message can cover other ending incidents.
 END_DELAY_SECONDS_MAX: Final = 35.0
 ENTRIES_MAX: Final = 30  # The most entries in a message. No service has room for more.
 WORKLOADS_MAX: Final = 100  # the most workloads per fault
@@ -23,7 +23,7 @@ WORKLOADS_MAX: Final = 100  # the most workloads per fault
 class Sender(NamedTuple):
     """The sender of a notification.
 
-    host: the host's name. author: unique to this run of its supervisor. time: the present, as text for the reader.
+    host: the host's name. author: unique to this run of its supervisor. time: the current time, as display text.
     """
 
     host: str
@@ -74,9 +74,9 @@ def _causes_first(fault: Fault) -> tuple[bool, bool, bool, bool, str]:
 
 
 def _lacks_majority(incidents: Sequence[Incident]) -> bool:
-    """Whether the loss of the majority is reported.
+    """Whether an incident reports that the masters have lost their majority.
 
-    Absent hosts are not reported meanwhile. Hosts that stay away are reported when the majority is back.
+    While it does, absent hosts are not reported. They are reported if they are still absent when the majority is back.
     """
     return any(each.reason == NO_MAJORITY for incident in incidents for each in incident.faults)
 
@@ -95,9 +95,9 @@ def _find_incident(incidents: Sequence[Incident], fault: Fault, shown: set[str])
 
 
 def _with_fault(incident: Incident, fault: Fault, *, is_named: bool) -> Incident:
-    """Add a fault to an incident. If the incident has it already, add the workloads that it newly affects.
+    """Add a fault to an incident. If the incident already has the fault, add only the newly affected workloads.
 
-    The fault keeps its first hint. A hint may name a pod, so it could otherwise change with every new pod.
+    The fault keeps its first hint. Otherwise a hint that names a pod would change with every new pod.
     """
     faults = {each.key: each for each in incident.faults}
     before = faults.get(fault.key, fault)

@@ -1,7 +1,7 @@
 """What the owner has been told, and what is yet to be delivered. All masters keep a copy, and merge their copies.
 
-If the other copy lacks an entry, a merge must know whether that copy has removed it or has not seen it yet. So each
-entry's id is its author and a serial number, and a ledger records the highest number that it has seen of each author.
+If one copy lacks an entry, a merge must know whether the entry was removed there or has not arrived yet. So an entry's
+id consists of its author and a serial number. For each author, a ledger records the highest number seen so far.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ MESSAGES_MAX: Final = 100
 
 @dataclass(frozen=True, slots=True)
 class Incident:
-    """A reported fault, with the others that belong to it.
+    """A reported fault, together with its related faults.
 
     named: the keys of the faults that the incident's first message named.
     faults: the faults that are not over yet.
@@ -51,7 +51,7 @@ class Incident:
 class Message:
     """A message with the changes that one check has found.
 
-    title: has no text from the cluster.
+    title: the headline, which contains no text from the cluster.
     entries: each is a line and a hint, which may be "".
     omitted: the number of further entries.
     dropped: the number of earlier messages for which there was no room.
@@ -137,7 +137,7 @@ def mark_delivered(ledger: Ledger, message_id: str, setting: str) -> Ledger:
 
 
 def without_delivered(ledger: Ledger, settings: Collection[str]) -> Ledger:
-    """Remove the messages that all of these receivers have."""
+    """Remove the messages that were delivered to all receivers in `settings`."""
     return replace(ledger, outbox=tuple(each for each in ledger.outbox if not {*settings} <= {*each.delivered}))
 
 

@@ -91,6 +91,7 @@ def _check_cluster(config: Config) -> Sighting:
         log.exception("the check for faults did not finish")
         sighting = UNFINISHED
     if os.getppid() != supervisor:
-        # The supervisor has died. The next one starts its own check, so going on would send the same message twice.
+        # The supervisor has died. Exit, because the next supervisor starts its own check, and both checks would send
+        # the same message.
         sys.exit(1)
     return sighting

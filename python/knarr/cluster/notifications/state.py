@@ -26,7 +26,8 @@ class State:
     """The notifier's state. Times are on this host's monotonic clock.
 
     author: identifies this run of the supervisor in the ids of the ledger's entries.
-    handicap: None if this host has no receiver of messages. The master with the lowest handicap sends.
+    handicap: this master's penalty in the choice of the sender. The master with the lowest handicap sends the messages.
+    None if this host has no receiver of messages.
     """
 
     host: str
@@ -78,7 +79,7 @@ def first_state(host: str, author: str, path: Path) -> State:
 def save_ledger(path: Path, ledger: Ledger) -> None:
     """Write the ledger if it has changed. After a failure, the next call tries again.
 
-    Ages count as changed only in steps of SAVED_AGE_STEP_SECONDS.
+    Ages are rounded to steps of SAVED_AGE_STEP_SECONDS for this comparison.
     """
     saved = read_ledger(path)
     if saved is not None and _with_coarse_ages(ledger) == _with_coarse_ages(saved):

@@ -89,8 +89,10 @@ def _request(method: str, url: SplitResult, body: Body | None) -> Response:
 
 
 def run_command(words: Sequence[str], text: bytes, shows_errors: bool) -> None:
-    """Run a command with the text as its input. Its output may repeat a secret, so it is dropped. Raises
-    DeliveryError."""
+    """Run a command with `text` as its input. Raises DeliveryError.
+
+    The command's output is discarded, because it may repeat a secret.
+    """
     errors = None if shows_errors else subprocess.DEVNULL
     try:
         child = subprocess.Popen(

@@ -1,4 +1,4 @@
-"""Counts how long each fault has been there, or gone. Each master has its own watch, and loses it at a restart."""
+"""Tracks how long each fault has been present or absent. Each master has its own `Watch`, which a restart resets."""
 
 from __future__ import annotations
 
@@ -10,7 +10,8 @@ from knarr.cluster.notifications.faults import NO_MAJORITY, NOT_CHECKED, Fault, 
 
 CONFIRM_SECONDS: Final = 10.0  # A fault must show in two checks that are at least this far apart.
 CANDIDATE_SECONDS_MAX: Final = 300.0  # The two checks may be this far apart, unless the fault is cured in between.
-# Reads must fail for this long to be reported. They also fail briefly when nothing is wrong, as in an election.
+# Failing reads are reported only after this time, because reads also fail briefly in a healthy cluster, for example
+# during an election.
 GAP_CONFIRM_SECONDS: Final = 55.0
 SETTLE_SECONDS: Final = 40.0  # No fault is confirmed for this long after a start, because the pods need time.
 END_SECONDS: Final = 70.0  # A fault is over when it has been gone for this long.
@@ -24,7 +25,7 @@ class Track(NamedTuple):
 
     age: the seconds since the fault was first seen.
     gone: the seconds for which the fault has been proven absent; None if the last check saw it.
-    gaps: what could not be read when the fault was last seen. It was visible then, so these gaps cannot hide it.
+    gaps: what could not be read when the fault was last seen. The fault showed despite them, so they cannot hide it.
     ends: how often the fault has ended and returned.
     is_counting: whether the last check proved the fault absent.
     """
@@ -45,7 +46,8 @@ class Track(NamedTuple):
 class Watch:
     """The histories of the faults that this master has seen.
 
-    tracks: by `Fault.track`. ended: the tracks of reported faults that are over, while they may relapse.
+    tracks: the histories, keyed by `Fault.track`.
+    ended: the histories of reported faults that are over. They are kept for RELAPSE_SECONDS, in case a fault returns.
     """
 
     seconds: float = 0.0

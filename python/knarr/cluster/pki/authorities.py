@@ -27,7 +27,7 @@ P256_ORDER = 0xFFFFFFFF00000000FFFFFFFFFFFFFFFFBCE6FAADA7179E84F3B9CAC2FC632551
 
 @dataclass(frozen=True, slots=True)
 class DerivedAuthority:
-    """A CA whose key is derived from the key of the cluster's CA, and which is valid for as long as that CA.
+    """A CA whose key is derived from the key of the cluster's CA. Both CAs have the same validity period.
 
     Each master signs its own copy of the certificate. The copies have the same name and key, so they verify the same
     certificates.
@@ -67,7 +67,7 @@ def _is_same_authority(one: x509.Certificate, other: x509.Certificate) -> bool:
 
 
 def covers_key_and_validity(one: x509.Certificate, other: x509.Certificate) -> bool:
-    """Whether `one` has the same key as `other`, and its validity includes that of `other`."""
+    """Whether `one` has the same key as `other`, and is valid whenever `other` is valid."""
     begins, ends = one.not_valid_before_utc, one.not_valid_after_utc
     includes_period = begins <= other.not_valid_before_utc and other.not_valid_after_utc <= ends
     return includes_period and one.public_key() == other.public_key()
@@ -84,7 +84,7 @@ def extend_validity(authority: x509.Certificate, key: ec.EllipticCurvePrivateKey
     return self_signed_authority(name, key, not_before, not_after)
 
 
-# Masters of all versions must arrive at the same derived CAs, so their names and labels never change.
+# Never change these names and labels, because masters of all versions must derive the same CAs.
 RAFT = DerivedAuthority(raft_ca.AUTHORITY, "knarr-raft", b"knarr raft ca 1")
 FRONT_PROXY = DerivedAuthority("front-proxy-ca", "front-proxy-ca", b"knarr front proxy ca 1")
 

@@ -23,13 +23,18 @@ MASTER_FILES = ("apiserver", "admin", "controllers", "kubelet-client", "raft", "
 
 
 def certificate_problem(config: Config) -> Refusal | None:
-    """A problem that a start cannot repair: in a node's certificates or keys, or in a master's CA or token key. That
-    includes dates that do not fit the clock."""
+    """Find a problem that starting knarr cannot repair.
+
+    Checks a node's certificates and keys, or a master's CA and token key. It also checks their dates against the clock.
+    """
     return _run_check(_check_master if config.master else _check_node, config)
 
 
 def renewable_certificate_problem(config: Config) -> Refusal | None:
-    """A problem that a start or `knarr certs renew` repairs, on a host without a `certificate_problem`."""
+    """Find a problem that starting knarr or `knarr certs renew` would repair.
+
+    Call this only if `certificate_problem` has found nothing.
+    """
     return _run_check(_check_renewable if config.master else _check_ca_file, config)
 
 

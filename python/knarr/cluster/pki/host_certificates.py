@@ -54,12 +54,12 @@ JOINED_FILE = "joined"  # This file holds the NAME:TIME that identifies a master
 REPLACED_ADMIN_FILE = "admin.replaced"
 # These certificates carry the chain of cross-signed CAs, because other programs may know only an earlier CA.
 CHAINED_CERTIFICATES = ("apiserver", "kubelet", "kubelet-client")
-# Entries of a data directory that are written only after the CA and the token key.
+# These entries of a data directory are written only after the CA and the token key exist.
 CLUSTER_MARKERS = ("store", "config.json", "group.json", "masters.json", "invitation", "admin.conf", "agent.conf")
 
 
 def master_certificate_specs(config: Config) -> list[CertificateSpec]:
-    """The certificates of a master that the cluster's CA signs."""
+    """The specs of a master's certificates. Only certificates signed by the cluster's CA are included."""
     serving = (
         "localhost",
         "kubernetes",
@@ -94,7 +94,7 @@ def master_certificate_specs(config: Config) -> list[CertificateSpec]:
 
 
 def _ipv6_addresses(config: Config) -> list[str]:
-    """The given address, or else the one that the server has last detected."""
+    """The IPv6 address from the settings, or else the last address that the server detected; empty if neither."""
     with suppress(OSError, ValueError):
         return [config.ipv6_node_ip or str(IPv6Address(config.paths.ipv6_address.read_text()))]
     return []
@@ -176,7 +176,7 @@ def ensure_authority(folder: Path) -> tuple[x509.Certificate, ec.EllipticCurvePr
 def keep_replaced_admin(folder: Path) -> None:
     """Keep the present admin.crt, so that `knarr status` can say when copies of admin.conf expire.
 
-    A certificate that was kept before stays until it has expired.
+    If an older admin.crt is already kept, it is not replaced until it has expired.
     """
     with suppress(Refusal):
         if read_certificate(folder / REPLACED_ADMIN_FILE).not_valid_after_utc > datetime.datetime.now(datetime.UTC):
@@ -194,7 +194,7 @@ def ensure_front_proxy(
 ) -> None:
     """Issue the client certificate with which a master passes the user's identity to aggregated API servers.
 
-    It has its own CA. Otherwise any holder of a client certificate could impersonate every user.
+    This certificate has its own CA. Otherwise any holder of a client certificate could impersonate every user.
     """
     issuer, key = FRONT_PROXY.ensure(folder, authority, authority_key, also_trusted)
     ensure_certificate(folder, CertificateSpec("front-proxy-client", "front-proxy-client"), issuer, key, anew)

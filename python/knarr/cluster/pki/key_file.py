@@ -1,4 +1,4 @@
-"""This host's file with the keys of encrypted Secrets, and its check before a start."""
+"""This host's key file for encrypted Secrets. The file is checked before a start."""
 
 from __future__ import annotations
 
@@ -50,7 +50,10 @@ def key_file_problem(config: Config) -> Refusal | None:
 
 
 def check_key_directory(config: Config) -> None:
-    """Raises Refusal if the key file's directory is missing. It is not created, as it may be an absent mount."""
+    """Raises Refusal if the key file's directory is missing.
+
+    The directory is not created, because it may belong to a disk that is not mounted.
+    """
     directory = key_file(config).path.parent
     if directory != config.paths.pki and not is_dir(directory):
         raise Refusal(f"--encryption-provider-config: {directory} is not a directory", "create or mount it")

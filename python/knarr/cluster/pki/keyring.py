@@ -1,6 +1,6 @@
 """The cryptography of a key rotation: makes its stages, and brings a host's keys and CA files in line with a stage.
 
-Only the holder of a trusted CA's key can write a state that hosts follow. The old CA also signs the new CA's key, and
+Hosts follow a state only if it is signed with a trusted CA's key. The old CA also signs the new CA's key, and
 servers send that cross-signed certificate after their own. So a client that read the old CA once, as client-go does,
 still trusts the servers. The reverse does not hold: the new CA does not sign the old CA's key.
 """
@@ -59,7 +59,7 @@ if TYPE_CHECKING:
 # A client that trusts only an old CA keeps working for this many rotations. rustls follows at most six intermediates.
 CHAIN_MAX = 4
 SEAL_LABEL = b"knarr rotation seal 1"
-SIGNATURE_PREFIX = b"knarr rotation state 1\n"  # Domain separation: a state's signature never fits a certificate.
+SIGNATURE_PREFIX = b"knarr rotation state 1\n"  # Domain separation: a state's signature cannot serve in a certificate.
 NONCE_BYTES = 12
 ECDSA = ec.ECDSA(hashes.SHA256())
 
@@ -192,7 +192,7 @@ def _has_signed(authority: x509.Certificate, signed: SignedRotation) -> bool:
 def save_state_if_newer(pki: Path, document: str, is_master: bool) -> None:
     """Save a document if it is newer than this host's state.
 
-    Raises ValueError if it is invalid, MissedKeyError, OSError.
+    Raises ValueError if the document is invalid. Also raises MissedKeyError, OSError.
     """
     state = verify_state(pki, document)
     before = read_local(pki)
@@ -217,7 +217,7 @@ def _public_keys(state: Rotation) -> dict[str, list[object]]:
 
 
 def _unlisted_key_files(pki: Path, state: Rotation) -> list[str]:
-    """This master's key files whose keys the state does not list."""
+    """The key files on this master that hold a key that is missing from `state`."""
     return [file for file, listed in _public_keys(state).items() if read_key(pki / file).public_key() not in listed]
 
 
@@ -272,7 +272,7 @@ def _decrypt_new_keys(authority_key: ec.EllipticCurvePrivateKey, state: Rotation
 
 
 def attach_chain(path: Path, state: Rotation | None) -> None:
-    """Append the cross-signed CAs to a certificate file, so that clients of earlier CAs trust it."""
+    """Append the cross-signed CAs to a certificate file. A client then trusts it even with only an earlier CA."""
     leaf = pem_blocks(path.read_text())[0]
     chain = state.chain if state else []
     issuer = parse_certificate(leaf).issuer

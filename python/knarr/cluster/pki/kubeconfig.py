@@ -46,8 +46,8 @@ def write_exported(config: Config, path: Path) -> None:
 def write_admin(config: Config) -> None:
     """Write the administrator's kubeconfig on this host.
 
-    It names the master if there is only one, and otherwise this host's forwarder. It never names the virtual address,
-    which may have no holder just when the administrator needs the API.
+    The kubeconfig points to the master if there is only one, and otherwise to this host's forwarder. It never uses the
+    virtual address, because that address may have no holder just when the administrator needs the API.
     """
     several = len(known_addresses(config)) > 1
     server = forwarder_lines(config) if several else f"server: {config.server_url}"

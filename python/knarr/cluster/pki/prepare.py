@@ -38,7 +38,8 @@ STAMP_VERSION = 3  # Raise this when a release needs different certificates, to 
 CHECKED_SUFFIXES = (".crt", ".key", ".pub", ".required", ".state", ".address")
 KEPT_VOLUMES = ("volumes", "volume-records")  # `knarr leave` keeps these entries; see agent/local_volumes.py.
 LOST_AND_FOUND = "lost+found"  # This folder exists if a disk is mounted as the data directory.
-# An interrupted first start, join or restore leaves these entries, including the temporary files of atomic writes.
+# These entries are left behind if a first start, a join or a restore is interrupted. They include the temporary files
+# of atomic writes.
 PARTIAL_START_FILES = re.compile(
     r"pki|run|store|history|replaced"
     r"|\.?(invitation|(masters|config|group)\.json|config\.copy|(agent|proxy)\.conf)(\..+)?"
@@ -139,7 +140,7 @@ def may_hold_cluster(paths: Paths, entries: list[str]) -> bool:
 
 
 def has_only_kept_data(directory: Path) -> bool:
-    """Whether this directory is what `leave` or `reset` has kept, perhaps with the first files of a failed join."""
+    """Whether this directory holds only what `leave` or `reset` has kept, and perhaps leftovers of a failed join."""
     try:
         names = {entry.name for entry in directory.iterdir()}
     except OSError:

@@ -62,7 +62,7 @@ def renew(config: Config, due: bool) -> list[str]:
 
 
 def has_current_issuer(config: Config) -> bool:
-    """Whether a node's certificates are from the CA that signs now. Raises Refusal."""
+    """Whether a node's certificates were issued by the current signing CA. Raises Refusal."""
     authority = read_certificate(config.paths.pki / "ca.crt")
     return all(is_issued_by(read_certificate(config.paths.pki / f"{name}.crt"), authority) for name in NODE_FILES)
 

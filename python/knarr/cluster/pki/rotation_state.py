@@ -34,7 +34,7 @@ TRUSTED, SIGNING, RENEWED, RETIRED = STAGES = ("trusted", "signing", "renewed", 
 
 @dataclass(frozen=True, slots=True)
 class Rotation:
-    """A key rotation's state. Keys and CAs are PEM; the first of `authorities` and of `token_keys` signs."""
+    """A key rotation's state. Keys and CAs are PEM. In `authorities` and `token_keys`, the first entry signs."""
 
     serial: int  # Grows with each stage.
     stage: str

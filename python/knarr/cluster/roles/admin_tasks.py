@@ -1,6 +1,6 @@
-"""The tasks of the controllers' process that act as the administrator: manifests, ACME, repairs, volumes, images.
+"""The tasks that run as the administrator in the controllers' process: manifests, ACME, repairs, volumes, images.
 
-The larger ones are imported only when they are in use.
+The modules of the larger tasks are imported only when they are in use.
 """
 
 from __future__ import annotations

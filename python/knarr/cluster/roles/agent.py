@@ -136,8 +136,11 @@ def virtual_addresses(config: Config) -> VirtualConfig | None:
 
 
 def cluster_servers(config: Config) -> tuple[tuple[str, int], ...]:
-    """The host and port of each server that this host depends on. The replication port is listed for any host (""),
-    because the masters must reach a new member before its address is known here."""
+    """The host and port of each server that this host depends on.
+
+    The entry for the replication port has the host "", which means any host. That is because the masters must reach a
+    new member before this host knows the member's address.
+    """
     named = (
         config.join,
         config.control_plane_endpoint,

@@ -1,4 +1,4 @@
-"""Lets this master's server hold the API's virtual address. A cluster without one loads none of the code for that."""
+"""Lets this master's server hold the API's virtual address. The code for it is loaded only if the address is set."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ class ApiAddress:
         self.start()
 
     def stop(self) -> None:
-        """Hand the address over. The server must still run."""
+        """Hand the address over. Call this while the server is still running."""
         if self._announcer is not None:
             self._announcer.stop()
             self._announcer = None

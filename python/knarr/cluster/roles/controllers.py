@@ -54,7 +54,8 @@ def _run_config(config: Config, serial: int) -> RunConfig:
             "server_url": config.external_url,
             "old_token_keys": rotation.old_token_keys if rotation else [],
             "restored_group": record.group.id if record and record.group.recoveries else "",
-            # On etcd, a restore must always be assumed: etcd's own tools can restore the store, and leave no record.
+            # On etcd, the controllers must always assume that the store was restored, because etcd's own tools can
+            # restore it without leaving a record.
             "is_on_etcd": bool(config.store),
         },
     )

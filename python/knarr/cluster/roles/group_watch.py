@@ -128,7 +128,7 @@ class GroupWatch:
         if self._config.store:  # etcd lists only the running masters, so keep the recorded ones too.
             self._update_record(masters=self._record.masters | listed)
             return
-        # The member list may be outdated: a new member replays the group's log, in which it is not a member at first.
+        # The member list may be outdated: a new member replays the group's log, starting from before it joined.
         is_current = standing["serves"] or (not self._record.masters and self._config.node_name in listed)
         applied = max(self._record.applied, standing["applied"])
         self._update_record(applied=applied, masters=listed if is_current else self._record.masters)
@@ -179,7 +179,7 @@ class GroupWatch:
         try:
             self._gateway.stop()
             self._config.paths.store.mkdir(mode=0o700, exist_ok=True)
-            # Write the label file first, so that an `rm -r` that is still running cannot remove the directory.
+            # An `rm -r` may still be running. Write the label file first, so that `rm` cannot remove the directory.
             group_record.write_label(self._config.paths.store, self._record.group)
             self._store.save(copy)
             (self._config.paths.store / store_guard.RESCUE_MARKER).touch()
@@ -216,7 +216,10 @@ class GroupWatch:
                 self._announce_group()
 
     def _notify_stale_master(self, address: str) -> None:
-        """Announce this group to a master of an earlier group, because that master may not know this host's address."""
+        """Announce this group to a master that predates the last recovery or restore.
+
+        This host makes the contact, because that master may not know this host's address.
+        """
         from knarr.client.errors import ApiError
         from knarr.cluster.api.admin_client import call_at
 

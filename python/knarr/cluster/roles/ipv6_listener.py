@@ -19,7 +19,7 @@ log = logging.getLogger(__name__)
 class Ipv6Listener:
     """Listens on the host's IPv6 address.
 
-    The address may come late, or change with the network's prefix. Neither affects IPv4.
+    The address may be assigned late, or change when the network's prefix changes. Neither case affects IPv4.
     """
 
     def __init__(self, config: Config, server: ApiServer) -> None:
@@ -49,7 +49,7 @@ class Ipv6Listener:
         return detect_address(self._config.node_ip, self._address or self._address_of_node())
 
     def _address_of_node(self) -> str:
-        """The address in this host's Node, which the agent keeps through a restart."""
+        """The IPv6 address in this host's Node, or "". The agent keeps that address across a restart."""
         return next(map(str, ipv6.node_addresses(self._find("nodes", self._config.node_name))), "")
 
     def _has_ipv6(self) -> bool:

@@ -121,8 +121,8 @@ class ServerKeyFollower:
             step()
             self._failure = ""
         except Exception as error:  # noqa: BLE001 - the thread must go on
-            # Only on etcd can a master miss a rotation. With an embedded store, a rotation waits for all members, so
-            # the error means that the state is from an old snapshot.
+            # A master can miss a rotation only on etcd. With an embedded store, a rotation waits for all members.
+            # There, MissedRotation means that the state is from an old snapshot, so it is only logged.
             if isinstance(error, MissedRotation) and self._config.store:
                 self._missed = error
             elif str(error) != self._failure:

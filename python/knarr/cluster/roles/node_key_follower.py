@@ -21,7 +21,7 @@ if TYPE_CHECKING:
     from knarr.agent.agent import Companion
 
 PROCESS_POLL_SECONDS = 0.1  # How often the agent checks the other processes.
-PROCESS_SECONDS_MAX = 30.0  # After this time, the agent reports that they have not loaded the keys.
+PROCESS_SECONDS_MAX = 30.0  # After this time, the agent reports any process that has not loaded the keys.
 RECHECK_SECONDS = 30.0  # Check periodically, because a recreated Node has lost its annotation.
 
 
@@ -78,7 +78,7 @@ async def _follow_document(config: Config, companion: Companion, document: str) 
     if state is None:
         return
     companion.credentials.reload()
-    if state.stage != SIGNING:  # Renew no tokens in that stage, because some masters still sign with the old key.
+    if state.stage != SIGNING:  # Skip renewing tokens in SIGNING: some masters still sign with the old key.
         companion.credentials.renew_tokens(key_id(state.token_keys[0]))
     if state.stage == RENEWED and SERVICE_ACCOUNT in state.keys:
         await companion.credentials.wait_for_renewed_tokens(key_id(state.token_keys[0]))
@@ -107,7 +107,7 @@ def _has_valid_signature(config: Config, document: str) -> bool:
 
 
 async def _await_processes(config: Config, serial: int) -> None:
-    """Raises Refusal if the server or the controllers have not loaded a state in time."""
+    """Wait until the server and the controllers have loaded the rotation state `serial`. Raises Refusal on timeout."""
     end = asyncio.get_running_loop().time() + PROCESS_SECONDS_MAX
     for role in ("server", "controllers"):
         while loaded_serial(config, role) < serial:

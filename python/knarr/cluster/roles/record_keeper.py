@@ -22,7 +22,7 @@ log = logging.getLogger(__name__)
 
 
 class RecordKeeper:
-    """Keeps one object of kube-system."""
+    """Watches one object in kube-system, and recreates the object if it is deleted."""
 
     def __init__(self, client: HttpClient, resource: Resource, name: str) -> None:
         self._client = client
@@ -39,7 +39,7 @@ class RecordKeeper:
             self._changed.set()
 
     async def run(self) -> None:
-        """Runs until cancelled. Raises ApiError; the next call goes on where this call has failed."""
+        """Runs until cancelled. Raises ApiError; the next call resumes from the point of failure."""
         async with asyncio.TaskGroup() as tasks:
             tasks.create_task(self._informer.run())
             while True:

@@ -56,7 +56,7 @@ from knarr.kits.ticks import until_tick
 
 # How often the certificate files are checked.
 POLL_SECONDS = 10
-# How often a starting server looks for its Node, to label it soon after the agent registers it.
+# How often a starting server looks for its Node. The server should label the Node soon after the agent registers it.
 REGISTRATION_POLL_SECONDS = 0.05
 REGISTRATION_SECONDS_MAX = 60
 log = logging.getLogger(__name__)

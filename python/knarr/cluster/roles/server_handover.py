@@ -1,4 +1,4 @@
-"""Before a planned stop, a master passes its leadership and then its nodes to the others, while it still serves."""
+"""Before a planned stop, a master hands its leadership and then its nodes to other masters. It serves meanwhile."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Refuses a new `service-cidr` that differs from the stored ServiceCIDR `kubernetes`.
 
 The settings are saved before the store is open. So `resolve_config` marks a changed value, and the server confirms or
-reverts it. An unchanged value is never refused: earlier releases let a cluster run with a different one.
+reverts it. An unchanged value is never refused, because earlier releases allowed it to differ from the ServiceCIDR.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
     a master's server --> Secret kube-system/knarr-keys --> every server and agent --> their host's copy on disk
 
 Every node already watches that Secret. A server applies a change while it runs. The controllers and the agent read
-their settings only at the start, so they start again.
+their settings only at startup, so they restart to apply a change.
 """
 
 from __future__ import annotations

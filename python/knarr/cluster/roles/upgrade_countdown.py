@@ -73,7 +73,7 @@ class UpgradeCountdown:
             log.info("three days have passed: the upgrade is finished", extra={"featureLevel": countdown.level})
 
     def _end_step(self, now: float) -> bool:
-        """Whether a whole step has passed. A clock that leaps still ends only one step."""
+        """Whether a whole step has passed. If the clock jumps ahead by several steps, only one step counts."""
         if self._step_began is None:
             self._step_began = now
         if now - self._step_began < STEP_SECONDS:

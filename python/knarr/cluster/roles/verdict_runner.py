@@ -15,7 +15,8 @@ from knarr.errors import StatusError
 from knarr.kits.objects import Object
 
 SECONDS_MAX: Final = 120
-# The most requests per scope. Each holds a server thread, and the child needs those threads for its own requests.
+# The limit on concurrent requests per scope. Each request blocks a server thread, and the child process needs free
+# server threads for its own API calls.
 REQUESTS_MAX: Final = 3
 
 

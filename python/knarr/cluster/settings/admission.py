@@ -99,7 +99,10 @@ def check(config: Config) -> None:
 
 
 def plugin_settings(config: Config, contents: Mapping[FileField, str]) -> dict[str, dict[str, Any]]:
-    """The settings of the plugins that are enabled or configured, by name. contents: from `security.contents`."""
+    """The settings of the plugins that are enabled or configured, by name.
+
+    contents: from `security.saved_file_contents`.
+    """
     plugins: dict[str, dict[str, Any]] = {name: {} for name in config.enable_admission_plugins}
     for plugin in json.loads(contents.get("admission_control_config_file", "{}")).get("plugins", []):
         name, given = plugin["name"], plugin["configuration"]

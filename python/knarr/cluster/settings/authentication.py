@@ -131,7 +131,10 @@ def check_issuers_differ(config: Config, contents: Mapping[FileField, str]) -> N
 
 
 def login_options(config: Config, contents: Mapping[FileField, str]) -> tuple[bytes, Sequence[str]] | None:
-    """The configuration, and the algorithms that tokens may be signed with. contents: from `security.contents`."""
+    """The AuthenticationConfiguration, and the algorithms that tokens may be signed with.
+
+    contents: from `security.saved_file_contents`.
+    """
     if config.authentication_config:
         return contents["authentication_config"].encode(), ALGORITHMS
     if not config.oidc_issuer_url:
@@ -167,7 +170,7 @@ def with_reserved_names(configuration: bytes) -> bytes:
 
 
 def issuers_with_open_names(configuration: bytes) -> list[str]:
-    """The issuer URLs of the providers whose tokens could have a name that `with_reserved_names` rejects.
+    """The issuer URLs of the providers that could put a reserved name in a token (see `with_reserved_names`).
 
     Names that are mapped from an email address do not count, because an email address is never a reserved name.
     """

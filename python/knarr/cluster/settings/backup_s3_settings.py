@@ -99,7 +99,10 @@ def require_library() -> None:
 
 
 def load_access(values: Mapping[str, Any]) -> S3Access:
-    """Read the S3 settings. AWS's variables count only without a credentials file. Raises Refusal."""
+    """Read the S3 settings. Raises Refusal.
+
+    AWS's environment variables are used only if no credentials file is set.
+    """
     endpoint, region, credentials, ca = (values.get(name) or "" for name in FIELDS)
     if credentials:
         source, keys = credentials, _read_keys(credentials)

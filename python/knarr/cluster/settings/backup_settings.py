@@ -1,4 +1,4 @@
-"""The flags `--snapshot-...`: when a master makes backups, where, and for which keys."""
+"""The flags `--snapshot-...`: when a master makes backups, where it stores them, and which keys encrypt them."""
 
 from __future__ import annotations
 
@@ -28,9 +28,9 @@ def check(config: Config) -> None:
 
 
 def check_changes(config: Config, saved: Mapping[str, Any]) -> None:
-    """Raises Refusal if new settings of S3 lack the library or keys.
+    """Raises Refusal if the S3 settings have changed, and the S3 library or the access keys are missing.
 
-    With unchanged settings the cluster must start, and `knarr status` reports what is missing.
+    Unchanged settings are not checked, so that the cluster still starts. `knarr status` reports what is missing.
     """
     before = as_config(saved)
     if bucket_prefix(config) and (
@@ -81,7 +81,7 @@ def require_free_bytes(path: Path, count: int) -> None:
 
 
 def check_key_exposure(config: Config, uploading: bool = False) -> None:
-    """Raises Refusal if a backup would copy the Secrets' key into the data directory, although it is kept elsewhere.
+    """Raises Refusal if the Secrets' key is kept outside the data directory, but a backup would copy the key there.
 
     An unencrypted backup does that if it is stored in the data directory, or is staged there for an upload.
     """

@@ -1,8 +1,8 @@
 """Reads the configuration file: a YAML mapping whose keys are the names of flags. The flags `--logs-NAME` are the
 section `logs`; their keys may also be written `logs.NAME`.
 
-It works on the syntax tree, which has line numbers and leaves scalars as text. The setting decides the type of its
-value, as on the command line, so `node-name: 007` and `gpu: no` stay as written.
+This module uses the YAML syntax tree, which has line numbers and leaves scalars as text. Each setting decides the type
+of its value, as on the command line, so `node-name: 007` and `gpu: no` stay as written.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ BYTES_MAX = 1 << 20
 KEYS = {each.key: each for each in (location_flags.DATA_DIR, *location_flags.JOIN, *declarations.HOST)}
 SECTION = "logs"
 COMMAND_LINE_ONLY = ("config", "detach", "take-over", "output")
-# Maps other programs' names for settings to knarr's keys. For these names, the most similar key is the wrong hint.
+# Maps the setting names of other programs to knarr's keys. A hint based on similar spelling would name the wrong key.
 FOREIGN_KEYS = {
     "node-labels": "labels",
     "logs.enabled": "logs-collect",
@@ -123,7 +123,10 @@ def documented_key(key: str) -> str:
 
 
 def data_dir(path: str | None) -> str | None:
-    """The data directory that a file names. A mistake in another key must not break `knarr down`. Raises Refusal."""
+    """The data directory that a file names. Raises Refusal.
+
+    The other keys are skipped, because a mistake in them must not break `knarr down`.
+    """
     return None if path is None else read(path, only=location_flags.DATA_DIR).values.get("data_dir")
 
 

@@ -61,7 +61,7 @@ def _split_pair(name: str, text: str) -> tuple[str, str]:
 
 
 def resolve_masks(values: dict[str, Any], given: Mapping[str, Any]) -> None:
-    """Make the node prefix lengths in `values`, the merged saved and given settings, consistent.
+    """Make the node prefix lengths in `values` consistent. `values` holds the saved settings, merged with `given`.
 
     The IPv4 prefix length has two flags, which must agree. The IPv6 prefix length is reset when its range is cleared.
     """
@@ -84,7 +84,7 @@ def refuse_ipv6_alone(name: str, text: str) -> None:
 
 
 def configured_ranges(config: Config) -> Ipv6Ranges:
-    """The ranges in valid settings."""
+    """The IPv6 ranges in `config`, which must be valid."""
     pods = (IPv6Network(config.ipv6_cluster_cidr),) if config.ipv6_cluster_cidr else ()
     services = (IPv6Network(config.ipv6_service_cidr),) if config.ipv6_service_cidr else ()
     return Ipv6Ranges(pods, services, _node_prefix(config))
@@ -148,7 +148,7 @@ def check_node_prefix(prefix: int) -> None:
 
 
 def parse_pod_range(what: str, text: str, node_prefix: int) -> IPv6Network:
-    """Parse a range whose nodes each get a part with this prefix length.
+    """Parse a pod range. Each node gets a subnet of the range, with the prefix length `node_prefix`.
 
     `what` names the range in messages. Raises Refusal.
     """
@@ -227,6 +227,6 @@ def describe_exposure(addresses: str) -> str:
 
 
 def warn_of_public_address(config: Config, say: Callable[[str], None]) -> None:
-    """Warn a host that is about to get IPv6 if its IPv6 address is public. An IPv4 NAT does not hide that address."""
+    """Before this host gets IPv6, warn if its IPv6 address is public. An IPv4 NAT does not hide that address."""
     if address := public_address(config):
         say(f"warning: {describe_exposure(f'the public address {address}')}")

@@ -1,6 +1,6 @@
-"""The file of the setting `kubeconfig`. It is outside the data directory, so it may hold what knarr did not write.
+"""The file that the setting `kubeconfig` names. It is outside the data directory, so others may have written to it.
 
-knarr recognizes its entries by name. It cannot use their certificates, because a reset or a new CA changes those.
+knarr recognizes its own entries by name, not by certificate, because a reset or a new CA changes the certificates.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What to use instead of each setting of k3s. Its flags and the keys of its config.yaml have the same names.
+"""What to use instead of each setting of k3s. In k3s, a flag and its key in config.yaml have the same name.
 
 Sources: k3s' manual, "k3s server" and "k3s agent"; k3s `pkg/cli/cmds/server.go`.
 """
@@ -129,7 +129,7 @@ PART_HINTS: Final = {
     "runtimes": "remove it; knarr creates no RuntimeClasses",
 }
 DOCKER_HINT: Final = "use unix:///path/to/socket. Unlike in k3s, this is no switch: `--runtime docker` selects Docker"
-#: The data directory of a server or an agent of k3s has one of these, and knarr's has none.
+#: The data directory of a k3s server or agent contains one of these entries. knarr's data directory contains none.
 _DATA_DIR_ENTRIES: Final = ("server/db", "server/token", "agent/k3scontroller.kubeconfig")
 
 

@@ -1,4 +1,4 @@
-"""Parses `--system-reserved` and `--eviction-hard`, which are like kubelet's flags, stub domains, and durations."""
+"""Parses stub domains, durations, and the flags `--system-reserved` and `--eviction-hard`, which are like kubelet's."""
 
 from __future__ import annotations
 

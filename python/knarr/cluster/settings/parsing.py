@@ -18,10 +18,10 @@ if TYPE_CHECKING:
 
 DNS_1123_SUBDOMAIN = re.compile(r"[a-z0-9]([-a-z0-9]*[a-z0-9])?(\.[a-z0-9]([-a-z0-9]*[a-z0-9])?)*")
 PIDS_MAX = 1 << 22  # the kernel rejects a higher limit
-NODES_BITS_MAX = 16  # A pod range has at most 2^16 parts for nodes, as in Kubernetes.
+NODES_BITS_MAX = 16  # A pod range is split into at most 2^16 node subnets, as in Kubernetes.
 GRACE_SECONDS_MIN = 12
 AGE_SECONDS_MIN, AGE_SECONDS_MAX = 60, 36_500 * 24 * 3600
-SIZE_BYTES_MIN = 16 << 20  # The smallest store quota, log store and history.
+SIZE_BYTES_MIN = 16 << 20  # The minimum size for the store quota, the log store and the history.
 PARTS = (
     *("load-balancer", "local-path", "pod-network", "network-policy", "service-proxy"),
     *("dns", "metrics", "log-store", "history"),

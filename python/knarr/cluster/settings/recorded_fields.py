@@ -21,7 +21,7 @@ class RecordedFields:
     security_files: tuple[str, ...] = field(default=(), compare=False, repr=False)
     config_file: str = field(default="", compare=False, repr=False)  # The file of the last start.
     file_fields: tuple[str, ...] = field(default=(), compare=False, repr=False)  # The fields that the file has set.
-    # The file's values that a flag overrides, as FIELD=JSON.
+    # The values in the configuration file that are overridden by flags, as FIELD=JSON.
     overridden: tuple[str, ...] = field(default=(), compare=False, repr=False)
     # When each synced setting was changed, as FIELD=MILLISECONDS.
     changed_at: tuple[str, ...] = field(default=(), compare=False, repr=False)
@@ -30,7 +30,8 @@ class RecordedFields:
     node_ip_detected: bool = field(default=False, compare=False, repr=False)
     # Whether this host has joined with an address on a VPN. If so, it waits for the VPN, and uses no other address.
     node_ip_on_vpn: bool = field(default=False, compare=False, repr=False)
-    # Set until the server has confirmed a new service_cidr (service_range.py). It is "" if the old value was lost.
+    # The old service_cidr, kept until the server has confirmed the new value (service_range.py).
+    # It is "" if the old value was lost.
     previous_service_cidr: str | None = field(default=None, compare=False, repr=False)
 
     @property

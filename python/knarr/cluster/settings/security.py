@@ -66,8 +66,11 @@ def changed_files(config: Config) -> list[str]:
 
 
 def shared_settings(config: Config) -> dict[str, Any]:
-    """What a joining master inherits, by key: the values that are set. A file is given by its content. A path inside
-    the data directory is given relative to that directory. Raises Refusal."""
+    """The security settings that a joining master inherits, by key. Unset settings are left out.
+
+    For a file, the value is the file's content. A path inside the data directory is relative to that directory.
+    Raises Refusal.
+    """
     shared = {}
     files: dict[str, str] = dict(saved_file_contents(config).items())
     for setting in SECURITY:
@@ -107,9 +110,10 @@ def differing_keys(ours: Mapping[str, str], theirs: Mapping[str, str]) -> list[s
 
 
 def inherit(config: Config, cluster: Mapping[str, Any]) -> tuple[dict[str, Any], dict[str, bytes]]:
-    """The values (by field) and the files (by relative path) that a joining master inherits from the cluster's
-    `shared_settings`. Raises Refusal if the host was given other settings, or does not know one of the cluster's
-    settings.
+    """Returns what a joining master inherits from the cluster's `shared_settings`: values by field, and files by
+    relative path.
+
+    Raises Refusal if the host was given different settings, or does not know one of the cluster's settings.
     """
     own = shared_settings(config)
     known = {each.key: each for each in SECURITY}

@@ -22,7 +22,7 @@ FileField = Literal[
     "audit_webhook_config_file",
 ]
 """The security settings that name a file whose content is saved at each start."""
-OFF = "none"  # This value resets a security setting, a synced one or a secret.
+OFF = "none"  # This value resets a security setting, a synced setting or a secret.
 AUTO = "auto"  # This value resets a number that knarr can choose by itself.
 IPV6_FIELDS = {"cluster_cidr": "ipv6_cluster_cidr", "service_cidr": "ipv6_service_cidr", "node_ip": "ipv6_node_ip"}
 """The settings that may be `IPV4,IPV6`, and the fields of their second halves."""
@@ -49,7 +49,7 @@ class Setting(NamedTuple):
 
 
 def setting(type: ValueType, metavar: str | None, help: str, default: Any = dataclasses.MISSING, **rest: Any) -> Any:
-    """Declare a field of a dataclass as a setting. Its default is appended to the help, or replaces `{}` there."""
+    """Declare a field of a dataclass as a setting. The default replaces `{}` in `help`, or is appended to `help`."""
     if default and "[default:" not in help:
         help += "  [default: {}]"
     declared = Setting("", type, metavar, help.format(default), default, **rest)
@@ -62,7 +62,7 @@ def settings_of(cls: Any) -> tuple[Setting, ...]:
 
 
 def whole_value(config: Any, field: str) -> Any:
-    """A setting's value as its flag has it, with the IPv6 half if there is one."""
+    """A setting's value in the form that its flag takes, including the IPv6 half if there is one."""
     second = getattr(config, IPV6_FIELDS[field]) if field in IPV6_FIELDS else ""
     return f"{getattr(config, field)},{second}" if second else getattr(config, field)
 

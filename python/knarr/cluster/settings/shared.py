@@ -13,7 +13,7 @@ _ADDRESS_OF_RECEIVER: Final = ("endpoint", "endpoints")
 
 
 def published_values(config: Config) -> dict[str, str]:
-    """The values by setting. Whoever may read Nodes sees them, so a receiver of logs is only a fingerprint."""
+    """The values by setting. Anyone who may read Nodes sees them, so a log receiver is replaced by its fingerprint."""
     values = {}
     for setting in HOST:
         field = setting.field
@@ -23,7 +23,7 @@ def published_values(config: Config) -> dict[str, str]:
         if value and setting.type in _ADDRESS_OF_RECEIVER:
             urls = [value] if isinstance(value, str) else value
             # Strip the options and logins before hashing. They may differ from host to host, and a hash of a password
-            # would let its readers guess the password.
+            # would let anyone who sees the hash guess the password.
             value = "fingerprint " + short_id(*sorted(each.partition(",")[0].rpartition("@")[2] for each in urls))
         values[setting.key] = str(value or "none")
     return values

@@ -26,7 +26,8 @@ knarr does not read the real value.
 
 
 def quota_bytes(config: Config) -> int:
-    """The quota that this master allows. Call this in the server, because the default follows its memory limit."""
+    """The quota that this master allows. Call this in the server process, because the default depends on the
+    memory limit of the calling process."""
     from knarr.kits.system.memory_limit import memory_limit
     from knarr.kits.text.quantity import quantity, whole_value
 

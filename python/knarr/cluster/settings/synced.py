@@ -47,7 +47,7 @@ def changes_in(values: Mapping[str, Any]) -> Changes:
 
 
 def as_fields(changes: Changes) -> dict[str, Any]:
-    """The inverse of `changes_in`. It skips the fields of later releases."""
+    """The inverse of `changes_in`. It skips fields that only later releases know."""
     known = {name: change for name, change in sorted(changes.items()) if name in FOLLOWED}
     times = [f"{name}={change.time_ms}" for name, change in known.items()]
     return {name: json.loads(change.value) for name, change in known.items()} | {"changed_at": times}
@@ -74,7 +74,8 @@ def decode(document: str | bytes) -> Changes:
     except ValueError, TypeError, KeyError, AttributeError, OverflowError:
         return {}
     whole = changes.pop(_POOL_WITH_IPV6, None)
-    # Use the pool with IPv6 only if both entries have the same time. Otherwise release 0.4 has changed the pool since.
+    # The pool has two entries: one with IPv6 addresses and one without. If their times differ, release 0.4 has changed
+    # the entry without IPv6, so the entry with IPv6 is outdated.
     if whole and _POOL in changes and whole.time_ms == changes[_POOL].time_ms:
         changes[_POOL] = whole
     return changes

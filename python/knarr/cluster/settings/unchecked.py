@@ -9,6 +9,9 @@ from knarr.cluster.settings.declarations import DEFAULTS, Config
 
 
 def as_config(values: Mapping[str, Any]) -> Config:
-    """Saved or given values by field, unchecked, for reading them by name. Missing ones are empty or the defaults."""
+    """Wrap saved or given values in a Config without validating them, so that they can be read as attributes.
+
+    `values` is keyed by field. A missing field is empty or has its default.
+    """
     required: dict[str, Any] = {"data_dir": "", "node_name": "", "node_ip": ""}
     return Config(**required | {name: value for name, value in values.items() if name in DEFAULTS})

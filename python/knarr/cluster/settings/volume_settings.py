@@ -1,4 +1,4 @@
-"""Checks of single flags `--volume-...`: the bin, and the backups of volumes."""
+"""Checks individual `--volume-...` flags. They configure the bin for deleted volumes, and the backups of volumes."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ def parse_bin_retention(text: str) -> float:
 
 
 def parse_interval_min(text: str) -> int:
-    """The shortest interval of backups that a claim gets, in seconds. Raises Refusal."""
+    """The minimum interval between two backups of a claim, in seconds. Raises Refusal."""
     seconds = duration_seconds(text)
     if seconds is None or seconds < INTERVAL_SECONDS_MIN:
         raise Refusal(f"--volume-backup-interval-min {text!r} is not a duration of 5m or more", "use one such as 15m")

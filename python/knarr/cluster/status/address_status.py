@@ -50,7 +50,7 @@ def _service_entries(service: dict[str, Any]) -> Iterator[VirtualAddress]:
         if condition := find_condition(service.get("status", {}).get("conditions"), name):
             address, nodes = parse_assignment(service, family)
             entry = _entry(address, "Service {namespace}/{name}".format_map(service["metadata"]), list(nodes))
-            # Show an address without nodes as waiting. It is no fault of the cluster, because a tenant can cause it.
+            # Show an address without nodes as waiting. This is not a cluster fault, because a tenant can cause it.
             if not nodes:
                 entry["waiting"] = condition["message"]
             yield entry
@@ -85,10 +85,11 @@ def _find_holders(config: Config, entries: list[VirtualAddress]) -> None:
 
 
 def _is_current(config: Config, address: str, name: str, candidates: dict[str, Record]) -> bool:
-    """Whether a host's unchanged Lease is still accurate. It may be stale, because a dead host's Lease keeps its
-    claims to addresses."""
+    """Whether a host's unchanged Lease is still accurate. The Lease may be stale, because it keeps claiming addresses
+    after the host has died."""
     record = candidates[name]
-    if not record.beacon:  # An earlier release has no beacon. It rewrites its Lease, so an unchanged Lease is stale.
+    # A host without a beacon runs an earlier release, which keeps rewriting the Lease. So an unchanged Lease is stale.
+    if not record.beacon:
         return False
     if name == config.node_name:
         return record.holds(address) == (address in virtual_addresses())

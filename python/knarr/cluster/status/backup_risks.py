@@ -142,7 +142,7 @@ def _password_findings(config: Config, location: str) -> Iterator[Finding]:
         return
     note, own = password.read_note(storage), identity.cluster_id(config)
     if own.startswith(identity.COPY_PREFIX) and note.cluster != own:
-        return  # Only the original cluster can move the password, so only the original reports this.
+        return  # This cluster is a copy. Only the original can move the password, so only the original warns.
     hint = (
         f"on {config.node_name}, print it with `knarr volume password`, save it away from the cluster, and then enter"
         " your copy with `knarr volume password --saved`"

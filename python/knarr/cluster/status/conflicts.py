@@ -1,4 +1,4 @@
-"""For `knarr status`: the built-in parts that are on, although a replacement does their work."""
+"""For `knarr status`: the built-in parts that are still enabled, although a replacement does their work."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The numbers of nodes and pods for `knarr status`. Only one page of each is read, however large the cluster is."""
+"""Counts nodes and pods for `knarr status`. Only one page of each list is read, however large the cluster is."""
 
 from __future__ import annotations
 

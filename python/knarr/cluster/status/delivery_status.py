@@ -41,7 +41,8 @@ class Failure(NamedTuple):
 class DeliveryReport:
     """What the notifier's last check reports about itself and its receivers.
 
-    due_at: when the next check should begin, on this host's monotonic clock. failures: by setting.
+    due_at: when the next check should begin, on this host's monotonic clock.
+    failures: why each failing receiver does not work, by the name of the receiver's setting.
     """
 
     due_at: float = 0.0

@@ -44,7 +44,7 @@ EXPIRING: Final = FaultType("Expiring")
 
 @dataclass(frozen=True, slots=True)
 class Notice:
-    """The lead times before an expiry at which `knarr status` begins to warn, and begins to fail."""
+    """How long before an expiry `knarr status` begins to warn, and how long before it begins to fail."""
 
     warning: timedelta
     failure: timedelta | None  # None if knarr cannot see a renewal. The warning then stops at the expiry.
@@ -80,7 +80,7 @@ def of_host(config: Config) -> list[Expiring]:
 
 
 def of_cluster(config: Config, nodes: Count | None, failed_secrets: Sequence[str]) -> list[Expiring]:
-    """The ACME certificates and the certificates of silent nodes that expire soon, in the same form as `of_host`.
+    """The certificates that expire soon, in the same form as `of_host`. Covers ACME and the nodes that are off.
 
     nodes: the node count from `counts`. failed_secrets: the Secrets that ACME could not renew, as NAMESPACE/NAME.
     """
@@ -140,7 +140,7 @@ def _authorities(config: Config, now: datetime) -> Iterator[Expiry]:
         end = authority.not_valid_after_utc
         cure = RENEW if end <= now else _rotation_hint(state)
         yield Expiry("the cluster's CA", end, CA, cure if config.master else f"on a master, {cure}")
-    # Once the earlier CA expires, its cross-signature of the present CA is no longer valid.
+    # The earlier CA has cross-signed the present CA. That signature becomes invalid when the earlier CA expires.
     if config.master and state and state.chain:
         for link in parse_certificates(state.chain[0].encode()):
             yield Expiry("the CA from before the last rotation", link.not_valid_after_utc, REMINDER, RESTART_PODS)

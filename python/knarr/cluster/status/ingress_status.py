@@ -95,7 +95,7 @@ def problem(ingress: IngressStatus) -> Refusal | None:
 
 
 def faults(ingress: IngressStatus) -> Iterator[Finding]:
-    """The faults of ingress. The faults of routes are left to `why`."""
+    """The faults of ingress. `knarr why` reports the faults of routes."""
     fault = INGRESS_NOT_READY if ingress.get("waitsForPods") else INGRESS_DOWN
     yield from from_refusal(fault, CLUSTER, problem(ingress))
     for text in ingress.get("warnings", ()):

@@ -44,7 +44,10 @@ def faults(providers: list[LoginProvider], host: ObjectRef) -> Iterator[Finding]
 
 
 def open_names(config: Config, upgrade: Upgrade | None) -> Iterator[Finding]:
-    """Warn of OIDC providers whose tokens may have reserved names, which are rejected once the upgrade is finished."""
+    """Warn of OIDC providers whose tokens may carry reserved names, such as `system:masters`.
+
+    Tokens with those names are rejected once the upgrade is finished.
+    """
     if upgrade is None or not (config.authentication_config or config.oidc_issuer_url):
         return
     from knarr.apiserver.upgrade import RESERVED_NAMES_LEVEL  # These imports load the core.

@@ -110,7 +110,10 @@ def too_few_masters(config: Config, members: Sequence[Member]) -> Iterator[Findi
 
 
 def group_problem(config: Config) -> Refusal | None:
-    """Reports a node that reaches only masters of earlier groups."""
+    """The problem to report if this node reaches only outdated masters.
+
+    Each recovery or restore starts a new group of masters. A master is outdated if its group is older than the node's.
+    """
     record = None if config.master else group_record.read(config)
     responding = peers.probe(config, masters.known_addresses(config)) if record else []
     if record is None or not responding or any(record.group.admits(each.group) for each in responding):
@@ -134,7 +137,7 @@ def clock_problem(config: Config) -> Refusal | None:
 
 def refuse_unverified(config: Config, asked: Iterable[str], verified: Iterable[peers.Peer]) -> list[str]:
     """Raises Refusal if a master failed the probe but accepts connections. That master is slow, or its certificate is
-    not trusted. It may still work, so no new group must be founded.
+    not trusted. The master may still work, so the caller must not start a new group of masters.
 
     Returns the masters that cannot be reached. They cause no refusal, because a lost host looks the same.
     """
@@ -176,7 +179,10 @@ def _clock_problem(config: Config, differences: Iterable[float]) -> Refusal | No
 
 
 async def _seconds_ahead(address: str) -> float | None:
-    """How far this clock is ahead of a master's. Only for hints: TLS is unverified, as a wrong clock breaks it."""
+    """How far this clock is ahead of a master's. Use the result only for hints.
+
+    The master's certificate is not verified, because a wrong clock would make the verification fail.
+    """
     try:
         theirs = await server_time(Connection((f"https://{address}",), insecure=True), CLOCK_RESPONSE_SECONDS_MAX)
     except OSError, EOFError, ValueError:

@@ -1,4 +1,4 @@
-"""Keeps `knarr down` from ending a pod that holds the last copy of a deleted volume's open files."""
+"""Keeps `knarr down` from ending a pod if the pod's open files are the last copy of a deleted volume's data."""
 
 from __future__ import annotations
 
