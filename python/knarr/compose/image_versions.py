@@ -67,7 +67,7 @@ class Images:
     ) -> dict[str, KnownImage]:
         """Choose the images for `Target.images`. Raises Refusal if a service cannot get its image.
 
-        pull: `always`, `missing` or `never` replaces each `pull_policy`. titles: only these services.
+        pull: `always`, `missing` or `never`; overrides each `pull_policy`. titles: handle only these services.
         """
         choices = self._choose_all(pull, seconds, titles, looks_only=False)
         self._refuse_failures(choices, "nothing was changed")
@@ -190,9 +190,10 @@ class Images:
         return ""
 
     def earlier_form(self, component: Component) -> Component | None:
-        """The component with the plain image name of its running workload, if that workload runs the very same image.
+        """A copy of the component that names its image without a digest, as the running workload does.
 
-        A service that is otherwise unchanged then needs no restart only to get its digest.
+        Returns None unless that workload runs the very same image. With this copy, an otherwise unchanged service is
+        not restarted just to add the digest.
         """
         known = recorded_image(component.workload)
         workload = self._workloads.get(component.name)

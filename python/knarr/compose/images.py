@@ -46,14 +46,14 @@ def building_host(components: Sequence[Component], connection: Connection, data_
 
 
 def _share_a_ca(first: Connection, second: Connection) -> bool:
-    """Whether two connections trust a common CA. While the keys are replaced, a kubeconfig has two CAs."""
+    """Whether two connections trust a common CA. During key rotation, a kubeconfig has two CAs."""
     return bool(first.ca and second.ca) and (first.ca.strip() in second.ca or second.ca.strip() in first.ca)
 
 
 def build_images(config: Config, components: Sequence[Component], show: Show, say: Say) -> None:
-    """Set the built image in each container that has `build`, or that names the `image` of such a container.
+    """Build the image of each service that has `build`, and set it in the service's container.
 
-    Raises Refusal.
+    Other services that name the same `image` get the built image too. Raises Refusal.
     """
 
     def image_of(title: str, build: Build, name: str) -> str:

@@ -26,7 +26,7 @@ class Report:
 
 
 class Keys:
-    """A mapping of the Compose file, and its place there."""
+    """A YAML mapping in the Compose file, with its position in the file. Tracks which of its keys have been read."""
 
     def __init__(self, values: Mapping[str, Any] | None, path: str, report: Report) -> None:
         self.values = values or {}

@@ -1,4 +1,4 @@
-"""Stops, starts and restarts services as they are in the cluster. No change of the Compose file is applied."""
+"""Stops, starts and restarts the deployed services, without applying any change in the Compose file."""
 
 from __future__ import annotations
 
@@ -120,9 +120,9 @@ class Lifecycle:
                 self._check_image_volumes(each)
 
     def _check_image_volumes(self, workload: Object) -> None:
-        """Check for files in an image's VOLUME.
+        """Raise Refusal if a running container has nothing mounted at a VOLUME path of its image.
 
-        Release 0.5 gave that path no claim, so the files would be lost with the container.
+        Release 0.5 gave such a path no claim, so its files would be lost with the container.
         """
         title = self._title(workload)
         for pod in filter(is_running, self._deployed.pods([name_of(workload)])):
@@ -180,7 +180,7 @@ class Lifecycle:
                     self._show(self._title(each), "restarted" if replaces else "started")
 
     def _awaited_conditions(self, workload: Object, starting: Sequence[Object], also_waiting: str) -> set[str]:
-        """The `depends_on` conditions of a workload that its starting dependents wait for.
+        """The `depends_on` conditions that the workloads in `starting` require of this workload.
 
         Without the Compose file, assume the strictest condition that a dependent can have asked for.
         """
@@ -254,7 +254,7 @@ class Lifecycle:
 
 
 def _copy_of(job: Object) -> Object:
-    """A new Job that does the same."""
+    """A copy of a Job, to run it again."""
     spec = {key: value for key, value in job["spec"].items() if key not in ("selector", "suspend")}
     metadata = spec["template"]["metadata"]
     labels = {key: value for key, value in metadata["labels"].items() if key not in _JOB_LABELS}

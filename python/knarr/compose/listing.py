@@ -28,7 +28,7 @@ class Container:
 
 
 def list_containers(deployed: Deployed, workloads: Sequence[Object], now: float) -> Iterator[Container]:
-    """List the containers. Containers of `compose run` follow their service's own. Raises ApiError."""
+    """List the containers. A service's `compose run` containers come after its regular ones. Raises ApiError."""
     pods = sorted(deployed.stored.pods(), key=lambda each: (each["metadata"]["creationTimestamp"], name_of(each)))
     services = deployed.stored.own("Service")
     for workload in workloads:

@@ -17,7 +17,7 @@ from knarr.compose.unsupported import DEVICE_WAY, OWN_CLAIM_WAY
 from knarr.kits.objects import Object
 from knarr.kits.system.presence import is_dir, is_file
 
-#: Compose gives no size. A local volume may grow beyond it.
+#: The size of every claim, because Compose specifies none. A local volume may grow beyond this size.
 CLAIM_SIZE: Final = "2Gi"
 #: Every node has these paths, so a service that mounts them can run anywhere.
 _SYSTEM_PATHS: Final = (
@@ -57,7 +57,7 @@ class Mounts:
     def warn_of_downtime(self, *, stops_first: bool) -> None:
         """Warn that an update interrupts the service.
 
-        The warning is given if the cause is the image's VOLUME, which the Compose file does not show.
+        Warns only if the image's VOLUME causes the downtime, because the Compose file does not show that cause.
         stops_first: whether the service has ports, and stops before its successor starts.
         """
         keys = self._service.keys
@@ -215,9 +215,9 @@ class Mounts:
         self._mount(name, {"hostPath": source}, target, readOnly=is_read_only, mountPropagation=propagation)
 
     def _copy_file(self, volume: Keys, path: Path, target: str, is_read_only: bool) -> bool:
-        """Copy a small file, unless the container may write to it.
+        """Replace the bind mount of a small file with a copy of the file. Returns whether it was copied.
 
-        If this machine is not a node, a writable text file is copied too.
+        A writable mount is copied only if the file is text and this machine is not a node.
         """
         if not is_read_only and self._service.context.target.node:
             return False

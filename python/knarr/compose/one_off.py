@@ -27,7 +27,7 @@ from knarr.conventions.image_reports import ImageConfig
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import Object, at, has_ended, is_condition_true, name_of
 
-#: How long a Job stays after its end if no client removes it. Its log stays longer.
+#: How long a finished Job is kept if no client removes it. Its log is kept longer.
 _KEPT_SECONDS: Final = 60
 _SHELL: Final = "/bin/sh"
 _SHELL_VARIABLE: Final = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
@@ -53,7 +53,7 @@ def whole_command(container: Object, image: ImageConfig | None) -> list[str]:
 class OneOff:
     """The Job of one `compose run`.
 
-    All methods raise ApiError. held_command: the container waits for the client, and then runs this.
+    All methods raise ApiError. held_command: the command that the container runs after it has waited for the client.
     """
 
     def __init__(
@@ -74,12 +74,12 @@ class OneOff:
         container |= without_empty(stdin=stdin, stdinOnce=stdin, tty=tty)
         if held_command:
             # Without a terminal, the end of the input means that the client has gone.
-            # The duplicated descriptors keep both outputs open: containerd cuts off stdin as soon as stdout or stderr
-            # is closed.
+            # Descriptors 8 and 9 keep stdout and stderr open, because containerd cuts off stdin as soon as either is
+            # closed.
             script = 'read -r _ ; exec "$@"' if tty else 'read -r _ && exec "$@" 8>&1 9>&2'
             container["command"] = [_SHELL, "-c", script, "sh", *self._restoring_variables(), *held_command]
             container.pop("args", None)
-        #: The input that lets the waiting container go on. A terminal would echo a newline, but not Ctrl-D.
+        #: The input that lets the waiting container go on. A terminal gets Ctrl-D, because it would echo a newline.
         self.release = b"\x04" if tty else b"\n"
 
     def _restoring_variables(self) -> list[str]:

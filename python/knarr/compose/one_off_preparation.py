@@ -1,4 +1,4 @@
-"""Prepares a service for `compose run`: the flags' changes, its image and its volumes. It starts nothing."""
+"""Prepares a service for `compose run`: applies the flags, gets the image, and creates the volumes. Starts nothing."""
 
 from __future__ import annotations
 
@@ -114,7 +114,7 @@ def prepare(stored: Stored, project: Project, title: str, request: Request) -> t
     used = {name for each in (*application.components, *application.inactive) for name in each.claims}
     if not checks.has_namespace(stored):
         claims = list(map(name_of, application.claims))
-        # No warning here: the second search warns about unreadable bins, for the claims that this command creates.
+        # Do not warn about unreadable bins here. The second `find` below warns, but only for the claims to be created.
         binned = deleted_volumes.find(stored.client, stored.namespace, claims, warn=lambda _: None)
         _refuse_empty_volumes(deleted_volumes.objections(binned, stored.namespace, claims, used, has_namespace=False))
         checks.create_namespace(stored)

@@ -23,7 +23,7 @@ class ProjectChange:
     titles: Mapping[str, str] = field(default_factory=dict)
     before: Sequence[Object] = ()
     after: Sequence[Object] = ()
-    hidden_data: Sequence[tuple[Object, str]] = ()  # what `up` warns of
+    hidden_data: Sequence[tuple[Object, str]] = ()  # objects that would hide existing data, each with its warning
     # The workloads whose VOLUME data moves into a claim before the release. The plan's own search for hidden data does
     # not know of that move, so only `hidden_data` counts for these workloads.
     moved: Sequence[str] = ()
@@ -35,7 +35,7 @@ class ProjectChange:
         return replace(report, harms=tuple(sorted(harms)))
 
     def _further_hidden_data(self, harms: Sequence[Harm]) -> Iterator[Harm]:
-        """The harms of hidden data that only `up` finds.
+        """The `data-hidden` harms that `up` finds and the plan does not.
 
         Unlike the plan, `up` knows the paths of services that do not run, and the volumes that are left after `down`.
         """

@@ -51,7 +51,7 @@ class Port(NamedTuple):
     protocol: str
     published: int = 0  # 0 for any
     address: str = ""  # empty for all
-    is_dual_stack: bool = False  # whether all IPv6 addresses count too
+    is_dual_stack: bool = False  # whether the port is also published on all IPv6 addresses
 
 
 PortNames = dict[tuple[int, str], str]  # by a container's port and its protocol
@@ -96,7 +96,7 @@ def exposed_ports(keys: Keys) -> list[Port]:
 def port_names(published: Iterable[Port], site: Site | None) -> PortNames:
     """The names of a service's ports.
 
-    Services target these names instead of numbers, so old and new pods both serve while a release changes a port.
+    A Service's `targetPort` is a name, not a number, so old and new pods both serve while a release changes a port.
     """
     names = {(site.port.target, "TCP"): "http"} if site else {}
     for port in published:

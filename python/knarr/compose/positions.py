@@ -10,8 +10,9 @@ from knarr.codec import YamlError, yaml_nodes
 
 
 def position_of(files: Sequence[Path], title: str, keys: Sequence[str] = ()) -> str:
-    """The place of a service or key, such as `compose.yaml, line 12`; "" if no file has the service itself, as with
-    `include`.
+    """The position of a service or key, such as `compose.yaml, line 12`.
+
+    Returns "" if none of the files defines the service directly, for example if it comes from `include`.
 
     keys: the path of a key within the service. The last file that sets the key counts. If no file sets it, the first
     file that has the service counts.
@@ -27,7 +28,7 @@ def position_of(files: Sequence[Path], title: str, keys: Sequence[str] = ()) -> 
 
 
 def _lines(file: Path, path: Sequence[str]) -> Iterator[int]:
-    """The line of each key of the path, as far as the file has them."""
+    """The line number of each key in `path`. Stops at the first key that the file lacks."""
     try:
         node = yaml_nodes(file.read_bytes())[0]
     except OSError, YamlError, IndexError:

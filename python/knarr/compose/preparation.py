@@ -73,7 +73,7 @@ def prepare(
 
 
 def check_project(stored: Stored, request: Request, application: Application) -> None:
-    """Refuse whatever can be refused before a long build. Raises Refusal, ApiError."""
+    """Run the checks that need no images, so that a refusal comes before a long build. Raises Refusal, ApiError."""
     project = request.project
     identity.check_directory(stored, request.directory)
     names = set(map(object_name, (*project.config["services"], *project.inactive)))
@@ -85,6 +85,6 @@ def check_project(stored: Stored, request: Request, application: Application) ->
 
 
 def check_files(stored: Stored, request: Request, application: Application) -> None:
-    """Notices a forgotten Compose file. Raises Refusal, ApiError."""
+    """Check that the user has not left out one of the project's Compose files. Raises Refusal, ApiError."""
     if not (request.removes_orphans or request.services):
         identity.check_files(stored, application, request.project.files, request.project.inactive)

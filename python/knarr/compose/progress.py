@@ -109,7 +109,7 @@ def _progress_of_pods(component: Component, pods: Sequence[Object]) -> Progress:
 def _gets_requests(old_pod: Object) -> bool:
     """Whether an old pod still gets requests.
 
-    Without draining, as in release 0.5, the service's name resolves to the pod until the pod is gone.
+    Pods from release 0.5 are not drained. The service's name resolves to an undrained pod until the pod is gone.
     """
     is_draining = is_terminating(old_pod) and DRAIN in annotations_of(old_pod)
     return at(old_pod, "status", "phase") == "Running" and not is_draining

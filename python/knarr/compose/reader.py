@@ -60,7 +60,7 @@ class Selection:
         return next((each for each in (here, *here.parents) if any(map(is_file, _candidates(each)))), here)
 
     def paths(self) -> list[Path]:
-        """The Compose files, as far as flags, the environment and the default names tell."""
+        """The Compose files that can be found from the flags, the environment and the default file names."""
         named = self.files or list(filter(None, os.environ.get("COMPOSE_FILE", "").split(os.pathsep)))
         if named:
             return [Path(each).resolve() for each in named if each != "-"]
@@ -80,7 +80,7 @@ class Project:
     config: Mapping[str, Any]  # in Compose's canonical form, with the services of the active profiles
     written: Mapping[str, Any]  # the configuration before variables and env files are filled in; empty if unknown
     inactive: frozenset[str] = frozenset()  # the services of other profiles
-    variables: Mapping[str, str] | None = None  # the variables that secrets and configs name in `environment`
+    variables: Mapping[str, str] | None = None  # the variables that secrets and configs get via `environment`
     warnings: Sequence[str] = ()
     files: Sequence[Path] = ()
     every_profile: Mapping[str, Any] = field(default_factory=dict)  # `config` with all services; empty if unknown
@@ -121,7 +121,7 @@ def read_project(selection: Selection, services: Sequence[str] = ()) -> Project:
 def _with_profiles_of(
     titles: set[str], selection: Selection, active: Mapping[str, Any], whole: Mapping[str, Any]
 ) -> Selection:
-    """The selection with the profiles of some services.
+    """A copy of the selection that also activates the profiles of the given services.
 
     The profiles of the services that are already active are added too, because --profile overrides COMPOSE_PROFILES.
     """
@@ -154,7 +154,7 @@ def read_project_name(selection: Selection) -> str:
 
 
 def _read_variables(selection: Selection, config: Mapping[str, Any]) -> dict[str, str]:
-    """Read the variables that secrets and configs name.
+    """Read the values of the environment variables that secrets and configs refer to.
 
     Compose prints only the variables' names. To get the values, Compose is run on an extra file that uses them.
     """
@@ -218,7 +218,7 @@ def _with_single_dollars(value: Any) -> Any:
 
 
 def _messages(result: subprocess.CompletedProcess[bytes]) -> list[str]:
-    """The lines of standard error, each once and without its time."""
+    """The lines of standard error, without duplicates and timestamps."""
     messages = []
     for line in filter(None, result.stderr.decode(errors="replace").splitlines()):
         logged = _LOG_LINE.fullmatch(line)

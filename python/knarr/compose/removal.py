@@ -20,7 +20,10 @@ CLAIM: Final = "PersistentVolumeClaim"
 
 
 def require_no_last_copies(stored: Stored, workloads: Sequence[Object]) -> None:
-    """Raises Refusal if a pod of these workloads runs with a volume whose directory is gone. Raises ApiError."""
+    """Raises Refusal if a pod of these workloads may hold the last copy of a volume's data. Raises ApiError.
+
+    That is the case if the volume's directory was deleted while the pod was running.
+    """
     for each in find_missing_data(stored.client, workloads):
         if each.last_copy:
             raise Refusal(each.last_copy, f"{each.rescue_hint}. To stop it anyway, add --yes")

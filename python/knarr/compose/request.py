@@ -36,7 +36,7 @@ class Output:
 
 
 def selected_part(application: Application, request: Request, running: Collection[str]) -> Application:
-    """The named services with their dependencies, and with the running services that ask to restart with them.
+    """Select the named services, their dependencies, and running dependents that have `restart: true`.
 
     running: the names of the project's workloads.
     """
@@ -61,7 +61,7 @@ def selected_part(application: Application, request: Request, running: Collectio
 
 
 def dependencies_of(components: Sequence[Component], titles: Collection[str]) -> set[str]:
-    """The direct and indirect dependencies of some services. Each component comes after its dependencies."""
+    """The direct and indirect dependencies of some services. `components` must list dependencies before dependents."""
     reached: set[str] = set()
     for each in reversed(components):
         if each.title in titles or each.title in reached:

@@ -49,7 +49,8 @@ def read_restarts(service: Service, awaited: set[str], serves: bool, is_public: 
     is_server = COMPLETED not in awaited and (serves or HEALTHY in awaited)
     if policy == "no" or (not policy and COMPLETED in awaited):
         return Restarts(is_job=True, is_stated=True, retries_max=0, serves=is_server)
-    # A public server stays a Deployment despite its retry limit, because a Job must stop before its successor starts.
+    # A retry limit normally makes the service a Job. A public server stays a Deployment, because a Job must stop before
+    # its successor starts, and that would cause downtime.
     if policy == "on-failure" and int(count or 0) and is_public and is_server:
         keys.warn("restart", "a service with a public address is restarted without a limit, as with `always`")
     elif policy == "on-failure" and (int(count or 0) or not serves):

@@ -11,7 +11,7 @@ from knarr.compose.unsupported import EDIT_MANIFESTS
 from knarr.conventions.sysctls import SAFE_SYSCTLS
 from knarr.kits.objects import Object
 
-#: Kubernetes takes only numbers. These names have the same number in all common images.
+#: Kubernetes takes only numeric user and group ids. Each of these names has the same id in all common images.
 _IDS: Final = {"root": 0, "nobody": 65534, "nogroup": 65534}
 _LOWEST_PORT: Final = "net.ipv4.ip_unprivileged_port_start"
 _OPTIONS: Final[dict[tuple[str, str], Object]] = {

@@ -30,8 +30,8 @@ def _is_silent(stored: Stored, node: str) -> bool:
 def give_up(stored: Stored, pods: Sequence[Object]) -> list[Object]:
     """Force-delete the pods without a volume, and return them. Raises ApiError.
 
-    Pods with a volume stay, because they may still write to it. The deleted pods would have been evicted within minutes
-    anyway, and their node stops them when it returns."""
+    Pods with a volume stay, because they may still write to the volume. The deleted pods would have been evicted within
+    minutes anyway. When their node comes back, it stops them."""
     stateless = [pod for pod in pods if not any(map(_has_data, pod["spec"].get("volumes") or ()))]
     for pod in stateless:
         only_this = Preconditions(uid=uid_of(pod))

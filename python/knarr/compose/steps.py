@@ -68,7 +68,7 @@ class Steps:
     def _widen_policy(self, policy: Object, *, is_in_use: bool) -> None:
         """Write a policy, widened if it is in use.
 
-        A widened policy has both sets of rules, because new pods may need the new rules, and old pods the old rules.
+        A widened policy has both the old and the new rules, because old and new pods may each need their own.
         """
         self._stored.write(handover.widened(policy, self._differences.present_of(policy)) if is_in_use else policy)
 
@@ -100,9 +100,10 @@ class Steps:
         return True
 
     def _set_expectations(self, component: Component, present: Object | None) -> None:
-        """Tell the follower which services must run.
+        """Tell the `Follower` whether this service must run.
 
-        A service that was already broken must not roll back the release of services that do not need it.
+        If an unchanged service was already broken, and no changed service needs it, its failure is tolerated. Otherwise
+        it would roll back an unrelated release.
         """
         differences, title = self._differences, component.title
         status = at(present, "status") or {}
@@ -157,8 +158,8 @@ class Steps:
     def _stop_predecessors(self, component: Component, present: Object | None) -> bool:
         """Stop the workloads that a service replaces.
 
-        Those workloads keep running until the migrations have completed. A migration that depends on a replacing
-        service is not awaited.
+        Those workloads keep running until the migrations have completed. They do not wait for a migration that itself
+        depends on one of the replacements.
         """
         if not (predecessors := handover.predecessors(component, present, self._leaving)):
             return True

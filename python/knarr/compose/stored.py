@@ -40,8 +40,8 @@ STOPPED_REPLICAS: Final = "knarr.dev/stopped-replicas"
 #: A label of the Job and the pod of `compose run`: the name of the service.
 ONE_OFF: Final = "knarr.dev/one-off"
 _WRITE_ATTEMPTS: Final = 10
-#: A write removes these annotations unless the Compose file asks for them. That includes the mark of a rollback,
-#: because each `up` is a new attempt.
+#: A write removes these annotations unless the Compose file asks for them. ROLLED_BACK is among them because each
+#: `up` is a new attempt.
 _REPLACED: Final = (UNDERSCORE_NAME, ROLLBACK_ON_FAILURE, ROLLED_BACK, STOPPED_REPLICAS)
 
 

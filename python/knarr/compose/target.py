@@ -43,7 +43,7 @@ def examine(client: HttpClient, project: Project, data_dir: str | None) -> Targe
 def _has_ipv6(client: HttpClient) -> bool | None:
     try:
         ranges = finish(client.list(resources.SERVICE_CIDRS))["items"]
-    except Forbidden, NotFound:  # If the cluster lacks IPv6, the API server refuses an IPv6 Service anyway.
+    except Forbidden, NotFound:  # Not knowing is safe: a cluster without IPv6 refuses IPv6 Services.
         return None
     return any(":" in cidr for each in ranges for cidr in each["spec"]["cidrs"])
 

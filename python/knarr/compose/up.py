@@ -1,4 +1,4 @@
-"""`up` as a release: what the transaction must know of a project."""
+"""Runs `up` as a release. `Up` describes the project to the release transaction."""
 
 from __future__ import annotations
 
@@ -41,15 +41,16 @@ from knarr.releasing.writes import is_changed
 if TYPE_CHECKING:
     from knarr.planning.rehearsal import Rehearsal
 
-# The simulated time that one sleep takes while a plan's copy is idle. While the copy works, no simulated time passes.
+# A plan runs `up` on a copy of the cluster. A sleep advances the simulated time by this much if the copy is idle, and
+# not at all if the copy is busy.
 _IDLE_SLEEP_SECONDS: Final = 5.0
 
 
 def release_project(stored: Stored, prepared: Prepared, request: Request, output: Output, options: Options) -> Up:
     """Run `up` as a release. Raises ReleaseFailed, Refusal, ApiError.
 
-    Moving the data of an image's VOLUME restarts its service. So before any move, the release must pass its checks as
-    if the move were done."""
+    Moving the data of an image's VOLUME restarts the service. So the release is checked first, as if the data had
+    already moved. The data moves only if the checks pass."""
     if prepared.moves:
         draft = prepared._replace(application=copy.deepcopy(prepared.application))  # `Up` changes its objects.
         check(stored.client, Up(stored, draft, request, Output()), options)
@@ -66,7 +67,7 @@ class Up(Change):
     keeps_first_release = True
     has_images = True
     shows_progress = True
-    #: Set after a release whose outcome could not be seen in full.
+    #: Set if the outcome of the release could not be fully verified.
     doubt: ReleaseUnverified | None = None
 
     def __init__(self, stored: Stored, prepared: Prepared, request: Request, output: Output) -> None:
@@ -117,7 +118,7 @@ class Up(Change):
         return writes
 
     def note_earlier_data(self, real: HttpClient) -> None:
-        """Look for earlier data of the new volumes, in the bins and in Docker.
+        """Look for earlier data of the new volumes, among the nodes' deleted volumes and among Docker's volumes.
 
         real: a client of the real cluster, because a plan's copy has no nodes.
         """
@@ -173,7 +174,7 @@ class Up(Change):
 
     @property
     def earlier_faults(self) -> list[str]:
-        """The unchanged services and the addresses that still do not work after a successful release."""
+        """The faults that remain after a successful release: broken unchanged services, and failing addresses."""
         faults = self._steps.earlier_faults
         texts = [located(self, ref_of(each.item) if each.item else None, str(each)) for each in faults]
         return [*texts, *self.bad_gateways]
@@ -243,7 +244,7 @@ class Up(Change):
         return [each for each in deployments if name_of(each) in running - stranded]
 
     def must_follow(self, client: Object, replaced: Sequence[Object]) -> bool:
-        """Whether a client must restart after the replaced workloads.
+        """Whether a client must restart because the workloads in `replaced` were replaced.
 
         A proxy must restart even if `up` has not selected it.
         """
@@ -277,7 +278,7 @@ class Up(Change):
 class _CopySwitch:
     """The `Switch` for a plan's copy.
 
-    A plan's copy has no containers that a gate could try, and no time passes in its steps.
+    The copy runs no containers, so no gate can test them. Time on the copy is only simulated.
     """
 
     seconds_left = math.inf

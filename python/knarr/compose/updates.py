@@ -15,7 +15,7 @@ _DEADLINE_SECONDS: Final = 600  # Kubernetes' default for progressDeadlineSecond
 
 class Updates(NamedTuple):
     starts_first: bool  # whether the new container starts before the old one stops
-    monitor_seconds: int  # how long a new container must work before it counts
+    monitor_seconds: int  # how long a new container must work before it counts as available
     rolls_back: bool
 
     def annotations(self) -> dict[str, str]:
@@ -34,7 +34,7 @@ class Updates(NamedTuple):
 def read_updates(service: Service, is_job: bool, starts_first: bool) -> Updates:
     """Read a service's update settings.
 
-    starts_first: the order if the file names none.
+    starts_first: the default, used if the file does not set `order`.
     """
     deploy = service.keys.section("deploy")
     update = deploy.section("update_config")
@@ -82,7 +82,7 @@ def _check_rollback_config(section: Keys, updates: Updates) -> None:
         section.refuse("order", "must be the same as for updates", way)
     if (monitor := section.get("monitor")) is not None and seconds(monitor) != updates.monitor_seconds:
         section.refuse("monitor", "must be the same as for updates", way)
-    if section.values.get("parallelism") == 1:  # The default. Any other number is refused as unread.
+    if section.values.get("parallelism") == 1:  # The default. Other values stay unread, and unread keys are refused.
         section.get("parallelism")
     if (action := section.get("failure_action", "pause")) != "pause":
         section.refuse("failure_action", f"{action} is not supported", "use `pause`")

@@ -1,4 +1,4 @@
-"""Starts each service when its dependencies allow it, and follows all of them until they work or one fails."""
+"""Starts each service when its dependencies allow it, and watches the services until all work or one fails."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from knarr.releasing.errors import Fault
 from knarr.releasing.problems import Clock
 
 POLL_SECONDS: Final = 0.4
-#: If no container of a service runs for this long, `why` decides whether the start has failed or is only slow.
+#: After a service has had no running container for this long, `why()` decides whether its start failed or is only slow.
 STALL_SECONDS: Final = 30.0
 #: How long to wait for the result of a one-off service that no other service waits for.
 TASK_SECONDS: Final = 30.0
@@ -61,7 +61,7 @@ class Follower:
         self.tolerated_faults: list[Fault] = []
 
     def skip(self, title: str) -> None:
-        """Let nothing wait for this service."""
+        """Mark this service as done, so that nothing waits for it."""
         self._skipped.add(title)
         self._states[title] = Progress("", met=frozenset([STARTED, HEALTHY]), is_done=True)
 
@@ -73,7 +73,7 @@ class Follower:
         self._required.add(title)
 
     def tolerate(self, title: str) -> None:
-        """If this service fails, only record that."""
+        """If this service fails, record the fault instead of raising it."""
         self._tolerated.add(title)
 
     def count_as_settled(self, title: str) -> None:
@@ -118,7 +118,7 @@ class Follower:
         return all(map(self._has_address, others))
 
     def _has_address(self, component: Component) -> bool:
-        """Whether a starting service's name already resolves to it."""
+        """Whether the DNS name of a starting service already resolves to a pod."""
         if self._states[component.title].is_done or not self._states[component.title].running:
             return True
         label = {"kubernetes.io/service-name": name_of(component.names[0])}
@@ -166,7 +166,7 @@ class Follower:
     def _progress_of_job(self, component: Component, job: Object, pods: Sequence[Object]) -> Progress:
         """The state of a Job.
 
-        A task that nothing waits for counts as done after TASK_SECONDS, because it may be a worker that never ends.
+        If nothing waits for a task, it counts as done after TASK_SECONDS, because it may be a worker that never ends.
         """
         if component.title in self._settled:
             running = progress.of_job(component, job, pods, frozenset()).running
@@ -185,7 +185,7 @@ class Follower:
         return state
 
     def _stop(self, component: Component) -> None:
-        """Stop a service that has exited. Docker would not start it again, but a Deployment would do so for ever."""
+        """Scale an exited service to 0. Docker would not restart it, but a Deployment would restart it forever."""
         self._stored.patch(component.workload, {"spec": {"replicas": 0}})
         self.skip(component.title)
         self._warn(f'{component.title} is stopped, but may have run twice. Add `restart: "no"` if it is a one-off task')

@@ -15,7 +15,7 @@ def repack(archive: Archive, images: Sequence[ArchivedImage], piece_bytes: int) 
     """Stream a new archive that contains only these images.
 
     The original file is not passed on, because another program could find different images in it than `Archive` did.
-    An archive has two image lists, and a tar may repeat a file name.
+    That is possible because an archive has two image lists, and a tar may repeat a file name.
     """
     yield index_files(images)
     for digest in dict.fromkeys(blob["digest"] for image in images for blob in image.blobs):

@@ -1,4 +1,4 @@
-"""The controllers, one file each in a directory for their subject, and `runtime`, which runs them.
+"""The controllers, and `runtime`, which runs them. Each controller has one file, and directories group them by subject.
 
 Knows: the client protocol and views. Does not know: the store, HTTP, the agent. Each controller is the CONTROLLER of
 its module: what it reads, which changes trigger it, what it writes, and a pure `reconcile(views, key, now) -> Plan`.

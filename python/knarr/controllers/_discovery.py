@@ -1,4 +1,4 @@
-"""Finds the resource that a reference names, in the server's discovery."""
+"""Uses the server's discovery API to find the resource that a reference names."""
 
 from __future__ import annotations
 

@@ -19,8 +19,8 @@ def in_same_namespace[R: ObjectRow](owner: ObjectRow, rows: Iterable[R]) -> list
 
 
 def controlled_rows[R: ObjectRow](views: Views, row: type[R], namespace: str, uid: str) -> list[R]:
-    """The rows in a namespace that an owner controls. Rows in other namespaces are never decoded, because their
-    free-form JSON could fail to decode. The controller must also watch the kind as `Identity`."""
+    """The rows that the owner `uid` controls in `namespace`. Rows in other namespaces are never decoded, because their
+    free-form JSON could fail to decode. The calling controller must also watch the kind as `Identity`."""
     names = (each.name for each in views[Identity].controlled_by(uid) if each.namespace == namespace)
     return [found for name in names if (found := views[row].get(namespace, name)) is not None]
 
@@ -47,5 +47,5 @@ def confirm_adoptable[R: ObjectRow](
 
 
 def wake_possible_adopters(owner: type[ObjectRow]) -> SelectedBy:
-    """Wakes the owners whose selector matches an object without a controller."""
+    """When an object has no controller, wakes the owners whose selectors match that object."""
     return SelectedBy(owner, "spec.selector", orphans=True, fields=("metadata.labels", "metadata.ownerReferences"))

@@ -25,7 +25,7 @@ def pods_per_plan_max(template: object, extra_bytes: int = 0) -> int:
 
 
 def pod_from_template(template: dict[str, Any] | None, owner: Object) -> Object:
-    """Build a pod from a template. `owner` is the reference to its controller, whose name prefixes the pod's."""
+    """Build a pod from a template. `owner` refers to the pod's controller. The pod's name starts with the owner's."""
     template = template or {}
     template_meta = template.get("metadata") or {}
     metadata: Object = {"generateName": f"{owner['name']}-", "ownerReferences": [owner]}

@@ -1,7 +1,8 @@
 """Decides on which nodes a project's services run.
 
-Services that are connected by volumes form a group, and a group runs on one node. That node is recorded on the group's
-new claims, and not on its pods. So a second user of a volume changes no pod, and pods follow a volume that is moved.
+Services that share volumes form a group, and a group runs on one node. That node is recorded on the group's new
+claims, not on its pods. So no pod changes when a second service starts to use a volume. And when a volume is moved,
+its pods follow.
 
 | module | what it has |
 | --- | --- |

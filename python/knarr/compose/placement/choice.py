@@ -101,7 +101,7 @@ class Chooser:
     def _host_for_volumes(self, allowed: Sequence[str], hosts: dict[str, str]) -> str:
         """The node that has a group's volumes, or the node that the volumes should move to.
 
-        The volumes of a removed node stay where they are, and `why` tells how to restore them.
+        If the volumes are on a removed node, that node is returned. `knarr why` tells how to restore them.
         """
         nodes = self._survey.nodes
         present = list(hosts.values())
@@ -156,8 +156,8 @@ class Chooser:
     def _must_stop(self, member: Component, deleted: Sequence[str], host: str) -> bool:
         """Whether a service must stop before its group's volumes are gathered on `host`.
 
-        A pod keeps its claims from being deleted. And a move is refused if the running pod's constraints exclude the
-        host.
+        It must stop if it uses a claim in `deleted`, because a pod blocks the deletion of its claims. It must also stop
+        if its running pod's constraints exclude `host`, because the move would be refused.
         """
         running = self._survey.running_template(member)
         if running is None:
@@ -204,7 +204,7 @@ class Chooser:
             yield self._this_host.__eq__
 
     def _best_fitting_host(self, group: Group, tiers: Sequence[Sequence[str]]) -> str:
-        """The scheduler's choice for the whole group, from the first tier in which it fits. Raises Refusal."""
+        """The scheduler's node for the whole group, from the first tier of nodes that has room. Raises Refusal."""
         from knarr.scheduler import Snapshot
 
         survey = self._survey

@@ -69,7 +69,7 @@ def _requirement(section: Keys, text: str) -> Object | None:
 
 
 def add_spellings(pod_spec: Object, nodes: Sequence[Object]) -> None:
-    """Make `ssd` also match the nodes that have `SSD`, because Kubernetes compares the case too."""
+    """Add the nodes' spellings of each label value, so that `ssd` also matches `SSD`. Kubernetes is case-sensitive."""
     for requirement in _requirements(pod_spec):
         if values := requirement.get("values"):
             present = {labels_of(each).get(requirement["key"], "") for each in nodes}

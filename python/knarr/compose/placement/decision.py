@@ -30,7 +30,7 @@ class Placements:
     of: dict[str, Place] = field(default_factory=dict)  # by the services' titles
     warnings: list[str] = field(default_factory=list)
     _unbound: list[tuple[Object, str]] = field(default_factory=list)  # existing claims, each with its node
-    _running: dict[str, Object] = field(default_factory=dict)  # the templates whose placement may stay, by title
+    _running: dict[str, Object] = field(default_factory=dict)  # by title: running templates whose placement may stay
 
     def record(self, stored: Stored) -> None:
         """Record the node on each existing claim that has no volume yet. Raises ApiError."""
@@ -38,7 +38,7 @@ class Placements:
             stored.patch(claim, {"metadata": {"annotations": {SELECTED_NODE: node}}})
 
     def earlier_form(self, component: Component) -> Component | None:
-        """A copy of the component with its running placement fields; None if those are unchanged or no longer work.
+        """A copy of the component with the placement of its running workload; None if that is the same or cannot stay.
 
         A change of placement alone must not restart a service. So use this copy unless the service needs new
         containers anyway.
@@ -125,7 +125,8 @@ class _Decision:
         templates.attract(template, self._label(whole) if others and not local else "")
         if local:
             templates.follow(template, [] if follows_own_volume else local[:1])
-        # A task's pod also lists the group's other claims, because pod affinity ignores finished pods.
+        # Pod affinity ignores finished pods, so it cannot keep a task with its group. The task's pod therefore lists
+        # the group's other claims too.
         elif member.restarts.is_job and not member.restarts.serves:
             templates.follow(template, sorted(others.difference(member.claims)))
         running = survey.running_template(member)

@@ -1,4 +1,4 @@
-"""What services need of their nodes, and which of them must run on the same one. Pure."""
+"""What each service needs from its node, and which services must share a node. Pure."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from knarr.kits.objects import Object
 
 @dataclass(slots=True)
 class Group:
-    """Services that are connected by their claims."""
+    """Services that share claims, directly or through other services."""
 
     claims: set[str] = field(default_factory=set)
     members: list[Component] = field(default_factory=list)
@@ -56,7 +56,7 @@ def is_on_localhost(port: Object) -> bool:
 def bound_paths(pod_spec: Object) -> list[str]:
     """The bind mounts that only one machine has.
 
-    They are recognized by their hostPath `type`, because a path that all nodes have gets no `type`.
+    Only these mounts have a hostPath `type`. The conversion sets no `type` for a path that exists on every node.
     """
     sources = (each.get("hostPath") or {} for each in pod_spec.get("volumes") or ())
     return [each["path"] for each in sources if each.get("type")]

@@ -17,7 +17,7 @@ from knarr.conventions.volume_backups import PROVISIONED_BY, host_of, is_local_p
 from knarr.kits.objects import Object, annotations_of, at, is_active, is_ready, labels_of, name_of
 from knarr.pods import Placement, host_ports
 
-#: On a claim: the name of the node for which its volume is provisioned. It means nothing once the claim is bound.
+#: A claim's annotation that names the node on which to provision the volume. It means nothing once the claim is bound.
 SELECTED_NODE: Final = "volume.kubernetes.io/selected-node"
 _DIRECTORY_CREATED: Final = "knarr.dev/directory-created"
 _DEFAULT_CLASS: Final = "storageclass.kubernetes.io/is-default-class"
@@ -32,7 +32,7 @@ def selects(pod_spec: Object, node: Object) -> bool:
 
 
 def obstacle_on(node: Object) -> str:
-    """Why the node takes no new pod of a project; empty if it does."""
+    """Why the node cannot take a project's new pods; empty if it can."""
     if not is_ready(node):
         return "is not ready"
     if at(node, "spec", "unschedulable"):
@@ -133,7 +133,7 @@ class Survey:
         return template
 
     def host_of_local_ports(self, component: Component) -> str:
-        """The node on which the service has local ports now. Release 0.5 did not record it."""
+        """The node that has the service's local ports. It is read from the pods, as release 0.5 did not record it."""
         pods = (each for each in self._stored.pods() if service_of(each) == component.name and is_active(each))
         specs = [each["spec"] for each in pods if any(address for address, _, _ in host_ports(each["spec"]))]
         return next(filter(None, (self.host_named(each.get("nodeName")) for each in specs)), "")

@@ -54,7 +54,7 @@ def followed_claims(template: Object) -> list[str]:
 
 
 def follow(template: Object, claims: Iterable[str]) -> None:
-    """List other services' claims without mounting them. The scheduler then treats them like the pod's own."""
+    """Add other services' claims as unmounted volumes. The scheduler then treats them like the pod's own claims."""
     unmounted = _unmounted_claims(template)
     spec = template["spec"]
     volumes = [each for each in spec.pop("volumes", ()) if each not in unmounted]

@@ -28,7 +28,7 @@ from knarr.kits.text.timestamps import format_time, time_or_none
 _SIGNERS: Final = (CLIENT, KUBELET_CLIENT, KUBELET_SERVING)
 _DECIDED_TTL: Final = timedelta(hours=1)  # how long a request is kept once it is issued, denied or failed
 _PENDING_TTL: Final = timedelta(hours=24)  # how long a request may wait for its approval, and then for its signer
-_REVIEW_SECONDS: Final = 30.0  # the delay before an unauthorized sender is reviewed again
+_REVIEW_SECONDS: Final = 30.0  # if a requester is not authorized, check again after this delay
 
 
 class Request(ObjectRow):

@@ -1,5 +1,5 @@
-"""Sets the condition of FlowSchemas that tells whether their priority level exists. A schema without its level is
-ignored.
+"""Reports in a condition of each FlowSchema whether the schema's priority level exists. Flow control ignores a schema
+whose level is missing.
 
 Source: kubernetes `apiserver/pkg/util/flowcontrol/apf_controller.go`.
 """

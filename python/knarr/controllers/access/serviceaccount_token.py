@@ -1,5 +1,5 @@
-"""Fills Secrets of type kubernetes.io/service-account-token with a token for the ServiceAccount in their annotation.
-Deletes these Secrets together with their ServiceAccount, and removes deleted Secrets from the ServiceAccount's list.
+"""Fills each Secret of type kubernetes.io/service-account-token with a token. An annotation names its ServiceAccount.
+Deletes these Secrets when their ServiceAccount is deleted, and removes deleted Secrets from the ServiceAccount's list.
 
 The token does not expire, but it is rejected once the Secret is deleted. The token is replaced if the id of its signing
 key is in the setting `old_token_keys`. Source: kubernetes `pkg/controller/serviceaccount/tokens_controller.go`.
@@ -56,7 +56,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     views.ask(*dict.fromkeys(questions))  # Ask all at once, because each `ask` makes the reconcile run again.
     existing = {secret.name: secret.account for secret in secrets}
     gone = {name: owner for name, owner in views.memory.get(key, {}).items() if name not in existing}
-    # Remember a deleted Secret until its ServiceAccount stops listing it, because the write may fail.
+    # Remember a deleted Secret until its ServiceAccount stops listing it, because that update may need a retry.
     listed = {
         name: owner for name, owner in gone.items() if _remove_secret_reference(views, plan, (namespace, owner), name)
     }

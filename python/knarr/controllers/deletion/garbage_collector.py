@@ -14,9 +14,9 @@ says where its owner must be. For each object, these cases are checked in order:
 
 A cluster-scoped object that names a namespaced owner is left alone: the reference does not say where to look.
 
-Keys are uids, including those of deleted objects, whose dependents are then checked. Nearly every change in a
-cluster is of a pod whose owner exists. So only these objects are checked: those with a missing or deleted owner, and
-those that are being deleted or gone and have dependents (rust/knarr-view/src/ownership.rs). Source: kubernetes
+Keys are uids. For the uid of a deleted object, its dependents are checked. Nearly every change in a cluster affects a
+pod whose owner exists, and needs no work. So an object is checked only if its owner is missing or deleted, or if the
+object has dependents and is itself terminating or gone (rust/knarr-view/src/ownership.rs). Source: kubernetes
 `pkg/controller/garbagecollector/garbagecollector.go`.
 """
 
@@ -111,7 +111,8 @@ def _delete_if_owners_gone(views: Views, plan: Plan, node: GraphNode, gone: str 
             waiting.append(owner)
         else:
             existing.append(owner)
-    # A write without checks is in group 0, so it does not wait for other dependents' checks, which may keep failing.
+    # The checks are in group 0, and a write in group 1 waits for all of them. A write that needs no check goes into
+    # group 0, so that the failing checks of other dependents cannot block it.
     group = 1 if checks else 0
     if existing:
         dropped = {owner["uid"] for owner in (*dangling, *waiting)}
@@ -191,7 +192,8 @@ def _orphan_dependents(views: Views, plan: Plan, node: GraphNode) -> None:
     if not views.catalog.unlisted:
         plan.writes.append(_remove_finalizer(node, _ORPHAN))
     else:
-        # Keep the finalizer: a dependent of an unlisted kind would keep its reference, and be deleted later.
+        # Some kinds could not be listed, so keep the finalizer. Otherwise a dependent of such a kind would keep its
+        # owner reference, and be deleted later.
         text = f"dependents cannot be orphaned while some kinds are unavailable: {'; '.join(views.catalog.unlisted)}"
         regarding = reference_to(node.resource, node.row)
         plan.events.append(Event(regarding, "OrphaningDelayed", text, "Warning"))
@@ -214,7 +216,7 @@ def _remove_finalizer(node: GraphNode, finalizer: str) -> Write:
 
 
 def _patch_metadata(node: GraphNode, group: int, **fields: object) -> Write:
-    """Build a merge patch of the metadata. A merge patch replaces whole lists, so it is conditional on the revision."""
+    """Build a merge patch of the metadata. The write requires this revision, because the patch replaces whole lists."""
     resource, row = node
     return patch_object(resource, row, {"metadata": fields}, revision=row.revision, missing_ok=True, group=group)
 

@@ -94,8 +94,11 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 
 def _confirm_empty(views: Views, namespace: str) -> tuple[bool, str]:
-    """Whether the server confirms that the namespace is empty, and the errors of the list requests. Without this check,
-    an object too new for the views would outlive its namespace, and appear in the next namespace of that name."""
+    """Ask the server whether the namespace is empty. Returns the answer, and any errors of the list requests.
+
+    The views may not have a new object yet. Without this check, that object would outlive its namespace, and appear in
+    the next namespace of the same name.
+    """
     resources = [resource for resource in views.catalog.entries if resource.namespaced]
     responses = views.ask(*(Question(f"{resource.path(namespace)}?limit=1") for resource in resources))
     empty, errors = True, []

@@ -48,7 +48,7 @@ def has_evicting_taints(views: Views) -> bool:
 
 
 def published_devices(views: Views, pool: str) -> Iterator[Object]:
-    """The devices in the newest generation of each driver's pool of this name."""
+    """The devices in the pools named `pool`. Only the newest generation of each driver's pool counts."""
     slices = views[Slice].with_field(POOL, pool)
     slices.sort(key=lambda each: each.pool_generation or 0)
     newest = {each.driver: each.pool_generation for each in slices}

@@ -35,7 +35,7 @@ _MESSAGE: Final = "Device Taint manager: deleting due to NoExecute taint"
 class Eviction:
     pod_uid: str
     deadline: float  # A POSIX time.
-    rules: dict[str, str]  # The uids of the rules that cause the eviction, by their keys.
+    rules: dict[str, str]  # The rules that cause the eviction: rule key -> rule uid.
 
 
 @dataclass(slots=True)
@@ -44,7 +44,7 @@ class Progress:
 
     pending: dict[str, Eviction] = field(default_factory=dict)  # By the pod's key.
     pods_by_rule: dict[str, set[str]] = field(default_factory=dict)  # The keys of `pending`, by the rule's key.
-    evicted: dict[str, Counter[str]] = field(default_factory=dict)  # By the rule's key, and then its uid.
+    evicted: dict[str, Counter[str]] = field(default_factory=dict)  # Rule key -> rule uid -> number of evicted pods.
 
     def replace(self, key: str, new: Eviction | None) -> Eviction | None:
         """Set or remove a pod's pending eviction. Returns the previous one."""

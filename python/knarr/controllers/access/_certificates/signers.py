@@ -22,7 +22,7 @@ from knarr.client.protocol import Object
 from knarr.controllers.access._certificates import CLIENT, KUBELET_SERVING
 from knarr.kits.crypto.certificates import CLOCK_SKEW, LEAF_DAYS, PEM, find_ca_for_key, load_single_request
 
-_RESERVED_GROUPS: Final = "knarr:"  # the prefix of the groups by which masters are recognized outside of the API
+_RESERVED_GROUPS: Final = "knarr:"  # outside the API, groups with this prefix identify masters
 _JOINING_MASTERS: Final = "system:bootstrappers:knarr:masters"  # whoever joins with this group gets the CA's key
 _SIGNATURE, _ENCIPHERMENT = "digital signature", "key encipherment"
 _CLIENT_AUTH, _SERVER_AUTH = "client auth", "server auth"
