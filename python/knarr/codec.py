@@ -2,7 +2,7 @@
 and None.
 
 All errors are ValueErrors (`CodecError` and its subclasses). Python objects without a JSON form raise TypeError.
-JSON is written like Go's encoding/json does, and YAML like kubectl does. YAML is also read like kubectl does: `0644`
+JSON output matches Go's encoding/json, and YAML output matches kubectl's. YAML is also parsed as in kubectl: `0644`
 is 420, and dates stay strings.
 """
 

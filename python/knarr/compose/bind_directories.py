@@ -1,4 +1,4 @@
-"""Notices when a directory of this machine is no longer the one that a service's containers have mounted."""
+"""Detects that a bind-mounted directory was replaced on this machine after a service's containers mounted it."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from typing import Final
 from knarr.kits.objects import Object, annotations_of
 
 #: On a workload: the inode of each mounted directory, by its path. The annotation is not in the template, so adding it
-#: to a running service replaces nothing.
+#: to a running service replaces no pod.
 MOUNTED_DIRECTORIES: Final = "knarr.dev/mounted-directories"
 _CREATED: Final = "DirectoryOrCreate"
 

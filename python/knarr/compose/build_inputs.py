@@ -94,7 +94,7 @@ class _Context:
 
 
 def _compile(patterns: list[str]) -> re.Pattern[str]:
-    """Matches the paths that the patterns name, and all below them."""
+    """Compile the patterns into a regex that matches each named path and everything below it."""
     choices = []
     for pattern in patterns:
         parts = re.findall(r"\*\*/|\*\*|.", posixpath.normpath(pattern).lstrip("/"))

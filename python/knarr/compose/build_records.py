@@ -1,6 +1,7 @@
 """Remembers which image each build gave, so that a plan can tell without building that nothing has changed.
 
-The records stay on the building host, because a digest in the cluster would let its readers test guesses of a secret.
+The records stay on the building host. If the digest of a build's inputs were in the cluster, anyone who could read it
+could test guesses of a secret among the inputs.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ def known_image(config: Config, build: Build, name: str) -> str | None:
 
 
 def _builder_state(config: Config, build: Build, image: str) -> list[str]:
-    """The state of the builder: its copy of the image, which holds its cache, and every image that may be a base."""
+    """The builder's images that can affect this build: any possible base image, and the built image (the cache)."""
     words = set(re.findall(r"[\w.-]+", " ".join([dockerfile_of(build), *build.arguments])))
     own = full_name(image)
     return sorted(

@@ -54,7 +54,7 @@ _KEYS: Final = (
     (r"metadata\.annotations.*depends-on", "depends_on"),
     (r"metadata\.annotations(?!.*(knarr\.dev|kubernetes\.io))", "labels"),
 )
-#: Other keys change these fields too, so they count only if nothing else explains the change.
+#: Like `_KEYS`, but other keys change these fields too. So these entries count only if no other changed key is found.
 _SIDE_EFFECTS: Final = (
     (r"ports", "ports"),
     (r"volumeMounts|.*knarr\.dev/(mounted|volume|fill)|affinity|nodeSelector", "volumes"),
@@ -68,8 +68,8 @@ _SIDE_EFFECTS: Final = (
 def changed_keys(before: Sequence[Object], after: Sequence[Object]) -> list[str]:
     """The Compose keys that have changed.
 
-    `before` and `after` are one service's workload and routes. Only `image` and `scale` come with values, which are
-    never secret.
+    `before` and `after` are one service's workload and routes. Values are shown only for `image` and `scale`, because
+    those are never secret.
     """
     old = _index_objects(before)
     new = _index_objects(after)

@@ -17,8 +17,8 @@ from knarr.compose.removal import CLAIM
 from knarr.compose.stored import MANAGED, Stored
 from knarr.kits.objects import Object, name_of
 
-#: These refusals of a pod's dry run are ignored. They do not apply to the real pod, because a controller creates that
-#: pod with its own rights, and in place of a running pod.
+#: These errors from a pod's dry run are ignored, because they do not apply to the real pod. A controller creates the
+#: real pod, using the controller's permissions. And the real pod replaces a running pod, which frees its quota.
 _UNRELATED_REFUSAL: Final = re.compile(
     r"exceeded quota|status unknown for quota|service ?account|cannot create resource"
 )

@@ -18,12 +18,12 @@ from knarr.compose.variables import Variables
 from knarr.conventions.docker_habits import FILL_VOLUMES, USER_NAME
 from knarr.kits.objects import Object, at, name_of
 
-#: In the pod's template: the inodes of the mounted files. A mount keeps showing the old file after an editor replaces
-#: it. The new inode changes the template, so `up` restarts the pod.
+#: A pod template's annotation with the inodes of the mounted files. After an editor replaces a file, its mount still
+#: shows the old file. The new inode changes the template, so `up` restarts the pod.
 MOUNTED_FILES: Final = "knarr.dev/mounted-inodes"
 #: Without a health check, a container counts as working once it has run for this long.
 SETTLE_SECONDS: Final = 3
-#: In a rolling update, an old pod serves for this long, until the proxies have dropped it.
+#: In a rolling update, an old pod keeps serving for this long, so that the proxies have time to drop it.
 DRAIN_SECONDS: Final = 3
 #: With a grace period of 0, a pod would leave the API before its container has ended. Its successor could then write to
 #: the same volume at the same time.

@@ -32,7 +32,7 @@ def seconds(duration: str) -> int:
 
 
 def binary_quantity(count: str | int) -> str:
-    """A number of bytes in the largest unit that divides it."""
+    """Format a byte count with the largest unit (Gi, Mi or Ki) that divides the count evenly."""
     for unit, shift in (("Gi", 30), ("Mi", 20), ("Ki", 10)):
         if int(count) % (1 << shift) == 0:
             return f"{int(count) >> shift}{unit}"

@@ -1,4 +1,4 @@
-"""Finds the volumes that would start empty although a bin has their data."""
+"""Finds the volumes that would start empty although their data is in a bin, where a node keeps deleted volumes."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ class Binned(NamedTuple):
 def find(client: HttpClient, namespace: str, new_claims: Sequence[str], warn: Callable[[str], object]) -> Binned:
     """The namespace's claims that have data in a bin; none if `new_claims` is empty. The client must be a blocking one.
 
-    A bin that cannot be read causes only a warning, because a refusal would block every new volume of a tenant.
+    An unreadable bin causes only a warning. If it caused a refusal, a tenant could never create a volume.
     Raises ApiError.
     """
     if not new_claims:

@@ -12,7 +12,7 @@ from knarr.compose.reader import Project
 from knarr.compose.stored import ONE_OFF, WORKLOADS, Stored, service_of
 from knarr.kits.objects import Object, annotations_of, at, has_ended, is_terminating, labels_of, name_of
 
-#: On a workload: the names of the workloads that it depends on. So the order is known without the file.
+#: A workload's annotation that names its dependencies, so that the start order is known without the Compose file.
 DEPENDS_ON: Final = "knarr.dev/depends-on"
 
 

@@ -32,9 +32,9 @@ class Differences:
     """The differences between a project and the cluster. Raises Refusal, ApiError.
 
     present: the project's workloads and routes in the cluster, by their references.
-    is_partial: whether services run that the user has not named.
+    is_partial: whether the user has named only some of the deployed services.
     new: the claims, and the versions of Secrets and ConfigMaps, that do not exist yet.
-    leaving: the workloads and routes that have left the file, or are being deleted.
+    leaving: the workloads and routes that are no longer in the Compose file, or are being deleted.
     replaced: the titles of the services that get new containers.
     stranded: for each unchanged service that cannot run now, why not.
     accepted: the result of each object's dry run, by its reference. Empty if the namespace is missing.
@@ -187,9 +187,9 @@ class Differences:
                 yield component.title, obstacle
 
     def _has_filled_volumes(self, workload: Object) -> bool:
-        """Whether a workload is a finished task whose volumes are taken over by a server with the same name.
+        """Whether a workload is a finished task, and a server with the same name takes over its volumes.
 
-        The paths at which the task mounted them are then left out of the search for hidden data.
+        If so, the search for hidden data ignores the task's mount paths.
         """
         spec = workload["spec"]["template"]["spec"]
         server = next((each for each in self.components if each.name == name_of(workload)), None)

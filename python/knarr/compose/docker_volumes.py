@@ -1,6 +1,6 @@
 """Finds the volumes that would start empty although Docker has their data on this machine.
 
-This reads Docker's directories, because its daemon may be stopped by now, and a request could start it.
+This reads Docker's directories instead of asking the daemon. The daemon may be stopped, and a request could start it.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _HOW_TO_COPY: Final = 'To copy that, see "Data from Docker" in docs/start/compos
 
 
 def find(project: Project, new_claims: Collection[str], warn: Callable[[str], object]) -> dict[str, str]:
-    """An objection to each new claim whose Docker volume has files.
+    """Find the new claims whose Docker volume has files. Returns a message for the user, by claim name.
 
     A volume is skipped if a service bind-mounts its directory, because that is how users copy the files.
 
@@ -52,7 +52,7 @@ def _filled_directory(name: str, warn: Callable[[str], object]) -> Path | None:
 
 
 def _data_roots() -> list[str]:
-    """The data directories of the system's daemon, and of the rootless daemon of the user, also under sudo."""
+    """The data directories of the system's daemon and the user's rootless daemon. Under sudo, $SUDO_USER counts too."""
     roots = _configured_root(DAEMON_CONFIG) or [*_DEFAULT_ROOTS]
     config_home = os.environ.get("XDG_CONFIG_HOME") or "~/.config"
     data_home = os.environ.get("XDG_DATA_HOME") or "~/.local/share"

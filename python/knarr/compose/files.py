@@ -36,7 +36,7 @@ def read_copy(path: Path, target: str) -> Copy:
         data = file.read(COPIES_BYTES_MAX + 1)
     mode = stat.S_IMODE(status.st_mode) & 0o777
     is_private = not mode & stat.S_IROTH or ".env" in path.name or b"PRIVATE KEY" in data
-    # The copy belongs to root. So open it to all users, or the original's owner could not use it.
+    # The copy is owned by root. Make it readable by all users, so that the original's owner can still use it.
     if status.st_uid != 0:
         mode |= _READABLE | (_EXECUTABLE if mode & stat.S_IXUSR else 0)
     return Copy(target, data, mode, is_private)
@@ -50,7 +50,7 @@ def text_of(data: bytes) -> str | None:
 
 
 def _may_read(keys: Keys, mode: int) -> bool:
-    """Whether the service's `user` can read a file of root. Without a group, a numeric user is in the group root."""
+    """Whether the service's `user` can read a root-owned file. A numeric user without a group is in the group root."""
     user, _, group = str(keys.values.get("user") or "root").partition(":")
     groups = {group or ("0" if user.isdecimal() else user), *map(str, keys.values.get("group_add") or ())}
     if user in _ROOT:

@@ -11,7 +11,7 @@ from knarr.kits.objects import Object, at, name_of
 
 
 def keep_port_names(component: Component, present: Mapping[str, Object]) -> None:
-    """Give the new pods the port names that the present Services target, because the Services are updated last."""
+    """Rename the new pods' ports to match the present Services' `targetPort`, because Services are updated last."""
     taken = {each.get("name") for each in component.container.get("ports", ())}
     wanted = [(new["targetPort"], old["targetPort"]) for new, old in _same_ports(component, present)]
     settled = {new for new, old in wanted if new == old}

@@ -1,4 +1,4 @@
-"""Finds the data that a release hides from its services, by comparing the tables of data before and after it. Pure."""
+"""Finds data that services would no longer see after a release. It compares their data paths before and after. Pure."""
 
 from __future__ import annotations
 
@@ -30,7 +30,8 @@ def find_hidden_data(release: Release) -> list[tuple[Object, str]]:
     ]
     if lost_paths or not release.new_claims:
         return lost_paths
-    # After `down`, or for a renamed service, only the claims show that a volume may have been renamed.
+    # After `down`, or for a renamed service, there is no earlier workload to compare with. So look at the claims: an
+    # unused claim beside a new one suggests that a volume was renamed.
     of_other_profiles = _claims(_as_running_deployments(release.untouched)) - _claims(before)
     used = _claims(after) | of_other_profiles
     text = f"no service uses it, and nothing is copied to the volume {release.new_claims[0]}, which starts empty"

@@ -1,4 +1,4 @@
-"""Notices a command that is meant for another project of the same name, or that lacks one of the project's files."""
+"""Detects that a command is meant for another project of the same name, or omits one of the project's Compose files."""
 
 from __future__ import annotations
 

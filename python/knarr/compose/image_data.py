@@ -1,8 +1,8 @@
 """Moves a running container's files from its image's VOLUME path into the service's new claim for that path.
 
-Release 0.5 gave such a path no claim. The service restarts once, in its present version and with the claim, and its
-node moves the files meanwhile (agent/volumes/handover.py). The move is a separate entry of the history, so rolling
-back the following release returns to a version that has the data. Each step can be repeated.
+Release 0.5 gave such a path no claim. The service restarts once, in its present version but with the claim. During
+that restart, its node moves the files (agent/volumes/handover.py). The move gets its own entry in the history, so a
+rollback of the next release returns to a version that has the data. Each step can be repeated.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ _READY_SECONDS: Final = 60.0
 
 
 class Move(NamedTuple):
-    """The move of a container's files into claims. claims: by their paths in the container."""
+    """The move of a container's files into claims. `claims` maps each path in the container to its claim."""
 
     component: Component
     workload: Object
@@ -162,7 +162,7 @@ def _image_id(pod: Object) -> str:
 
 
 def _claim_paths(component: Component) -> Iterator[tuple[str, str]]:
-    """The path and the name of each claim that is mounted whole."""
+    """The path and the name of each claim that is mounted without a `subPath`."""
     volumes = {each["name"]: each for each in component.template["spec"].get("volumes") or ()}
     for path, mount in mounts_of(component.container).items():
         if (name := at(volumes[mount["name"]], "persistentVolumeClaim", "claimName")) and not mount.get("subPath"):
@@ -170,7 +170,7 @@ def _claim_paths(component: Component) -> Iterator[tuple[str, str]]:
 
 
 def _image_volumes(http: HttpClient, move: Move, paths: Sequence[str]) -> list[str]:
-    """The paths that are a VOLUME of the running image. Raises Refusal if the node cannot hand them over."""
+    """The paths that are a VOLUME of the running image. Raises Refusal if the node cannot move their files."""
     if not paths:
         return []
     pod: Object = move.pod | {"kind": "Pod"}
@@ -261,7 +261,7 @@ def _running_template(stored: Stored, move: Move) -> Object:
 def _with_claims(template: Object, move: Move) -> Object:
     """The template with the move's claims.
 
-    The claims are in the order that a conversion gives them, so that an unchanged service needs no second restart.
+    The claims get the same order as in the converted Compose file, so an unchanged service needs no second restart.
     """
     spec = template["spec"]
     container = spec["containers"][0]

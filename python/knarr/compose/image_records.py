@@ -1,6 +1,6 @@
 """What is known about a service's image, and its record on the workload. Pure.
 
-The record keeps a service on its digest until the user pulls. It also describes the image while no node can read it.
+The record pins a service to a digest until the user pulls. It also describes the image while no node can read it.
 """
 
 from __future__ import annotations

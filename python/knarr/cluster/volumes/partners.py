@@ -1,4 +1,4 @@
-"""Finds the data of other claims that is from the same moment as a source, and so must be restored with it.
+"""Finds a source's partners: other claims' data from the same moment, which must be restored together with the source.
 
 the source                its partners
 a backup                  the backups of the group that its tags name
@@ -23,7 +23,7 @@ from knarr.conventions.volume_backups import DUE_ANNOTATION, EXCLUDED, BackupRes
 from knarr.kits.objects import annotations_of, at
 
 SHARED_ID_CHARACTERS: Final = 6
-# Backups of one run can be this far apart, because the run reads its volumes one after another unless they are frozen.
+# Backups from the same run can be this far apart, because volumes that are not frozen are read one after another.
 BACKUP_GAP_SECONDS_MAX: Final = 3600.0
 BIN_GAP_SECONDS_MAX: Final = 30.0
 
@@ -66,7 +66,7 @@ async def find_partners(context: Context, inventory: Inventory, choice: SourceCh
     unchanged = {each["claim"] for each in inventory.claimed.values() if each.get("pod_uid") == source.group != ""}
     excluded = {claim for claim, each in bound.items() if annotations_of(each).get(DUE_ANNOTATION) == EXCLUDED}
     local = neighbors & {*bound, *(each.claim for each in local_sources)}
-    # A claim in `unchanged` was last used by the source's own pod. No later pod has used it, so it needs no warning.
+    # A claim in `unchanged` needs no warning, because no pod has used that claim since the source's own pod.
     if source.note == "deleted":
         local -= unchanged
     if left := sorted(local - excluded - {each.claim for each in partners}):
@@ -81,7 +81,7 @@ async def _neighbors(context: Context, inventory: Inventory, choice: SourceChoic
     pods = await objects.pods_near(context.client, [source.claim])
     (group,) = objects.group_by_pods([source.claim], local, pods)
     recorded = set(source.group_claims)
-    if not recorded or source.kind == "backup":  # A backup that was made while no pod ran names only its own claim.
+    if not recorded or source.kind == "backup":  # If no pod was running, a backup lists only its own claim.
         known = (*choice.backups.readable, *local_sources, *map(Source.of_directory, inventory.claimed.values()))
         same_data = (each for each in known if (each.claim, each.origin) == (source.claim, source.origin))
         recorded.update(*(each.group_claims for each in same_data))
@@ -96,7 +96,7 @@ async def _require_none_missing(
 ) -> None:
     """Refuse a restore after which a pod would get empty volumes.
 
-    claims: the neighbors with neither a local volume nor data of that moment.
+    claims: the other claims of the source's pods that have neither a local volume nor data from the source's moment.
     """
     for claim in sorted(claims):
         found = await objects.find_claim(context.client, claim)
@@ -110,7 +110,7 @@ async def _require_none_missing(
 
 
 def _require_deleted_alone(source: Source, local_sources: Sequence[Source]) -> None:
-    """Refuse a source that was deleted with other claims, if its pod is unknown.
+    """Refuse a source if other claims were deleted at the same time, and it is unknown whether they shared its pod.
 
     A bin of release 0.5 does not record the pod.
     """

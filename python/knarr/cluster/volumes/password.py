@@ -1,8 +1,8 @@
-"""Where the password of the backups of volumes is.
+"""Creates, stores and finds the password of the volume backups.
 
-A password that knarr creates stays beside the backups until the owner has confirmed a copy. Any other place could be
-lost with the cluster, which would make every backup unreadable. After that, the password moves into a Secret that
-all masters read. Two files in the target tell where the password is:
+A generated password stays beside the backups until the owner confirms having saved a copy. Any other place could be
+lost with the cluster, which would make every backup unreadable. After the confirmation, the password moves into a
+Secret that all masters read. Two files in the target tell where the password is:
 
     restic.password     the password, until it has moved
     password.json       a `Note`. A target of release 0.5 has none
@@ -68,7 +68,7 @@ def create_password(config: Config, storage: Storage) -> None:
 
     A new or emptied target gets the password that the owner has saved, if any, so the owner's copy stays valid.
     """
-    if read_note(storage).secret:  # The password can move before the first backup.
+    if read_note(storage).secret:  # The password may have moved to a Secret before the first backup.
         return
     if not (secret := _newest_secret(config)):
         storage.create(PASSWORD_FILE, f"{secrets.token_urlsafe(32)}\n".encode())

@@ -37,7 +37,8 @@ def confirm(config: Config, copy: str) -> str:
     if password.is_file_beside_backups(config):
         hint = "copy it to another directory, name that in volume-backup-password-file, and restart this master"
         raise Refusal(f"this master reads the password from {config.volume_backup_password_file}", hint)
-    # If the password has moved to a Secret, this cluster may lack that Secret. So try the copy on a repository first.
+    # If the password has moved to a Secret, this cluster may lack that Secret. So first check whether the owner's copy
+    # opens a repository.
     if beside is None and note.secret and not config.volume_backup_password_file:
         target = Target(location, "", storage, copy, "your input")
         try:
@@ -81,7 +82,10 @@ async def _opens_a_repository(config: Config, target: Target) -> bool:
 
 
 def _require_no_other_reader(config: Config, note: password.Note) -> None:
-    """Refuse if others still need the password's file: the original of a restored copy, or a master of release 0.5."""
+    """Raises Refusal if others still need the password file.
+
+    If this cluster is a restored copy, the original cluster needs the file. Any master of release 0.5 needs it too.
+    """
     own = identity.cluster_id(config)
     if own.startswith(identity.COPY_PREFIX) and note.cluster != own:
         raise Refusal("this cluster is a restored copy, and the backups are not its own", "run it in the original")

@@ -101,7 +101,7 @@ class RestorePlan(Plan, ClaimPlan):
     node: str = ""
     others: list[ClaimPlan] = field(default_factory=list)  # the claims after the first
     forfeited: list[str] = field(default_factory=list)  # the claims whose replaced data the bin will not keep
-    is_committed: bool = False  # A group has begun to give up its directories.
+    is_committed: bool = False  # A restore of several claims has begun to move old directories into the bin.
     is_checked: bool = False  # as in `DiscardPlan`, for a source directory that is left on another node
 
     @property

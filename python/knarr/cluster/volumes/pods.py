@@ -1,4 +1,4 @@
-"""Stops the pods of volumes, and keeps their successors waiting."""
+"""Stops the pods that use given volumes, and keeps the replacement pods from starting."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ POLL_SECONDS: Final = 0.25
 
 
 async def require_replaceable(client: Client, pods: Iterable[Object]) -> None:
-    """Raises Refusal if deleting one of these pods would lose it, or one of its claims."""
+    """Raises Refusal if one of these pods has no controller to replace it, or uses a claim that is being deleted."""
     for pod in pods:
         metadata = pod["metadata"]
         name, namespace = metadata["name"], metadata["namespace"]
@@ -55,7 +55,7 @@ def in_use_error(claim: str, pods: Iterable[str]) -> Refusal:
 
 
 async def hold(agent: Agent, volume: str, claim: str, purpose: str) -> tuple[str, dict[str, str]]:
-    """Keep containers from starting with a volume. Returns the hold's token, and the names of its users by uid."""
+    """Keep containers from starting with a volume. Returns the hold's token and the volume's pods (uid -> name)."""
     held = await agent.hold({"volume": volume, "claim": claim, "purpose": purpose})
     return held["token"], held["users"]
 
@@ -84,11 +84,11 @@ async def stop_users(context: Context, agent: Agent, claims: Mapping[str, str], 
 
 
 async def replace_stranded(context: Context, claims: Iterable[str], node: str) -> None:
-    """Delete the pods of these claims that are not on their volume's new node."""
+    """Delete each pod that uses one of these claims and is bound to a node other than `node`."""
     for pod in await objects.pods_of(context.client, claims):
         if (bound_to := pod["spec"].get("nodeName")) and bound_to != node:
-            # Force the deletion on a lost node. It never confirms that the pod has stopped, so a StatefulSet would
-            # wait forever.
+            # Force the deletion if the pod's node is lost. That node never confirms that the pod has stopped, so a
+            # StatefulSet would wait forever.
             is_lost = not is_ready(await objects.find(context.client, NODES, bound_to))
             await delete(context.client, pod, force=is_lost)
 

@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 class Question(Refusal):
-    """A refusal that the user can overcome with another request. answer: what that request must add."""
+    """A refusal that asks the user a question. answer: what to add to the request so that a new task can go ahead."""
 
     def __init__(self, message: str, hint: str, answer: Answer) -> None:
         super().__init__(message, hint)

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 CHECKED_DATA: Final = "2%"  # Each check also reads this much of the data, chosen at random.
 _ID: Final = re.compile("[0-9a-f]{64}")
-# Claim names from tags are checked, because a node writes the tags and the names become directory paths.
+# Validates the claim names in snapshot tags. The tags come from a node, and the names are used as directory paths.
 _CLAIM: Final = re.compile("[-a-z0-9]+/[a-z0-9][-a-z0-9.]*")
 
 

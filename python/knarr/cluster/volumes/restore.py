@@ -116,7 +116,7 @@ class Restore:
                 await transfer.copy(await transfer.measure(), is_changing=False)
 
     async def _bind(self, part: Part) -> None:
-        """Decide which volume gets the data. The claim may have come or gone during the copy."""
+        """Decide which volume gets the data. The claim may have been created or deleted during the copy."""
         source = part.source
         node = self._plan.node
         claim = await binding.ensure_claim(self._client, part.claim, source, part.plan.new_name)
@@ -131,7 +131,10 @@ class Restore:
         await self._context.save()
 
     async def _stop_pods(self, agent: Agent, parts: Sequence[Part]) -> dict[str, str]:
-        """Hold all these volumes before the first pod is deleted. Returns the token of each volume's hold."""
+        """Stop the pods of these volumes. Returns the token of each volume's hold.
+
+        A hold keeps containers from starting with a volume. All volumes are held before the first pod is deleted.
+        """
         tokens = {}
         is_used = False
         for part in parts:
@@ -210,7 +213,7 @@ class Restore:
     async def _annotations(self, part: Part) -> dict[str, str | None]:
         """The annotations of a restored volume.
 
-        They replace the last backup's result, because that backup may be of other data than the volume has now.
+        They replace the last backup's result, because that backup may not match the restored data.
         """
         source = part.source
         result = BackupResult()

@@ -1,4 +1,4 @@
-"""The plan of a restore: its sources and its node. Whatever can be refused is refused here, before the copy."""
+"""Plans a restore: chooses its sources and its node. All checks that can run before the copy run here."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ class Part:
 
 
 def parts_of(context: Context) -> list[Part]:
-    """The parts of a restore that has its plan."""
+    """The parts of a restore, one for each claim. The restore must already be planned."""
     first = context.plan_as(RestorePlan)
     plans = [first, *first.others]
     return [_part(context, index, Source(**plan.source), plan) for index, plan in enumerate(plans) if plan.source]
@@ -126,7 +126,8 @@ async def secure_room(context: Context, parts: Sequence[Part], node: str, amount
         keeps_sources=not any(part.is_renamed_on(node) for part in parts),
         replaced=replaced.pop(node),
     )
-    # Only the new node deletes entries to make room. It comes last, so the user has answered every question by then.
+    # Only the new node deletes bin entries to make room. Handle that node last, so that nothing is deleted until the
+    # user has answered every question.
     needs = [*(room.Need(node=name, replaced=claims) for name, claims in replaced.items()), own]
     forfeited = [name for need in needs for name in await room.secure(context, need)]
     context.plan_as(RestorePlan).forfeited = sorted(forfeited)

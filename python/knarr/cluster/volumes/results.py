@@ -20,7 +20,7 @@ LOOKUP_ANNOTATION: Final = "knarr.dev/backup-lookup"  # see backup_lookup.py
 
 
 class RepositoryDamaged(Refusal):
-    """A file that the index names is missing or too short."""
+    """A file listed in the repository's index is missing or too short."""
 
 
 async def record_result(client: Client, volume: str, result: BackupResult, failure: Refusal | None = None) -> None:

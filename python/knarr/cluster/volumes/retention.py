@@ -1,8 +1,8 @@
 """Which backups stay. Everything here is pure.
 
-With the retention N, a claim keeps its N newest backups. It also keeps the first backup in each of its N newest hours,
-half days and periods of the schedule. Only periods with a backup count, and the present time plays no part. So a pause
-in the backups, or a clock that jumps ahead, does not make extra backups expire.
+With the retention N, a claim keeps its N newest backups. It also keeps the first backup in each of the last N hours,
+N half days and N periods of the schedule. Periods without a backup are not counted, and the current time is not used.
+So a pause in the backups, or a clock that jumps ahead, does not make extra backups expire.
 """
 
 from __future__ import annotations
@@ -79,8 +79,8 @@ def select_expired_together(
 
     Snapshots that were made together all stay as long as one of them is kept, because a restore needs them all.
 
-    snapshots: by claim, oldest first. The mapping also has the other claims that these snapshots name. If a claim is
-    missing, it could not be read, and is assumed to keep all its snapshots.
+    snapshots: by claim, oldest first. It also includes the other claims that were backed up with those in `newest`. A
+    claim is missing if its snapshots could not be read. Such a claim is assumed to keep all its snapshots.
     """
     expired = {
         claim: select_expired(own, newest.get(claim) or own[-1].id, retention, periods) if own else []

@@ -1,4 +1,4 @@
-"""Makes sure that a restore or a move costs no data that the user has not given up.
+"""Makes room on a node's disk for a restore or a move. Data in the node's bin is deleted only if the user agrees.
 
     what would the node's bin lose at the task's peak?  nothing --> go on
     has the user accepted each of those?  no --> end with a question
@@ -129,7 +129,7 @@ async def secure(context: Context, need: Need) -> set[str]:
 
 
 async def require_free(context: Context, need: Need) -> None:
-    """Raises Refusal unless the node has room without any loss to its bin. Also raises ApiError. Changes nothing."""
+    """Raises Refusal unless the node has room without deleting bin entries. Also raises ApiError. Changes nothing."""
     report = await read_node(context.client, need.node, with_sizes=True)
     if "disks" not in report:
         await _estimate_disk(context, need.node, report)
@@ -167,7 +167,7 @@ def _require_accepted(context: Context, need: Need, losses: Mapping[str, str], h
 
 
 async def _subtract_other_tasks(context: Context, node: str, report: Disks) -> set[str]:
-    """Subtract from the available space what other tasks have yet to copy. Returns the entries that they use."""
+    """Subtract other tasks' unfinished copies from the available space. Returns the bin entries those tasks use."""
     in_use: set[str] = set()
     for task in await tasks.list_tasks(context.client):
         other = task.read_plan().reservation

@@ -37,7 +37,7 @@ PROGRESS_SECONDS: Final = 1.0
 RETRY_SECONDS: Final = (0.5, 10.0)
 OUTAGE_SECONDS_MAX: Final = 600.0
 """How long a task waits for a node or the API, as for a reboot. A task that can no longer be undone waits for ever."""
-STEADY_SECONDS: Final = 150.0  # This exceeds every timeout, so a longer attempt was not merely waiting.
+STEADY_SECONDS: Final = 150.0  # Longer than any timeout. An attempt that lasts longer must have done real work.
 UNDO_SECONDS_MAX: Final = 60.0
 FAILURE_REASONS: Final = {"restore": "VolumeRestoreFailed", "move": "VolumeMoveFailed"}
 
@@ -90,7 +90,7 @@ async def run_task(config: Config, client: HttpClient, task_id: str) -> None:
 
 
 def _require_current_group(context: Context) -> None:
-    """Refuse a task of an earlier group of masters.
+    """Refuse a task that began before the cluster was last restored or recovered.
 
     After the cluster is restored from a snapshot, a task that ended long ago may look unfinished. Running it again
     could overwrite newer data.

@@ -15,7 +15,7 @@ from knarr.conventions.volume_backups import EXCLUDED, BackupInterval, BackupRes
 from knarr.kits.objects import annotations_of
 from knarr.kits.text.timestamps import format_time, seconds_or_zero
 
-FIRST_BACKUP_SECONDS: Final = 600  # A new volume gets this long to be filled, unless the schedule comes first.
+FIRST_BACKUP_SECONDS: Final = 600  # A new volume's first backup waits this long for data, unless one is due sooner.
 RETRY_SECONDS: Final = 300
 SETTLE_SECONDS: Final = 3.0  # After a task has ended, the watch of volumes needs a moment to show its result.
 PARALLEL_BACKUPS: Final = 2  # the most backups at once, on different nodes
@@ -30,8 +30,8 @@ After = Callable[[float], float]
 def with_interval(after: After, interval: Interval) -> After:
     """The schedule of one claim.
 
-    knarr may give a claim a longer interval than it asked for. That extra time never delays a backup past the cluster's
-    schedule.
+    A claim may get a longer interval than it asked for. That extra time never delays a backup beyond the next run of
+    the cluster's schedule.
     """
     if not interval.seconds:
         return after
@@ -56,7 +56,7 @@ def due_annotation(volume: Object, claim: Object | None, after: After | None, ta
     else:  # There is no backup in this target, or the clock was wrong.
         created = min(seconds_or_zero(volume["metadata"].get("creationTimestamp")), now)
         due = min(created + FIRST_BACKUP_SECONDS, after(created))
-    # A backup is late only from the moment at which it was first requested.
+    # Do not backdate the due time: a backup counts as late only from the moment when it was first requested.
     if due < now:
         due = stamped if due <= stamped <= now else now
     return format_time(due)

@@ -1,4 +1,4 @@
-"""Keeps the annotations about the schedule on each local volume, and creates the tasks of the backups that are due."""
+"""Updates the backup schedule's annotations on each local volume, and creates a task for each backup that is due."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ if TYPE_CHECKING:
 PRESENCE_SECONDS: Final = 50.0
 PRESENCE_WAIT_SECONDS: Final = 1.0
 RETURN_SECONDS: Final = 10.0  # how often the scheduler checks whether an absent node is back
-# Repeat the Event this often, because Events expire after an hour and are all that a tenant can read about a volume.
+# Repeat the Event this often, because Events expire after an hour. A tenant can learn about a volume only from Events.
 NOTICE_SECONDS: Final = 1800.0
 
 
@@ -165,7 +165,7 @@ class Scheduler:
         return interval
 
     async def _report_gone_backups(self, volumes: dict[str, Object], target: str, known: Sequence[Task]) -> None:
-        """Notice an unmounted directory or a deleted repository. In a bucket, only the next backup notices that."""
+        """Report an unmounted directory or a deleted repository. A bucket is not checked until the next backup."""
         location = self._config.volume_backup_dir or ""
         results = {claim: BackupResult.of(volume) for claim, volume in volumes.items()}
         good = {

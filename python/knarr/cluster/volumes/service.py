@@ -65,8 +65,8 @@ def select_runnable(known: Sequence[Task]) -> list[Task]:
 def select_expired(config_maps: list[Object], now: float) -> list[str]:
     """The names of the tasks to delete, the earliest first.
 
-    The order matters: a failed restore must be deleted before the restore that resolved it, or it would look unresolved
-    again. If a claim has several expired restores that are unresolved, the newest stays.
+    A failed restore must be deleted before the later restore that resolved it. Otherwise the failure would look
+    unresolved again. Of a claim's expired but unresolved restores, the newest is kept.
     """
     summaries = volume_tasks.summarize(config_maps)
     unresolved = volume_tasks.unresolved_restores(summaries)
@@ -121,8 +121,9 @@ class VolumeService:
                 self._scheduler_work.supervise(f"volume-{name}", informer.run, critical=False)
 
     async def _follow_settings(self) -> None:
-        """Reload the settings, because `knarr host remove --restore` gives a running master the backups of a lost
-        master.
+        """Reload the settings, because they can change while this master runs.
+
+        `knarr host remove --restore` changes them so that this master takes over a lost master's backups.
         """
         try:
             config = with_saved_values(self._config, saved_settings(self._config.data_dir))

@@ -1,4 +1,4 @@
-"""Chooses the source of a restore, and names the sources that it skips."""
+"""Chooses the source of a restore, and tells the user which sources were skipped."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What a claim can be restored from, and which of those a restore takes."""
+"""Finds the sources that a claim can be restored from (backups, bin entries and directories), and chooses one."""
 
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ class Backups(NamedTuple):
 
 
 def find_local(inventory: Inventory) -> list[Source]:
-    """The whole volumes in the bins, and the directories that no claim has."""
+    """The sources on the nodes: whole volumes in the bins, and directories that belong to no claim."""
     entries = [entry for entry in inventory.bin if entry["reason"] != "copy"]
     return [*map(Source.of_entry, entries), *map(Source.of_directory, inventory.unclaimed)]
 
@@ -134,7 +134,7 @@ async def backups_of(config: Config, claim: str) -> Backups:
     stored = await repository.snapshot_ids()
     readable = [Source.of_snapshot(claim, snapshot) for snapshot in await repository.snapshots()]
     if unreadable := stored - {each.id for each in readable}:
-        unreadable &= await repository.snapshot_ids()  # The retention may have removed one meanwhile.
+        unreadable &= await repository.snapshot_ids()  # A snapshot may have expired meanwhile.
     names = ", ".join(sorted(each[:ID_CHARACTERS_MIN] for each in unreadable))
     return Backups(readable, repository.damage_error(f"the backup {names} cannot be read") if names else None)
 
@@ -156,8 +156,8 @@ def choose(claim: str, wanted: str, sources: Sequence[Source], cluster: str, pre
     """The source that `--from` names, or the newest. None if there is none. Raises Refusal if the user must choose.
 
     Two kinds of sources are never the default, and must be named by id. The first is data that a restore or a move has
-    put into the bin; otherwise a repeated restore would undo itself. The second is backups that a copy of this
-    `cluster` has made of the same data.
+    put into the bin; otherwise a repeated restore would undo itself. The second is any backup of the same data
+    that was made by a copy of this `cluster`.
     """
     if wanted not in UNSPECIFIC:
         return _find_by_id(claim, wanted, sources)
@@ -165,7 +165,7 @@ def choose(claim: str, wanted: str, sources: Sequence[Source], cluster: str, pre
     own = [each for each in own if each.kind != "bin" or each.note in ("deleted", "discarded")]
     on_disk = [each for each in own if each.kind != "backup"]
     our_origins = {each.origin for each in own if each.kind != "backup" or each.cluster == cluster}
-    # Whatever the clocks said, a directory is newer than its backups, and no backup was made in the future.
+    # Timestamps may be wrong. So a directory always wins over its own backups, and a future timestamp ranks last.
     outdated = {each.series for each in on_disk if each.series}
     backups = [each for each in own if each.kind == "backup" and each.series not in outdated]
     candidates = on_disk + [each for each in backups if each.cluster == cluster or each.origin not in our_origins]
@@ -206,7 +206,7 @@ def newer_moved_copy(backup: Source, sources: Sequence[Source], restored_at: flo
 
 
 def _lineage_key(source: Source, cluster: str) -> tuple[str, str]:
-    """A key that is equal for two sources if the later one continues the earlier one.
+    """A grouping key. Two sources have the same key if one is a later version of the other's data.
 
     A directory, even a discarded one, gets a key of its own, because the time of its data is unknown.
     """

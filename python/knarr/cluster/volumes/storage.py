@@ -81,7 +81,7 @@ class DirectoryStorage:
                         elif not entry.name.startswith("."):
                             found[entry.name] = entry.stat().st_size
                         elif time.time() - entry.stat().st_mtime > STALE_SECONDS:
-                            with suppress(OSError):  # A killed `write` has left this file. The disk may be read-only.
+                            with suppress(OSError):  # Left by a killed `write`. Deleting fails on a read-only disk.
                                 os.unlink(entry.path)
         return found
 

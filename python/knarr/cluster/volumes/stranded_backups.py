@@ -20,8 +20,8 @@ from knarr.cluster.volumes.target import open_target
 from knarr.conventions.volume_backups import BackupResult
 from knarr.kits.text.timestamps import seconds_or_zero
 
-# A check reads all data only up to this size. The restore reads the data again, and the pods are down for both reads,
-# which takes minutes for a larger repository.
+# A check reads all of a repository's data only if the repository is at most this large. The restore reads the data
+# again, and the pods are down during both reads. For a larger repository, that would take minutes.
 FULL_READ_BYTES_MAX: Final = 1 << 30
 
 
@@ -46,7 +46,7 @@ def backups_of_volume(volume: Object, backups: Sequence[Source], cluster: str) -
 
 
 def of_one_moment(backups: Mapping[str, Sequence[Source]]) -> dict[str, Source] | None:
-    """The newest backups that were made together, by claim. backups: those of each claim, the newest first."""
+    """The newest set of backups that were made together, one for each claim. `backups` lists the newest first."""
     for first in next(iter(backups.values())):
         found = {claim: each for claim, own in backups.items() for each in own if each.group == first.group != ""}
         if len(found) == len(backups):
@@ -71,7 +71,7 @@ class BackupReader:
         self._config = config
 
     async def require_password(self) -> bool:
-        """Fails unless the password opens the backups. Returns False if the place has never had any."""
+        """Fails unless the password opens the backups. Returns False if the target has never held a backup."""
         if (target := await asyncio.to_thread(open_target, self._config, False)) is None:
             return False
         for claim in (await asyncio.to_thread(target.claims))[:1]:

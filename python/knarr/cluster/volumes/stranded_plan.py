@@ -1,8 +1,8 @@
 """Plans the restores of all claims of a lost host: a backup and a node for each. It changes nothing.
 
-Each claim then gets a task of its own. A pod cannot start while one of its volumes still names the lost host, so it
-never sees half of a group. The plan is made anew from the volumes when the command is repeated: a claim that is
-restored already is left alone, and the rest of its group is restored to the same node and point in time.
+Each claim then gets a task of its own. A pod cannot start while one of its volumes still names the lost host, so the
+pod never sees a half-restored group of claims. If the command is repeated, the plan is rebuilt from the volumes. An
+already restored claim is left alone, and the rest of its group is restored to the same node and point in time.
 """
 
 from __future__ import annotations
@@ -66,7 +66,7 @@ class StrandedPlanner:
         self._inventory = Inventory({}, [])
         self._volumes: dict[str, Object] = {}
         self._pods: list[Object] = []
-        self._planned_amounts: dict[str, Amount] = {}  # by node, as are the planned pods
+        self._planned_amounts: dict[str, Amount] = {}  # keyed by node name, like `_planned_pods`
         self._planned_pods: dict[str, list[Object]] = {}
         self._plan = StrandedPlan()
 

@@ -1,4 +1,4 @@
-"""The target of the backups of volumes, which `volume-backup-dir` names.
+"""The backup target: the directory or bucket that holds the volume backups. `volume-backup-dir` names it.
 
     knarr.id            a random id. It distinguishes the target from an empty mount point, and from other targets
     replaced.id         the id that this place had before it was emptied
@@ -52,7 +52,7 @@ class Target:
 
 
 def open_target(config: Config, create: bool) -> Target | None:
-    """Open this master's target. Returns None if it has never been used, and is not to be created."""
+    """Open this master's target. Returns None if the target has never been used and `create` is false."""
     if not (location := config.volume_backup_dir):
         raise Refusal("backups of volumes are off", TURN_ON)
     storage = open_storage(config, location)
