@@ -75,7 +75,8 @@ def copy_to_etcd(config: Config, target: str, given: Mapping[str, Any], say: Say
     move_store_aside(config)
     if not kept and is_dir(config.paths.history):  # The history refers to the old revisions.
         move_entries(config.paths.history, old_store_path(config) / config.paths.history.name)
-    # Allow the legacy CA again: etcd has its own feature level, so an older version may run and copy the data back.
+    # Allow the legacy CA again. A cluster on etcd has its own feature level, so an older version of knarr may run and
+    # copy the data back.
     (config.paths.pki / raft_ca.REQUIRED).unlink(missing_ok=True)
     write_private(moved.paths.external, b"")
     group_record.write(moved, GroupRecord(group_record.new_successor_group(moved.store_cluster, earlier)))

@@ -29,7 +29,7 @@ class StoreFiles:
 
     @classmethod
     def of(cls, config: Config) -> StoreFiles:
-        """List the store's files. An unreadable directory raises OSError, because it does not prove a loss."""
+        """List the store's files. Raises OSError if the directory is unreadable, as the files may still exist."""
         try:
             names = os.listdir(config.paths.store)
         except FileNotFoundError, NotADirectoryError:
@@ -37,7 +37,7 @@ class StoreFiles:
         return cls._from_names(tuple(names))
 
     @staticmethod
-    @lru_cache(maxsize=1)  # The server lists the files every second.
+    @lru_cache(maxsize=1)  # Cached because the server lists the files every second.
     def _from_names(names: tuple[str, ...]) -> StoreFiles:
         def numbers(pattern: str) -> list[int]:
             return sorted(int(found[1], 16) for name in names if (found := re.fullmatch(pattern, name)))

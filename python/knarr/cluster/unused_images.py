@@ -23,7 +23,7 @@ from knarr.containerd import full_name
 from knarr.conventions.loaded_images import pinned_name
 from knarr.kits.objects import at, name_of, namespace_of
 
-# Listing the many pods is slow, so they come first. The templates are then read just before the images are removed.
+# Pods come first, because listing them is slow. That way the templates are still fresh when the images are removed.
 _WORKLOADS: Final = (
     resources.PODS,
     resources.POD_TEMPLATES,
@@ -40,7 +40,7 @@ class UnusedImages:
     revision: int = 0
     superseded: Sequence[Entry] = ()  # A later build of the same repository was loaded.
     last_builds: Sequence[Entry] = ()
-    stale_keys: Collection[str] = ()  # the keys of load times whose entries are gone
+    stale_keys: Collection[str] = ()  # keys that hold the load time of an image that is no longer listed
 
     @property
     def all(self) -> list[Entry]:
@@ -143,7 +143,7 @@ async def remove(client: HttpClient, unused: UnusedImages, chosen: Sequence[Entr
 def _image_references(value: Any) -> Iterator[str]:
     """The images of all containers and volumes, at any depth, and all words that may be an image with a tag.
 
-    An operator can take its images from any field of a custom resource, or from a variable or an argument.
+    The words count because an operator may read an image name from any field, environment variable or argument.
     """
     if isinstance(value, str) and ":" in value:
         yield from (word for word in _WORD.findall(value) if ":" in word)

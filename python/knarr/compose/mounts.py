@@ -17,7 +17,7 @@ from knarr.compose.unsupported import DEVICE_WAY, OWN_CLAIM_WAY
 from knarr.kits.objects import Object
 from knarr.kits.system.presence import is_dir, is_file
 
-#: The size of every claim, because Compose specifies none. A local volume may grow beyond this size.
+#: The size that a claim requests, because Compose specifies none. A local volume may grow beyond this size.
 CLAIM_SIZE: Final = "2Gi"
 #: Every node has these paths, so a service that mounts them can run anywhere.
 _SYSTEM_PATHS: Final = (

@@ -79,7 +79,7 @@ class OneOff:
             script = 'read -r _ ; exec "$@"' if tty else 'read -r _ && exec "$@" 8>&1 9>&2'
             container["command"] = [_SHELL, "-c", script, "sh", *self._restoring_variables(), *held_command]
             container.pop("args", None)
-        #: The input that lets the waiting container go on. A terminal gets Ctrl-D, because it would echo a newline.
+        #: The input that lets the waiting container go on. With a terminal it is Ctrl-D, as a newline would be echoed.
         self.release = b"\x04" if tty else b"\n"
 
     def _restoring_variables(self) -> list[str]:

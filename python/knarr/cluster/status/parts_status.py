@@ -1,4 +1,4 @@
-"""For `knarr status`: the parts that are off, their conflicts, and hosts that lack the cluster's settings."""
+"""For `knarr status`: which built-in parts are off or have a conflict, and which hosts lack the cluster's settings."""
 
 from __future__ import annotations
 
@@ -89,7 +89,7 @@ def _node_conflicts(nodes: list[Object]) -> dict[str, str]:
 
 
 def _pod_traffic(nodes: list[Object], own_name: str) -> Problem:
-    """The report that a node's pods cannot reach other nodes' pods: this node's report, or else the first one."""
+    """Describe a node whose pods cannot reach other nodes' pods. Prefers `own_name` if several nodes report that."""
     reports = {node["metadata"]["name"]: report for node in nodes if (report := pod_traffic_problem(node))}
     if not reports:
         return {}

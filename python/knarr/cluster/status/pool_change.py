@@ -1,4 +1,4 @@
-"""After a start with another `load-balancer-pool`: says which Services have lost their address."""
+"""Reports which Services have lost their address after a restart with a changed `load-balancer-pool`."""
 
 from __future__ import annotations
 

@@ -29,8 +29,8 @@ def await_ready(
     """Wait for /readyz, the default ServiceAccount and the Ready node, and report the progress. Raises Refusal.
 
     announced: returns whether the supervisor says that all roles serve, and raises Refusal if the supervisor has ended.
-    Roles that survived an earlier supervisor may already serve, and their Node may be Ready. That is not enough,
-    because only the present supervisor knows whether it will adopt them.
+    A Ready Node alone is not enough, because its roles may be left over from an earlier supervisor. Only the present
+    supervisor knows whether it will adopt those roles.
     """
 
     checked_at, needs_add_on = time.monotonic(), False
@@ -41,8 +41,8 @@ def await_ready(
 
     def wait(what: str, pending: Callable[[], str]) -> None:
         def cause() -> str:
-            # Once all roles have served, the supervisor does not exit when a role refuses to start, but retries it.
-            # So the refusal must be raised here.
+            # After all roles have been ready once, the supervisor retries a role that refuses to start, instead of
+            # exiting. So the refusal must be raised here.
             if announced() and read_state(config).get("announced"):
                 for refusal in saved_refusals(config).values():
                     raise refusal

@@ -1,5 +1,5 @@
-"""The requests of `knarr status`. Each raises ApiError or Refusal if it fails, so that no failure passes for an empty
-result."""
+"""The API requests of `knarr status`. A failed request raises ApiError or Refusal, so that it is never mistaken for an
+empty result."""
 
 from __future__ import annotations
 

@@ -45,8 +45,8 @@ from knarr.conventions.node_faults import PODS_UNREACHABLE, node_findings
 from knarr.kits.objects import name_of
 
 _LIST_SECONDS_MAX: Final = 30.0  # for each request of `why`
-#: The raised GC threshold. At Python's default, a third of the CPU time goes to GC. A page of pods needs no GC, because
-#: it has no reference cycles, and its Python objects number fewer than this threshold.
+#: The raised GC threshold. At Python's default, a third of the CPU time goes to GC. One page of a pod list has fewer
+#: Python objects than this threshold. It has no reference cycles either, so it needs no GC.
 _ALLOCATIONS_BETWEEN_COLLECTIONS: Final = 200_000
 
 
@@ -55,7 +55,7 @@ class Scope(Flag):
 
     STATUS = auto()  # `knarr status`
     ALL = auto()  # `knarr status --all`
-    PEER = auto()  # `knarr status --all` on another master, which wants what only this host can see
+    PEER = auto()  # another master's `knarr status --all`, asking for faults that only this host can see
     CHECK = auto()  # `knarr check`
 
 
@@ -125,7 +125,7 @@ _HOST: Final = Scope.STATUS | Scope.ALL | Scope.PEER
 _CLUSTER: Final = Scope.STATUS | Scope.ALL
 #: Causes come before their effects. Where two sources report the same fault, the first counts.
 SOURCES: Final = (
-    Source(  # These checks only predict. `knarr status` reports the actual failed starts and probes instead.
+    Source(  # These checks only predict failures. `knarr status` reports actual start and probe failures instead.
         "what this host needs to start",
         Scope.CHECK,
         checks=lambda config: select_checks(config, starting=False),
@@ -141,7 +141,8 @@ SOURCES: Final = (
     Source("this host's processes", _HOST, host_faults.processes),
     Source("the API", _HOST, host_faults.api),
     Source("this host's Node", _HOST, host_faults.deleted_node),
-    # The volumes come early, because fixing another fault first may stop a pod whose claim is deleted.
+    # Volume faults come early, so that the user sees them first. Fixing another fault may stop a pod, and a deleted
+    # claim lasts only as long as its pod.
     Source(VOLUMES, Scope.STATUS, _volumes, covered_by=(_objects,)),
     Source("the store", _CLUSTER, host_faults.store),
     Source("the store's disk", _HOST, host_faults.slow_disk),

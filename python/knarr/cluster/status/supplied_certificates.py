@@ -1,4 +1,4 @@
-"""The certificates that this host's settings name. knarr cannot renew them."""
+"""The certificates that the user supplies through this host's settings. knarr cannot renew them."""
 
 from __future__ import annotations
 

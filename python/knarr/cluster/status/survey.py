@@ -66,7 +66,7 @@ class Survey:
         self.node: Object | None = None  # empty if the Node does not exist, and None if that is unknown
         if not self.why_not_ready:
             self.node = self.attempt("this host's Node", lambda: find(config, NODES.path("", config.node_name)), None)
-            # Probe again, because the store may have lost its majority a moment ago.
+            # An unreadable or Unknown Node suggests that the store has just lost its majority, so probe the API again.
             if self.node is None or condition(self.node, "Ready", "Unknown"):
                 self.why_not_ready = self._probe_api()
         self.is_ready = not self.why_not_ready

@@ -112,9 +112,9 @@ def _stopped_hosts(survey: Survey, findings: Sequence[Finding]) -> set[ObjectRef
 
 
 def excuse_planned_stops(findings: Sequence[Finding], stopped: Collection[ObjectRef]) -> list[Finding]:
-    """Count the absence of the stopped hosts as a change in progress.
+    """Give the absence of each stopped host the severity "progressing".
 
-    The faults that this absence explains are counted the same way, unless another host is absent too.
+    Faults caused by that absence get the same severity, unless a host outside `stopped` is absent too.
     """
     absences = [each for each in findings if each.reason in planned_stops.ABSENCES]
     is_only_absence = bool(stopped) and all(each.object in stopped for each in absences if is_lasting(each))

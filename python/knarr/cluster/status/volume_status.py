@@ -128,7 +128,7 @@ def _why_backups_have_stopped(owners: Sequence[str], masters: Sequence[Master]) 
 def _describe_fault(
     states: Sequence[VolumeBackupState], owners: Sequence[str], stall: str, now: float
 ) -> Refusal | None:
-    """The fault of the first volume, which is the most urgent one."""
+    """Describe the fault of the first volume in `states`, which is the most urgent volume."""
     first = states[0]
     if not first.is_faulty:
         return None

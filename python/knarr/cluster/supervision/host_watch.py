@@ -62,7 +62,7 @@ class AddressWatch:
             return None
         if address.is_loopback(config.node_ip) or not address.is_local(config.node_ip):
             return startup.detected_address(config)
-        # A host that fell back on a second link returns to the first, where the other hosts know it.
+        # If an earlier address is available again, switch back, because the other hosts know this host by that address.
         if any(address.is_local(each) for each in self.earlier - {config.node_ip}):
             detected = startup.detected_address(config)
             return detected if detected != config.node_ip and detected in self.earlier else None

@@ -83,7 +83,7 @@ def enter(descriptor: int | None) -> AbstractContextManager[None]:
 
 
 def orphaned_node_id(directory: str) -> str:
-    """The id of this network namespace's node, if its data was in `directory` and has been deleted; otherwise ""."""
+    """The id of the node that marked this namespace, if its data in `directory` has been deleted; otherwise ""."""
     mark = claim.read_owner_mark()
     named = mark is not None and claim.OwnerMark(mark.node, directory).text() == mark.text()
     return mark.node if mark is not None and named and not holds_cluster(directory) else ""

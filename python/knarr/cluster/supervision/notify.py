@@ -26,7 +26,7 @@ HELD_VARIABLE = "KNARR_HELD"
 
 
 def wait_for_server() -> None:
-    """Return when the supervisor lets this role continue, or has ended."""
+    """Block until the supervisor lets this role continue, or until the supervisor exits."""
     if os.environ.pop(HELD_VARIABLE, None):
         os.read(0, 1)
         with open(os.devnull) as nothing:

@@ -71,7 +71,7 @@ def role_process(config: Config, role: str) -> Process | None:
 def find_by_command_line(role: str, directory: str) -> list[Process]:
     """Find the other processes that run `knarr ROLE ... --data-dir DIRECTORY`, even if the state file lacks them.
 
-    Processes in a system container on this host are left out, because the same path is a different directory there.
+    Processes inside a system container are left out, because there the same path names a different directory.
     """
     processes = []
     for entry in filter(str.isdigit, os.listdir("/proc")):

@@ -12,8 +12,8 @@ run/state.json, and watches them through pidfds as if they were its own children
 
 When the host's address or clock changes (host_watch.py), all roles restart, and certificates are renewed.
 
-The first roles are forked without exec, to share the supervisor's modules. Every restart runs the installed program,
-whose files an upgrade may have replaced since.
+At the first start, the roles are forked without exec, so that they share the supervisor's loaded modules. Every restart
+executes the installed program instead. An upgrade may have replaced that program since the supervisor started.
 
 Pods survive the roles. The exception is a shutdown of the machine, when the agent is first told to stop its pods.
 """
@@ -65,9 +65,9 @@ STALL_SECONDS_MAX = 60.0  # how long a starting role may make no progress
 SHUTDOWN_SIGNAL = signal.SIGUSR1  # the agent stops its pods, then exits
 SHUTDOWN_SECONDS_MAX = 600.0  # TimeoutStopSec in knarr.service covers this, the hand-over and STOP_SECONDS_MAX
 BACKOFF_SECONDS_MIN, BACKOFF_SECONDS_MAX = 0.2, 15.0
-START_TRIES_MAX = 3  # The attempts at a role's first start. More would only keep the caller waiting.
+START_TRIES_MAX = 3  # How often a role's first start is tried. More tries would only keep the caller waiting.
 STEADY_SECONDS = 30.0  # a role that ran this long is restarted immediately
-RENEWAL_SECONDS = 12 * 3600.0  # how often certificates are checked; they remain valid for months after they become due
+RENEWAL_SECONDS = 12 * 3600.0  # how often certificates are checked; renewal is due months before they expire
 RENEWAL_RETRY_SECONDS = 60.0
 RENEWAL_SECONDS_MAX = 600.0  # a check that takes longer is stuck
 log = logging.getLogger("knarr.supervisor")
@@ -146,7 +146,10 @@ class Supervisor:
             self.stop()
 
     def warn_of_lost_majority(self) -> None:
-        """Write the warning of `knarr down` to the journal, because systemd cannot ask the user."""
+        """Log a warning if stopping this master leaves the cluster without a majority.
+
+        `knarr down` shows the same warning. It goes to the journal here, because systemd cannot ask the user.
+        """
 
         def check() -> None:
             from knarr.cluster.api import majority
@@ -371,8 +374,8 @@ class Supervisor:
             self.notifier.poll(has_started=self.announced)
 
     def check_progress(self, role: Role) -> None:
-        """Report a role whose start has stalled. Raises Refusal only for the first start of the server, because other
-        roles may be waiting for masters, which can come back at any time."""
+        """Report a role whose start has stalled. Raises Refusal only for the server's first start. Another role may
+        just be waiting for the masters, which can come back at any time."""
         if role.ready or role.deadline is None or not role.deadline.expired():
             return
         log_file = self.config.paths.log(role.name)
@@ -386,7 +389,7 @@ class Supervisor:
         self.begin_deadline(role)
 
     def renew(self) -> None:
-        """Renew due certificates periodically. A child does it, so that this process need not load the libraries."""
+        """Renew due certificates periodically, in a child process, so that the supervisor loads no crypto library."""
         now = time.monotonic()
         if self.renewal is not None:
             if self.renewal.poll() is None and now < self.renewal_at:
@@ -532,7 +535,7 @@ class Supervisor:
             self.renewal = None
 
     def stop_notifier(self) -> None:
-        """End a running check, which would mistake the stop of the roles for a fault."""
+        """End any running notifier check, because it would report the stopping roles as a fault."""
         if self.notifier is not None:
             self.notifier.interrupt()
 

@@ -56,8 +56,8 @@ class Unit:
     def stop_before_containers(self) -> None:
         """Make systemd leave containers alone at shutdown until this unit has stopped. Raises OSError too.
 
-        With the cgroup driver systemd, each container is a scope, which systemd stops together with the scope's slice.
-        systemd would send SIGTERM to all of the container's processes before the preStop hooks have run.
+        With the `systemd` cgroup driver, each container is a scope, and systemd stops a scope together with its slice.
+        Without this ordering, systemd would send SIGTERM to all of a container's processes before preStop hooks run.
         """
         paths = [RUNTIME_UNITS / f"{scope}.d" / f"{self.name}.conf" for scope in CONTAINER_SCOPES]
         if all(exists(path) for path in paths):

@@ -1,4 +1,4 @@
-"""Asks the server by dry runs whether it enforces a tenant's guards, and which existing objects break them."""
+"""Uses dry runs to learn whether the server enforces a tenant's guards, and which existing objects violate them."""
 
 from __future__ import annotations
 
@@ -64,13 +64,13 @@ def pod_enforcement_problem(client: HttpClient, tenant: Tenant) -> str:
 
 
 def broken_rules(client: HttpClient, resource: Resource, existing: list[Object]) -> Iterator[str]:
-    """The rules that existing objects break.
+    """The server's error message for each existing object that violates a guard.
 
     The guards check only changes, so each object is submitted as if it were new.
     """
     for each in existing:
         refusal = _refusal(client, resource, each["metadata"]["namespace"], _as_new(resource, each))
-        if refusal and _OVER_QUOTA not in refusal:  # The quota counts both the existing object and its copy.
+        if refusal and _OVER_QUOTA not in refusal:  # Ignore quota errors, because the copy counts the object twice.
             yield refusal
 
 

@@ -44,7 +44,7 @@ def install(client: HttpClient, name: str, changes: Mapping[str, Any]) -> tuple[
     """Install a tenant. Returns the tenant, and the problems that make its namespace unsafe.
 
     If there are problems, nobody has gained access. If the namespace had no tenant before, the guards are removed too,
-    because they would reject the pods and certificates that it already has.
+    because they would reject the namespace's existing pods and certificates.
 
     Options that are not in `changes` keep their values. The client must be a blocking one. Raises Refusal, ApiError.
     """
@@ -109,7 +109,7 @@ def _host_conflicts(client: HttpClient, name: str, wanted: Sequence[str], route_
 def _require_enforced_hosts(client: HttpClient, name: str, existing: Object | None) -> None:
     """Test that the server enforces a tenant's host names.
 
-    The test needs a Namespace with the annotation. If the test fails, the Namespace is left as it was.
+    The test creates or patches the Namespace to give it the HOSTS annotation. If the test fails, that is undone.
     """
     before = (existing["metadata"].get("annotations") or {}).get(HOSTS) if existing else None
     metadata = {"name": name, "annotations": {HOSTS: before or ""}}
@@ -155,7 +155,8 @@ def _remove_guards(client: HttpClient, tenant: Tenant, before: Object) -> None:
 def _without_new_people(client: HttpClient, tenant: Tenant, stored: Tenant) -> Tenant:
     """The tenant without its new users and groups.
 
-    Anybody who is named in the Namespace can read its history, so new people are named only when they get access.
+    Anybody who is listed in the Namespace's annotation can read the namespace's history. So new users and groups are
+    added there only when they get access.
     """
     binding = _find(client, ROLE_BINDINGS, NAME, tenant.namespace) or {}
     bound = {(each["kind"], each["name"]) for each in binding.get("subjects") or ()}
@@ -167,7 +168,8 @@ def _without_new_people(client: HttpClient, tenant: Tenant, stored: Tenant) -> T
 def _without_new_subjects(client: HttpClient, bindings: list[Object]) -> Iterator[Object]:
     """The bindings without their new subjects.
 
-    Users who are no longer named lose their access even if the namespace is unsafe.
+    Applying these bindings grants no new access. It does revoke the access of removed users, even if the namespace
+    turns out to be unsafe.
     """
     for binding in bindings:
         name, namespace = binding["metadata"]["name"], binding["metadata"]["namespace"]

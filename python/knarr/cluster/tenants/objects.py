@@ -53,7 +53,7 @@ _COUNTED: Final = {
     RBAC: "rolebindings roles",
 }
 _POD_RULES: Final = {
-    # The policy is evaluated once for each PriorityClass, which is its `params`.
+    # The policy is evaluated once for each PriorityClass, with that PriorityClass as `params`.
     "a tenant's pod may not have a PriorityClass above 0, except the default one": (
         "oldObject != null || object.spec.?priorityClassName.orValue('') != params.metadata.name"
         " || params.?value.orValue(0) <= 0 || params.?globalDefault.orValue(false)"
@@ -84,7 +84,7 @@ _CLAIM_RULES: Final = {
 
 
 def all_objects(tenant: Tenant) -> list[Object]:
-    """The manifests of a tenant. The guards come before the access."""
+    """The manifests of a tenant. Objects that confine the tenant come before those that grant access."""
     return [namespace(tenant), *policies(tenant), *quotas(tenant), routes_role(tenant), *role_bindings(tenant)]
 
 
@@ -106,7 +106,7 @@ def namespace(tenant: Tenant) -> Object:
 
 
 def policies(tenant: Tenant) -> list[Object]:
-    """Admission policies and their bindings. They forbid what Pod Security allows but could harm other users' pods."""
+    """Admission policies and their bindings. They close gaps in Pod Security that endanger other users' pods."""
     name = f"{NAME}-{tenant.namespace}"
     of_pods, binding = _policy(name, tenant, PODS, _POD_RULES)
     of_pods["spec"]["paramKind"] = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass"}
@@ -168,7 +168,7 @@ def _policy(name: str, tenant: Tenant, resource: Resource, rules: Mapping[str, s
 def quotas(tenant: Tenant, local_classes: Iterable[str] = ()) -> list[Object]:
     """A tenant's quotas.
 
-    local_classes: the StorageClasses beside `local-path` whose volumes are directories of unlimited size.
+    local_classes: the StorageClasses other than `local-path` whose volumes are directories of unlimited size.
     """
     count = max(_OBJECTS_MIN, _OBJECTS_PER_POD * tenant.pods)
     hard: dict[str, str | int] = {
@@ -180,7 +180,7 @@ def quotas(tenant: Tenant, local_classes: Iterable[str] = ()) -> list[Object]:
         "persistentvolumeclaims": tenant.pods,
         "services.loadbalancers": tenant.ports,
         "services.nodeports": tenant.ports,
-        # Routes cost memory in every Traefik pod.
+        # Routes are limited because they cost memory in every Traefik pod.
         "count/ingresses.networking.k8s.io": max(_ROUTES_MIN, tenant.pods),
         f"count/httproutes.{GATEWAYS.group}": max(_ROUTES_MIN, tenant.pods),
         "count/replicasets.apps": count * _REVISIONS_FACTOR,

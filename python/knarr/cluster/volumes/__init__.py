@@ -3,6 +3,6 @@
     knarr volume ..., or the schedule --> a task: a ConfigMap --> one master's service starts a runner for it
     the runner --> runs jobs on the agents (agent/volume_jobs), serves them restic's REST protocol, writes to the API
 
-A task records each step before a later one depends on it, so another runner can continue it. Start reading at tasks.py
-and runner.py. docs/maintainers/decisions/0032-volume-tasks.md has the reasons.
+Each step is recorded before any later step depends on it, so another runner can resume the task. Start reading at
+tasks.py and runner.py. docs/maintainers/decisions/0032-volume-tasks.md has the reasons.
 """

@@ -1,4 +1,4 @@
-"""Runs jobs on a node's agent, and opens the channels that they ask for. agent/volume_jobs/job.py has the protocol."""
+"""Runs jobs on a node's agent, and opens the channels that a job asks for. Protocol: agent/volume_jobs/job.py."""
 
 from __future__ import annotations
 
@@ -104,8 +104,8 @@ class Agent:
         on_channel: ChannelHandler | None = None,
         drain: bool = False,
     ) -> object:
-        """Run a job, and return its result. With `drain`, its channels are served to their end, because the job may
-        end before its last bytes have arrived. Raises Refusal, NodeUnreachable."""
+        """Run a job, and return its result. With `drain`, keep serving the job's channels until they close, because
+        data may still be in transit when the job ends. Raises Refusal, NodeUnreachable."""
         body = json.dumps(request).encode()
         # With HTTP/1.0, the response is not cut into chunks.
         head = f"POST /volumeJobs/{job} HTTP/1.0\r\nHost: node\r\nContent-Length: {len(body)}\r\n\r\n"

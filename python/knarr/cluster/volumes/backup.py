@@ -155,8 +155,8 @@ class _GroupBackup:
     def _was_checked_recently(self, target: Target) -> bool:
         """Whether the repositories were checked recently.
 
-        The retention is applied after each check. So the whole group is checked at once, and backups that were made
-        together also expire together.
+        The answer is for the whole group, because old backups expire after each check. Backups that were made together
+        must expire together, so their repositories must be checked together.
         """
         results = (BackupResult.of(self._volumes[claim]) for claim in self._repositories)
         return all(
@@ -274,7 +274,7 @@ class _GroupBackup:
                     snapshots[claim] = await self._repositories[claim].snapshots()
         partners = {claim for own in snapshots.values() for each in own for claim in each.claims}
         for claim in sorted(partners - snapshots.keys()):
-            with suppress(Refusal):  # If this claim cannot be read, the backups of its partners stay.
+            with suppress(Refusal):  # If this claim is unreadable, no group backup that includes it expires.
                 repository = Repository(config, target, claim)
                 snapshots[claim] = await repository.snapshots() if await repository.exists() else []
         periods = retention.periods_of(config.volume_backup_schedule_cron)

@@ -42,7 +42,7 @@ async def look_up_claims(context: Context) -> None:
 
 
 async def look_up(context: Context, name: str) -> None:
-    """Record the backup of a volume's source on the volume. Raises ApiError.
+    """Find the newest backup of the data that a volume was restored from, and annotate the volume. Raises ApiError.
 
     The recorded result has no target id, so the volume's next backup is scheduled as if the volume were new.
     """
@@ -51,7 +51,7 @@ async def look_up(context: Context, name: str) -> None:
         return
     result = BackupResult.of(volume)
     source = None
-    with suppress(ValueError, TypeError):  # Somebody has edited the annotation.
+    with suppress(ValueError, TypeError):  # Parsing fails only if somebody has edited the annotation.
         source = Source(**json.loads(annotations_of(volume)[LOOKUP_ANNOTATION]))
     if source is not None and not result.id:
         try:

@@ -1,4 +1,4 @@
-"""Makes the API agree with a directory that a restore or a move has put on a node. Every step can be repeated."""
+"""Points claims and PersistentVolumes at a restored or moved directory. Every step can be repeated."""
 
 from __future__ import annotations
 
@@ -83,7 +83,7 @@ def _claim_spec(source: Source, volume_name: str) -> Object:
 
 
 async def new_volume(client: Client, claim: Object, policy: str) -> Object:
-    """Build the PersistentVolume that a claim names but that does not exist yet. The result has no node affinity."""
+    """Build the missing PersistentVolume that a claim refers to. The result has no node affinity."""
     spec, metadata = claim["spec"], claim["metadata"]
     storage_class = await _find_class(client, spec.get("storageClassName")) or {}
     annotations = dict([PROVISIONED_BY])
@@ -103,7 +103,7 @@ async def new_volume(client: Client, claim: Object, policy: str) -> Object:
 
 
 def placed_on(volume: Object, node: Object) -> Object:
-    """A PersistentVolume as it is to be created for another node."""
+    """A copy of a PersistentVolume with its path and node affinity set for `node`, ready to be created."""
     name, metadata = name_of(volume), volume["metadata"]
     on_node = {"key": objects.HOSTNAME, "operator": "In", "values": [objects.host_name(node)]}
     spec = volume["spec"] | {
@@ -126,7 +126,7 @@ def note_left_behind(placed: Object, old: Object, backup_time: float) -> None:
 
 
 async def unlist_left_behind(client: Client, volume: Object) -> None:
-    """Take a published volume off the lists of the nodes that keep an old directory of it.
+    """Remove a published volume from the volume list of each Node that still has an old directory of the volume.
 
     Those nodes' agents then mark the directory as unconfirmed, and report its last write. Raises ApiError.
     """

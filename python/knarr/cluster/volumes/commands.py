@@ -101,11 +101,11 @@ async def move(
     accepted: Sequence[str] = (),
     agrees: Callable[[str], bool] | None = None,
 ) -> None:
-    """Move claims to a node. A pod's volumes must be on one node, so they move together. Each such group is a task."""
+    """Move claims to a node. A pod's volumes must be on one node, so they move together, in one task."""
     under_way = {
         claim for task in await tasks.list_tasks(client) if not task.has_ended for claim in task.request.claims
     }
-    # Skip the claims that a task is working on, because a PersistentVolume is briefly absent during its move.
+    # Do not check a claim that a task is working on, because its PersistentVolume is briefly absent during a move.
     for claim in set(claims) - under_way:
         await objects.require_volume(client, claim)
     candidates = set(await objects.local_claims(client)) | under_way
@@ -150,7 +150,7 @@ async def discard(client: Client, name: str, confirm: Callable[[str], None] = la
     if matches[0].get("is_disk_low"):
         print(f"warning: {directory}: {BinProblem('low-disk', matches[0]['node'])}", file=sys.stderr)
         confirm("Delete it?")
-    # Name the directory's claim, so that this task waits for any move of the claim, which may use the directory.
+    # A move of the directory's claim may be using the directory. Listing the claim makes this task wait for that move.
     claims = [matches[0]["claim"]] if matches[0]["claim"] else []
     await run(client, Request("discard", claims, {"directory": directory, "node": matches[0]["node"]}))
 

@@ -37,7 +37,7 @@ class Context:
         self.options = task.request.options
         self.plan = task.read_plan()
         self.is_last_attempt = False  # If set, the task fails when a node does not respond, instead of retrying.
-        # Set while a node may be renaming directories. A cancellation must wait, as it could not know what to undo.
+        # Set while a node may be renaming directories. A cancellation waits, because what to undo is not known yet.
         self.is_switching = False
         self._runner = runner
         self._saving = asyncio.Lock()

@@ -146,7 +146,7 @@ class Transfer:
         try:
             await self.receiver.receive(request, show, connect_sender)
         except Refusal:
-            if senders:  # If the sender is the cause, rsync reports only a lost connection.
+            if senders:  # Prefer the sender's error, because rsync would report only a lost connection.
                 for ended in (await asyncio.wait(senders, timeout=SENDER_SECONDS_MAX))[0]:
                     ended.result()
             raise

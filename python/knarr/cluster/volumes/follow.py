@@ -1,4 +1,4 @@
-"""Starts a task for a command, or finds it running, and shows its progress until it ends."""
+"""Starts a command's task, unless an equal task is already running. Shows the task's progress until it ends."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ OVERDUE_SECONDS: Final = 45.0  # Even a busy master starts a task's process with
 
 
 class _Progress:
-    """One line on standard error, which a terminal shows in place."""
+    """A progress line on standard error. On a terminal, each update overwrites the line."""
 
     def __init__(self) -> None:
         self._is_terminal = sys.stderr.isatty()

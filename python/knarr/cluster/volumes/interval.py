@@ -57,7 +57,10 @@ def choose_interval(text: str | None, floor: int, result: BackupResult) -> Inter
 
 
 def pause_after(result: BackupResult) -> int:
-    """The pause in seconds that keeps a volume's frozen time within FROZEN_FRACTION_MAX, rounded up to minutes."""
+    """The minimum pause between two backups, in seconds, rounded up to whole minutes.
+
+    With this pause, the volume's pods are frozen for at most FROZEN_FRACTION_MAX of the time.
+    """
     with suppress(ValueError, OverflowError):
         return min(math.ceil(float(result.frozen) / FROZEN_FRACTION_MAX / 60) * 60, SECONDS_MAX)
     return 0

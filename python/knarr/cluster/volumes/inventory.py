@@ -84,8 +84,8 @@ async def read_inventory(client: Client, with_sizes: bool = True, without_host: 
 
 
 def require_no_twin(directories: Iterable[Directory], node: str, volume: Object) -> None:
-    """Raises Refusal if the target node already has a directory of this volume, because that would be replaced and
-    end up in the bin."""
+    """Raises Refusal if the target node already has a directory of this volume. The copy would replace that directory,
+    which would end up in the bin."""
     name, claim = name_of(volume), objects.claim_of(volume)
     if any(each["name"] == name and each["is_present"] for each in directories):
         hint = (

@@ -129,7 +129,7 @@ def _entry(item: BinItem) -> EntryRow:
 
 
 def _tasks_of_interest(tasks: Sequence[Task], facts: VolumeFacts) -> Iterator[TaskRow]:
-    """The tasks under way, unresolved restores, and a claim's last task if it failed after it had begun."""
+    """The tasks to list: unfinished tasks, unresolved restores, and each claim's last task if that failed midway."""
     unresolved = {each.name for each in facts.failed_restores.values()}
     last = {claim: task for task in tasks for claim in task.request.claims}
     for task in tasks:

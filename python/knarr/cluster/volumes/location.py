@@ -1,4 +1,4 @@
-"""Which machine holds the backups of volumes, and whose volumes would be lost together with them."""
+"""Finds the machine that holds the volume backups, and warns about volumes that are on that same machine."""
 
 from __future__ import annotations
 
@@ -73,7 +73,7 @@ def _mount_of(path: Path, mounts: Mapping[Path, Mount]) -> Mount:
 
 
 def same_host_findings(holder: str, location: str, nodes: Iterable[Object], volumes: Iterable[Object]) -> list[Finding]:
-    """One warning for all claims that are on the machine with the address `holder`, and are not excluded."""
+    """A single warning for the claims on the machine at address `holder`, except those excluded from backups."""
     if (node := next((each for each in nodes if holder in _addresses(each)), None)) is None:
         return []
     own = (each for each in volumes if is_local_path(each) and objects.host_of(each) == objects.host_name(node))

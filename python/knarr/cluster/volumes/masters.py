@@ -1,6 +1,8 @@
-"""Which master runs the tasks. Each master with `volume-backup-dir` lists itself in a ConfigMap, and the first of them
-that serves the API acts. If there is none, the leader acts. Even without backups, the leader can move volumes and
-restore from the bin.
+"""Chooses the acting master, which runs the tasks.
+
+Each master with `volume-backup-dir` lists itself in a ConfigMap. Of the listed masters that serve the API, the first by
+name acts. If there is none, the leader acts. Even without backups, the leader can move volumes and restore from the
+bin.
 
 Two masters may both act for a moment. That is safe, because a task has one runner at a time.
 """
@@ -29,7 +31,8 @@ if TYPE_CHECKING:
     from knarr.cluster.volumes.documents import MasterEntry
 
 CONFIG_MAP: Final = "knarr-volume-backups"
-# A term that no server has. The leadership route responds at once if the client's known term differs from the server's.
+# The leadership route responds at once if the client sends a term other than the server's. No server has this
+# term, so the request never waits.
 _UNKNOWN_TERM: Final = str(1 << 62)
 
 

@@ -158,7 +158,8 @@ class Move:
     async def _secure_room(self, old: Agent, sizes: Sequence[Measurement], copied: Sequence[Measurement]) -> None:
         """Make room for the copies.
 
-        rsync builds a changed file beside its earlier copy, so a volume in use needs room for its largest file twice.
+        rsync writes the new version of a changed file beside the old version. So a volume that is in use needs room for
+        a second copy of its largest file.
         """
         claims = self._plan.claims
         twice = 0
@@ -178,7 +179,8 @@ class Move:
     async def _install_and_retire(self, old: Agent, new: Agent) -> bool:
         """Install the copies on the new node, then retire the directories on the old node.
 
-        Returns False if the old node keeps a volume, because it may have changed since the last copy.
+        Returns False if the old node refuses to retire a directory. The node refuses if a pod may have written to the
+        directory since the last copy.
         """
         context = self._context
         tokens = self._plan.tokens

@@ -129,7 +129,7 @@ def claims_of(pod: Object) -> set[str]:
 
 
 async def pods_near(client: Client, claims: Iterable[str]) -> list[Object]:
-    """The pods in these claims' namespaces that have a claim, and have not ended."""
+    """The pods that use any claim and have not ended, from the namespaces of these claims."""
     pods: list[Object] = []
     for namespace in sorted({split_claim(claim)[0] for claim in claims}):
         pods += [pod for pod in (await client.list(PODS, namespace))["items"] if claim_names(pod)]
@@ -142,12 +142,12 @@ async def pods_of(client: Client, claims: Iterable[str]) -> list[Object]:
 
 
 def group_by_pods(claims: Iterable[str], candidates: set[str], pods: Iterable[Object]) -> list[list[str]]:
-    """Put each claim together with the candidates that share a pod with it, directly or through others."""
+    """Group the claims. A group also gets each candidate that shares a pod with one of its members."""
     return join_groups(claims, candidates, map(claims_of, pods))
 
 
 def join_groups(claims: Iterable[str], candidates: set[str], sets: Iterable[set[str]]) -> list[list[str]]:
-    """Put each claim together with the candidates that share one of the sets with it, directly or through others."""
+    """Group the claims and candidates that are connected through `sets`. Returns the groups that contain `claims`."""
     groups = {claim: {claim} for claim in (*claims, *candidates)}
     for each in sets:
         joined = set[str]().union(*(groups[claim] for claim in each if claim in groups))

@@ -1,4 +1,4 @@
-"""Records the outcome of backups on PersistentVolumes; conventions/volume_backups.py reads it."""
+"""Annotates PersistentVolumes with their backup results. conventions/volume_backups.py reads the annotations."""
 
 from __future__ import annotations
 

@@ -15,7 +15,7 @@ from knarr.conventions.volume_backups import EXCLUDED, BackupInterval, BackupRes
 from knarr.kits.objects import annotations_of
 from knarr.kits.text.timestamps import format_time, seconds_or_zero
 
-FIRST_BACKUP_SECONDS: Final = 600  # A new volume's first backup waits this long for data, unless one is due sooner.
+FIRST_BACKUP_SECONDS: Final = 600  # A new volume is backed up after this delay, or at an earlier scheduled run.
 RETRY_SECONDS: Final = 300
 SETTLE_SECONDS: Final = 3.0  # After a task has ended, the watch of volumes needs a moment to show its result.
 PARALLEL_BACKUPS: Final = 2  # the most backups at once, on different nodes

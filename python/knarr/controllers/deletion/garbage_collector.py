@@ -15,9 +15,9 @@ says where its owner must be. For each object, these cases are checked in order:
 A cluster-scoped object that names a namespaced owner is left alone: the reference does not say where to look.
 
 Keys are uids. For the uid of a deleted object, its dependents are checked. Nearly every change in a cluster affects a
-pod whose owner exists, and needs no work. So an object is checked only if its owner is missing or deleted, or if the
-object has dependents and is itself terminating or gone (rust/knarr-view/src/ownership.rs). Source: kubernetes
-`pkg/controller/garbagecollector/garbagecollector.go`.
+pod whose owner exists, and needs no work. So an object is checked in only three cases: its owner is missing or deleted;
+it is being deleted and has one of the finalizers above; or it is gone and has dependents
+(rust/knarr-view/src/ownership.rs). Source: kubernetes `pkg/controller/garbagecollector/garbagecollector.go`.
 """
 
 from __future__ import annotations
