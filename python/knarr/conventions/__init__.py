@@ -1,1 +1,1 @@
-"""What several parts of knarr must read in the same way: labels, annotations, conditions and names of API objects."""
+"""Labels, annotations, conditions and object names that several parts of knarr must interpret in the same way."""

@@ -38,7 +38,7 @@ def lost_entries(disk: Disk, entries: Mapping[str, Amount], needed: Amount) -> l
     """The entries that the bin loses if the disk's use grows by `needed`.
 
     entries: the size of each deletable entry, by any name, oldest first. Put entries that are about to enter the bin
-    last. Give an unknown size as 0, so that the result errs towards a loss.
+    last. If a size is unknown, pass 0, so that the result errs towards more lost entries.
 
     A namespace that hogs the disk loses its own entries first, so the node may choose other entries. But the node
     deletes something if and only if the result is not empty.

@@ -1,5 +1,4 @@
-"""The names by which nodes, controllers and the attachers of CSI drivers identify a volume. Source: kubernetes
-`pkg/volume/csi`."""
+"""The names that identify a volume to nodes, controllers and CSI attachers. Source: kubernetes `pkg/volume/csi`."""
 
 from __future__ import annotations
 

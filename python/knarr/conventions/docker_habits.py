@@ -2,7 +2,7 @@
 
 from typing import Final
 
-#: The names of the volumes that start with the image's files, separated by commas.
+#: A comma-separated list of volume names. These volumes are initialized with the image's files.
 FILL_VOLUMES: Final = "knarr.dev/fill-volumes"
 #: A name in the image's /etc/passwd. It replaces only the image's USER, so runAsUser and runAsNonRoot still apply.
 USER_NAME: Final = "knarr.dev/user-name"

@@ -44,13 +44,13 @@ def ref_of(item: Object) -> ObjectRef:
 
 
 def host_ref(name: str) -> ObjectRef:
-    """The object of a host's faults is its Node, whether that exists or not."""
+    """The reference to a host's Node. The host's faults refer to this Node, even if it does not exist."""
     return ObjectRef("v1", "Node", "", name)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class LastEdit:
-    """The last edit before a fault, from the cluster's history. It need not be the cause.
+    """The last edit before a fault, from the cluster's history. The edit is not necessarily the cause.
 
     id: the id of the edit's entry in `knarr history`.
     age: the time since then, such as `5m`.
@@ -127,7 +127,7 @@ class Finding:
 
 
 class FaultType(NamedTuple):
-    """Declares a fault of a host, a node or a volume. The fault's only detector calls `finding`.
+    """Declares a fault of a host, a node or a volume. Each fault has a single detector, which calls `finding`.
 
     grace_seconds: a younger fault is only `progressing`.
     explained_by: the codes of the faults that can cause this one.

@@ -1,4 +1,4 @@
-"""What a node reports about an image, on its way from the agent through the API server to a release."""
+"""A node's report about an image. The report travels from the agent through the API server to a release."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections.abc import Mapping
 from typing import Any, Final, Literal, NamedTuple
 
 PATH: Final = "/knarr/v1/images"
-#: The keys of an image's configuration that are reported. Its variables are not, because they may be secret.
+#: The reported keys of an image's configuration. Environment variables are left out, because they may be secret.
 CONFIG_KEYS: Final = ("Volumes", "Healthcheck", "Shell", "User", "ExposedPorts", "Entrypoint", "Cmd")
 
 State = Literal[
@@ -22,8 +22,8 @@ State = Literal[
 class ImageReport(NamedTuple):
     """A node's report on an image.
 
-    digest: the image's digest in its registry; empty for an image that was loaded or built. config: None if it cannot
-    be read.
+    digest: the image's digest in its registry; empty for an image that was loaded or built.
+    config: None if the image's configuration cannot be read.
     """
 
     node: str

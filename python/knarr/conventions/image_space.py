@@ -1,6 +1,6 @@
 """How a node that is low on disk space asks the masters to remove the loaded images that no workload uses.
 
-Only a master can tell which images those are, because a node may not list workloads. The node sets a label on its Node.
+Only a master can tell which images those are, because a node cannot list workloads. The node sets a label on its Node.
 The leading master takes images off the cluster's list, and then replaces the label with an annotation.
 
     label       knarr.dev/needs-image-space: 52428800-1234      bytes, and the revision of the list that the node has
@@ -39,7 +39,7 @@ class SpaceRequest(NamedTuple):
 
 class SpaceResponse(NamedTuple):
     revision: int = 0  # the revision of the list after the removals
-    size: int = 0  # the bytes of the node's unused images that remain
+    size: int = 0  # the size in bytes of the unused images still on the node
 
     def text(self) -> str:
         return json.dumps(self._asdict())

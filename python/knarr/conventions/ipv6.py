@@ -13,7 +13,7 @@ from typing import Any, Final, NamedTuple
 from knarr.kits.objects import annotations_of
 
 POD_RANGES: Final = "knarr.dev/pod-ranges-ipv6"  # Canonical CIDRs, separated by commas.
-# The prefix length of each node's part of the IPv6 pod ranges.
+# The prefix length of each node's subnet within the IPv6 pod ranges.
 NODE_PREFIX: Final = "knarr.dev/node-cidr-mask-size-ipv6"
 SUPPORT: Final = "knarr.dev/ipv6"
 """An annotation of a Node: `READY`, or the reason why its pods cannot have IPv6. Release 0.4 does not set it."""
@@ -21,7 +21,7 @@ READY: Final = "ready"
 EARLIER_RELEASE: Final = "it runs a release without IPv6"
 
 NODE_PREFIX_DEFAULT: Final = 64
-_NODE_PREFIX_MAX: Final = 126  # The API server accepts no longer prefix.
+_NODE_PREFIX_MAX: Final = 126  # The API server rejects longer prefixes.
 _RANGE_PREFIX_MIN: Final = 8
 _KNARR_NODE: Final = "knarr.dev/volumes"  # Every agent sets this annotation, and no kubelet does.
 
@@ -58,7 +58,7 @@ def node_prefix(system: Object) -> int:
 
 
 def annotations_with(system: Object, added: Ipv6Ranges) -> dict[str, str]:
-    """The annotations of kube-system with more pod ranges."""
+    """The annotations that kube-system will have once the pod ranges in `added` are appended."""
     listed = ",".join(map(str, (*pod_ranges(system), *added.pods)))
     return {**annotations_of(system), POD_RANGES: listed, NODE_PREFIX: str(added.node_prefix)}
 
@@ -90,7 +90,7 @@ def awaits_range(node: Object) -> bool:
 
 
 def node_problem(node: Object) -> str:
-    """Why the pods of one of knarr's nodes cannot have IPv6; "" if they can, and for the Node of a kubelet."""
+    """Why this node's pods cannot have IPv6. Returns "" if they can, or if the node runs a kubelet."""
     annotations = annotations_of(node)
     if is_ready(node) or (SUPPORT not in annotations and _KNARR_NODE not in annotations):
         return ""
@@ -105,7 +105,7 @@ def slim_node(node: Object) -> dict[str, Any]:
 
 
 def missing(wanted: Ipv6Ranges, stored: Ipv6Ranges) -> Ipv6Ranges:
-    """The wanted ranges that the cluster lacks."""
+    """The ranges in `wanted` that the cluster lacks."""
     pods = tuple(each for each in wanted.pods if each not in stored.pods)
     services = tuple(each for each in wanted.services if each not in stored.services)
     return Ipv6Ranges(pods, services, wanted.node_prefix)
@@ -134,7 +134,7 @@ def obstacle(added: Ipv6Ranges, stored: Ipv6Ranges, nodes: Sequence[Object]) -> 
 
 
 def conflict(added: Ipv6Ranges, stored: Ipv6Ranges, nodes: Iterable[Object]) -> str:
-    """What a new range overlaps; "" if nothing. Ranges of Services may overlap each other, as in Kubernetes."""
+    """Describe an overlap of a new range; "" if there is none. Service ranges may overlap, as in Kubernetes."""
     pod_names = dict.fromkeys(stored.pods, "the pod range")
     service_names = dict.fromkeys((*stored.services, *added.services), "the Service range")
     for new, taken in ((added.pods, pod_names | service_names), (added.services, pod_names)):

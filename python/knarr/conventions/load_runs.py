@@ -1,7 +1,7 @@
 """How a run of `knarr load` marks its objects, and shows that its process is alive.
 
 Every object of a run has a label with the run's id. A Lease with that label is the first object that the run creates
-and the last that it deletes. Once nobody renews that Lease, the objects are left over.
+and the last that it deletes. Once nobody renews that Lease, the run's objects count as leftovers.
 """
 
 from __future__ import annotations
@@ -29,6 +29,6 @@ def run_lease_name(run: str) -> str:
 
 
 def seconds_until_expiry(lease: Object | None, now: float) -> float:
-    """How much longer a run counts as alive without a renewal; 0 if it is left over. `now` is a Unix time."""
+    """How much longer a run counts as alive without a renewal; 0 if it has expired. `now` is a Unix time."""
     renewed = seconds_or_zero(at(lease, "spec", "renewTime"))
     return min(max(renewed + RUN_LEASE_SECONDS - now, 0), RUN_LEASE_SECONDS)

@@ -16,8 +16,8 @@ def provided_address(node: Mapping[str, Any]) -> str | None:
 def node_addresses(node: Mapping[str, Any]) -> list[str]:
     """The addresses that the node itself uses, the main one first. They are not validated.
 
-    The annotation comes first, because a cloud controller writes the status: it may list the node's address as
-    ExternalIP, or another link's address as InternalIP.
+    The annotation takes precedence over the status, because a cloud controller writes the status. That controller may
+    list the node's address as ExternalIP, or another interface's address as InternalIP.
     """
     if provided := provided_address(node):
         return provided.split(",")  # A kubelet may give one address of each family.

@@ -1,8 +1,8 @@
-"""The faults that a Node object shows, and their sentences. `why`, `status` and `check` all call `node_findings`.
+"""The faults that a Node object shows, and their messages. `why`, `status` and `check` all call `node_findings`.
 
 Kubernetes' conditions say whether a node is ready or under pressure. The agent's reports (`node_reports`) add facts to
-these, and name the faults that have no condition. The agent reports only faults that have lasted for a while, so these
-faults need no grace period here.
+these conditions, and name the faults that have no condition. The agent reports only faults that have lasted for a
+while, so these faults need no grace period here.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ DISK_FAILING: Final = FaultType("DiskFailing")
 DISK_HANGING: Final = FaultType("DiskHanging")
 DISK_NEARLY_FULL: Final = FaultType("DiskNearlyFull", "warning")
 DISK_NOT_CHECKED: Final = FaultType("DiskNotChecked", "unknown")
-# A host's own status finds this fault too, even if the API rejects the host.
+# `status` also detects this fault on the host itself, even if the API rejects the host.
 CLOCK_DIFFERS: Final = FaultType("ClockDiffers")
 REPORT_DAMAGED: Final = FaultType("NodeReportDamaged", "unknown")
 
@@ -81,7 +81,7 @@ _DETAIL_CODES: Final = frozenset({DISK_PRESSURE.code, BEYOND_SHARE.code, TASKS_F
 
 
 class Sentences(NamedTuple):
-    predicate: str  # follows "node NAME"
+    predicate: str  # the rest of a message that begins with "node NAME"
     hint: str
     evidence: str = ""
 
@@ -165,7 +165,7 @@ def report_finding(node_name: str, report: Report) -> Finding:
     )
 
 
-# ---- the facts of conditions ----
+# ---- details that reports add to conditions ----
 
 
 def disk_facts(node: Object) -> Fields:
@@ -227,7 +227,7 @@ def _condition_findings(node: Object) -> Iterator[Finding]:
         yield fault.finding(host_ref(name), f"node {name} {predicate}", hint, evidence=evidence, fields=fields)
 
 
-# ---- the sentences of reports; a missing field is "" ----
+# ---- the message for each kind of report; a missing field is "" ----
 
 
 def _describe_pod_traffic(fields: Fields) -> tuple[str, str]:

@@ -1,8 +1,8 @@
 """How often a node renews its Lease, and how long it may be silent.
 
-The masters announce an interval. With each renewal, a node writes the interval that it uses into its Lease, as a
-kubelet does: the duration is four intervals. Every reader judges a node by that duration alone. So nobody needs to know
-when the announcement changed, or which master a node has heard it from.
+The masters announce a renewal interval. With each renewal, a node sets its Lease's duration to four times the interval
+that it uses, as a kubelet does. Every reader judges a node by that duration alone. So nobody needs to know when the
+announcement changed, or which master a node has heard it from.
 """
 
 from __future__ import annotations

@@ -3,8 +3,8 @@
     label       knarr.dev/faults: "true"         lets a list select these Nodes
     annotation  knarr.dev/faults: [{"code": "DiskFull", "severity": "error", "since": TIME, "fields": {...}}]
 
-A report has no sentence: `node_faults` writes the sentences. The severity is for a reader that is too old to know the
-code.
+A report has no readable text, because `node_faults` generates the text. The severity is included for older releases
+that do not know the report's code.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reads the reports of agents of release 0.5, which have only sentences. No other module parses a Node's messages."""
+"""Parses the free-text reports that agents of release 0.5 write. No other module parses a Node's messages."""
 
 from __future__ import annotations
 
@@ -22,13 +22,16 @@ def disk_fields(message: str) -> Fields:
 
 
 def task_fields(message: str) -> Fields:
-    """The fields in the message of TasksFailing. A task's error may contain anything, so only the first name counts."""
+    """The fields in the message of TasksFailing.
+
+    Only the first task's name is read, because the error text after that name may contain anything.
+    """
     first = re.match(r"([\w./-]+): ", message)
     return {"tasks": first[1]} if first else {}
 
 
 def pod_traffic(node: Object) -> tuple[str, str] | None:
-    """The message and the hint of a node's report that it cannot reach other nodes' pods; None if there is none."""
+    """If the node reports that it cannot reach other nodes' pods, return the report's message and hint."""
     try:
         text = str(json.loads(annotations_of(node)["knarr.dev/conflicts"])[POD_TRAFFIC])
     except ValueError, KeyError, TypeError:

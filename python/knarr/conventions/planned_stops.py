@@ -17,7 +17,7 @@ GRACE_SECONDS: Final = 300
 CLOCK_SECONDS_MAX: Final = 60  # how far the stopped host's clock may be ahead
 ABSENCES: Final = frozenset(("MasterDown", "MasterSilent", "NodeNotReady"))
 """The reasons of the findings that say that a host is absent."""
-HOSTS_MAX: Final = 100  # More absent hosts than this are an outage, whatever the cause.
+HOSTS_MAX: Final = 100  # If more hosts than this are absent, that is an outage, whatever the cause.
 
 
 def is_recent(node: Object, now: float) -> bool:

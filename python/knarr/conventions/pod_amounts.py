@@ -35,8 +35,10 @@ def max_amounts(parts: Iterable[Amounts]) -> Amounts:
 
 
 def peak_total(spec: Mapping[str, Any], amounts_of: Callable[[Any], Amounts]) -> Amounts:
-    """The most that containers use at the same time: all regular ones with the sidecars, or an init container with the
-    sidecars that started before it."""
+    """The peak total of the containers that run at the same time.
+
+    Either all regular containers run with all sidecars, or one init container runs with the sidecars that precede it.
+    """
     sidecars: Amounts = {}
     stages = []
     for container in spec.get("initContainers") or ():
@@ -60,7 +62,10 @@ def pod_limits(pod: Object) -> Amounts:
 
 
 def _pod_amounts(pod: Object, field: str) -> Amounts:
-    """The `requests` or `limits`. During a resize, the largest of the wanted, allocated and actual totals counts."""
+    """A pod's total `requests` or `limits`.
+
+    During a resize, this is the maximum of the desired, allocated and actual totals.
+    """
     spec, status = pod["spec"], pod.get("status") or {}
     lists = ("containerStatuses", "initContainerStatuses")
     statuses = {each["name"]: each for name in lists for each in status.get(name) or ()}

@@ -50,7 +50,7 @@ def cause_in(message: str) -> PodCause | None:
 
 
 def share_message(what: str) -> str:
-    """The message for a namespace that has used up its share of `what`, which is not the disk."""
+    """The message for a namespace that has used up its share of `what`. Do not use this for disk space."""
     return PodCause.OTHER_SHARE.message(f"the namespace has used up its share of this node's {what}")
 
 
@@ -59,7 +59,7 @@ def volume_message(report: VolumeReport, cure: str) -> str:
 
 
 def volume_report_in(message: str) -> VolumeReport | None:
-    """The report in a message that contains a `volume_message`.
+    """Extract the report from any message that contains the text of a `volume_message`.
 
     The advice after "to fix:" is left out. It cannot be trusted, because anybody may write Events.
     """

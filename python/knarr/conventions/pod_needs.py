@@ -10,7 +10,7 @@ _Fields = Mapping[str, Any]
 _SOURCES: Final = (("Secret", "secret"), ("ConfigMap", "configMap"))
 _WHOLE_SOURCES: Final = {f"{prefix}Ref": kind for kind, prefix in _SOURCES}
 _KEY_SOURCES: Final = {f"{prefix}KeyRef": kind for kind, prefix in _SOURCES}
-#: Controllers create these objects again within moments, or nobody can delete them.
+#: These objects always exist: each one either cannot be deleted, or is recreated by a controller within moments.
 _ALWAYS_THERE: Final = {
     ("ConfigMap", "kube-root-ca.crt"),
     ("ServiceAccount", "default"),

@@ -1,7 +1,7 @@
 """The gate of a release: a new pod stays unready until it answers, and an old one stops only when requests have ceased.
 
 1. A release writes GATE on a Deployment, StatefulSet or DaemonSet, together with the new template.
-2. The controller copies it to the pods that it creates from that template, and from no other. It writes DRAIN on each
+2. The controller copies GATE only to the pods that it creates from that template. It also writes DRAIN on each
    pod that it replaces meanwhile, if other pods can take the requests.
 3. The pod's agent tries the checks at the pod's own address. The condition ANSWERING says how that went. Once the
    condition is true, it stays true.
@@ -27,7 +27,7 @@ DRAIN: Final = "knarr.dev/drain"
 ANSWERING: Final = "knarr.dev/Answering"
 CHECKS_MAX: Final = 16
 LISTENERS_MAX: Final = 5
-DRAIN_SECONDS_MAX: Final = 30  # The pod's grace period begins afterwards.
+DRAIN_SECONDS_MAX: Final = 30  # The pod's grace period begins after the drain.
 #: A made-up status for a redirect to the very URL that was asked for. HTTP does not use this number.
 LOOP_STATUS: Final = 490
 REDIRECTS: Final = (301, 302, 303, 307, 308)
@@ -40,7 +40,7 @@ class Check(NamedTuple):
     """A TCP port of the pod that must accept a connection. With a path, the port must also answer an HTTP/1 GET.
 
     host: the header Host; "" for the pod's address.
-    status_max: see `is_bad_status`. A proxy may change a request, so by default only a server's error is bad.
+    status_max: see `is_bad_status`. By default only a 5xx status fails, because a proxy may change the real requests.
     is_tls: whether the pod itself speaks TLS.
     is_behind_tls: whether to send `X-Forwarded-Proto: https`, without which many applications only redirect.
     """
@@ -58,7 +58,7 @@ class Check(NamedTuple):
 
 
 class Gate(NamedTuple):
-    template: str  # the digest of the template whose pods the gate holds
+    template: str  # The digest of a pod template. The gate applies only to that template's pods.
     checks: tuple[Check, ...]
 
 
@@ -101,7 +101,7 @@ class Hold(NamedTuple):
 
     @property
     def message(self) -> str:
-        """The message of the condition ANSWERING: the fields as JSON. The condition Ready has the sentence."""
+        """The message of the condition ANSWERING: the fields as JSON. The readable text is in the condition Ready."""
         return json.dumps({name: value for name, value in _given_fields(self).items() if name != "reason"})
 
 
@@ -159,7 +159,7 @@ def parse_gate(text: str | None) -> Gate | None:
 
 
 def current_gate(annotations: Mapping[str, str] | None, template: Mapping[str, Any] | None) -> str | None:
-    """The text of a workload's gate, if that is valid and was written for this template."""
+    """A workload's GATE annotation, if the gate is valid and was written for this template."""
     text = (annotations or {}).get(GATE)
     gate = parse_gate(text)
     return text if gate and gate.template == template_digest(template) else None

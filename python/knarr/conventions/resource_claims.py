@@ -37,7 +37,10 @@ def pod_claims(pod: _Fields) -> list[PodClaim]:
 def resolve_claims(
     entries: Sequence[_Fields] | None, statuses: Sequence[_Fields] | None, extended: str | None
 ) -> list[PodClaim]:
-    """Like `pod_claims`, from the three fields. An entry whose status has no name needs no claim, and is left out."""
+    """Like `pod_claims`, but takes the pod's three relevant fields instead of the pod.
+
+    If an entry's status has no `resourceClaimName`, the entry needs no claim and is left out.
+    """
     generated = {status["name"]: status.get("resourceClaimName") for status in statuses or ()}
     claims = []
     for entry in entries or ():

@@ -10,7 +10,7 @@ from knarr.conventions.workload_kinds import ROLLOUT_KINDS
 
 RESTART_ON_CHANGE: Final = "knarr.dev/restart-on-change"
 ROLLBACK_ON_FAILURE: Final = "knarr.dev/rollback-on-failure"
-#: The annotations that users set, each with the kinds that obey it.
+#: Maps each opt-in annotation to the kinds that support it.
 SWITCHES: Final = {RESTART_ON_CHANGE: ROLLOUT_KINDS, ROLLBACK_ON_FAILURE: ("Deployment",)}
 SWITCH_VALUES: Final = ("true", "false")
 INVALID_VALUE: Final = 'has no effect, because its value is neither "true" nor "false"'
@@ -22,8 +22,8 @@ WRONG_OBJECT: Final = "has no effect here; put it on the Deployment, StatefulSet
 RESTARTED: Final = "knarr.dev/restarted"
 #: On a Deployment: the text of a `Rollback`.
 ROLLED_BACK: Final = "knarr.dev/rolled-back"
-#: On a ReplicaSet: its revision when all replicas were last available. This is a label, because `rollout undo` copies a
-#: set's annotations to the Deployment, from where they would reach the next set.
+#: On a ReplicaSet: the last revision at which all its replicas were available. This is a label, because an annotation
+#: would spread: `rollout undo` would copy it to the Deployment, and the next ReplicaSet would inherit it.
 COMPLETED_REVISION: Final = "knarr.dev/completed-revision"
 
 RESTART_MANAGER: Final = "knarr-restart"
@@ -36,7 +36,7 @@ _ROLLBACK: Final = re.compile(
 
 class Rollback(NamedTuple):
     failed: int
-    restored: int  # the number that the restored revision had before
+    restored: int  # the restored revision's number before the rollback
 
     def __str__(self) -> str:
         return f"revision {self.failed} exceeded its progress deadline, and was rolled back to revision {self.restored}"

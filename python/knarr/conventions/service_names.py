@@ -8,7 +8,7 @@ from knarr.kits.objects import Object
 
 #: A second name, with the underscores that Compose allows.
 UNDERSCORE_NAME: Final = "knarr.dev/underscore-name"
-#: On a headless Service that publishes unready pods: its name leads to unready pods only if no pod is ready.
+#: On a headless Service that publishes unready pods: DNS returns the unready pods only if no pod is ready.
 HEALTHY_FIRST: Final = "knarr.dev/healthy-first"
 
 

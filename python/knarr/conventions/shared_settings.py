@@ -20,7 +20,7 @@ def settings_annotation(values: Mapping[str, str]) -> dict[str, str]:
 
 
 def settings_of(node: Object) -> dict[str, str]:
-    """The values by setting. The agent replaces a damaged annotation at its next start."""
+    """The settings that a Node publishes, by name. If the annotation is damaged, a restart of the agent replaces it."""
     try:
         return {name: str(value) for name, value in json.loads(annotations_of(node)[ANNOTATION]).items()}
     except KeyError, ValueError, AttributeError, RecursionError:

@@ -1,4 +1,4 @@
-"""How a Namespace records its tenant. `knarr tenant` writes it, and the history's server reads it."""
+"""How a Namespace records its tenant. `knarr tenant` writes this record, and the history server reads it."""
 
 from __future__ import annotations
 

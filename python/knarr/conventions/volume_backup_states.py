@@ -64,7 +64,7 @@ class VolumeBackupState:
         return WORST_FIRST.index(self.verdict), self.made, self.namespace, self.claim
 
     def age(self, now: float) -> str:
-        return duration(max(now - self.made, 0))  # the clock of the master that made it may be ahead
+        return duration(max(now - self.made, 0))  # The master that made the backup may have a fast clock.
 
     def describe_newest(self, now: float) -> str:
         """The newest backup in words, such as `backed up 3h ago (pods frozen)`, or `no backup`."""
@@ -94,8 +94,10 @@ def state_of(volume: Mapping[str, Any], now: float) -> VolumeBackupState | None:
 
 
 def read_page(text: bytes, now: float) -> tuple[list[VolumeBackupState], str]:
-    """The states in a page of PersistentVolumes, and its continue token. The core picks the few fields from the text,
-    because decoding whole objects takes much more time and memory."""
+    """Parse one page of a PersistentVolume list. Returns the backup states and the page's continue token.
+
+    The Rust core extracts only the needed fields, because decoding whole objects takes much more time and memory.
+    """
     view = View(_FIELDS)
     view.begin()
     version, token = view.page(text)

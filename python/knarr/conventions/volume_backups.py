@@ -48,10 +48,11 @@ class BackupResult:
     error: str = ""
     hint: str = ""
     reason: str = ""  # DAMAGED, NODE_ABSENT, or "" for any other error
-    # The backup has every write before this time, by the node's clock. This may be the time when the pods were frozen.
+    # The backup contains every write before this time, by the node's clock. If the pods were frozen, this may be the
+    # moment of the freeze.
     as_of: str = ""
     frozen: str = ""  # for how many seconds the volume's pods were frozen
-    checked: str = ""  # when a scheduled backup last checked and pruned its repository
+    checked: str = ""  # when the repository was last checked and pruned by a scheduled backup
 
     @property
     def is_damaged(self) -> bool:
@@ -71,7 +72,7 @@ class BackupResult:
 
 @dataclass(frozen=True, slots=True)
 class BackupInterval:
-    """The interval that a claim really gets, compared with the one that it asks for."""
+    """A claim's effective backup interval, which may differ from the requested interval."""
 
     seconds: int = 0  # 0 if the claim follows the schedule
     notice: str = ""  # why the interval differs from what the claim asks for
@@ -99,7 +100,7 @@ def is_local_path(volume: Mapping[str, Any]) -> bool:
 
 
 def host_of(volume: Mapping[str, Any]) -> str:
-    """The host name of a local volume's node; "" if its node affinity is not one that knarr writes."""
+    """The host name of a local volume's node; "" if the volume's node affinity is not in knarr's format."""
     match volume["spec"].get("nodeAffinity"):
         case {"required": {"nodeSelectorTerms": [{"matchExpressions": [{"operator": "In", "values": [str(host)]}]}]}}:
             return host

@@ -1,6 +1,6 @@
 """Annotations that report anomalies in the directories of local volumes. volume_verdicts.py judges claims by them.
 
-knarr.dev/volume-directories    on a Node: a `DirectoryReport` by the volume's name, as JSON. Its agent writes it
+knarr.dev/volume-directories    on a Node: a JSON map from volume name to `DirectoryReport`, written by the agent
 knarr.dev/left-behind           on a PersistentVolume: the hosts that a restore could not reach, as JSON. Each has
                                 the Unix time of the backup that replaced its directory, or 0 if the restored data
                                 did not come from a backup
@@ -26,7 +26,7 @@ DirectoryState = Literal["present", "absent", "binned", "replaced"]
 class DirectoryReport(NamedTuple):
     state: DirectoryState = "present"
     path: str = ""
-    pod: str = ""  # a pod that still runs with the directory that is gone
+    pod: str = ""  # a running pod that still uses the vanished directory
     written: int = 0  # the Unix time of the last change. It is measured only for an unconfirmed volume.
 
 

@@ -1,4 +1,4 @@
-"""What agents and the provisioner agree on about local volumes that the cluster may not know.
+"""How agents and the provisioner track local volumes that may be unknown to the cluster.
 
     the node has a volume that its Node does not list --> the agent lists it, and marks it as unconfirmed
     an unconfirmed volume has its PersistentVolume    --> the provisioner removes the mark
@@ -40,7 +40,7 @@ class UnconfirmedVolume(NamedTuple):
     node: str
     namespace: str
     claim: str
-    # Set only if the volume had another claim before, because a PersistentVolume may still name that earlier claim.
+    # Set only if the volume had another claim before. The uid then exposes a PersistentVolume that names the old claim.
     claim_uid: str
 
     @property

@@ -1,4 +1,4 @@
-"""The ConfigMap that asks a master for a task on volumes. cluster/volumes/tasks.py describes its content."""
+"""The ConfigMap that asks a master to run a volume task. cluster/volumes/tasks.py describes the ConfigMap's content."""
 
 from __future__ import annotations
 
@@ -89,6 +89,6 @@ def unresolved_restores(tasks: Sequence[TaskSummary]) -> list[TaskSummary]:
 def failed_restores(tasks: Sequence[TaskSummary]) -> dict[str, TaskSummary]:
     """The newest unresolved restore of each claim, apart from refusals that a user has seen.
 
-    The masters do not delete the tasks in the result.
+    The masters do not delete any task that this function returns.
     """
     return {claim: task for task in unresolved_restores(tasks) if not task.is_seen_refusal for claim in task.claims}

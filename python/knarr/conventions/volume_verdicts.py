@@ -27,7 +27,7 @@ State = Literal["present", "missing", "stranded", "restore-failed", "diverged"]
 MISSING: Final = FaultType("VolumeMissing", grace_seconds=30, explained_by=("VolumesDiskAbsent",))
 NODE_MISSING: Final = FaultType("VolumeNodeMissing")
 NODE_NOT_READY: Final = FaultType("VolumeNodeNotReady", grace_seconds=300, explained_by=("NodeNotReady",))
-# The grace period gives the command time to mark a refused restore as seen.
+# A refused restore stops counting as failed once a command marks it as seen. The grace period allows time for that.
 RESTORE_FAILED: Final = FaultType("VolumeRestoreFailed", grace_seconds=5)
 RESTORE_REFUSED: Final = FaultType("VolumeRestoreRefused", "warning")
 DIVERGED: Final = FaultType("VolumeDiverged")
@@ -61,7 +61,7 @@ class VolumeFacts:
     def __init__(self, nodes: Iterable[Object] | None, tasks: Sequence[TaskSummary]) -> None:
         self.knows_nodes = nodes is not None
         self.labels: set[tuple[str, str]] = set()
-        self.nodes: dict[str, Object] = {}  # by host name, as are the next two
+        self.nodes: dict[str, Object] = {}  # This map and the next two are keyed by host name.
         self.listed: dict[str, set[str]] = {}
         self.reports: dict[str, dict[str, DirectoryReport]] = {}
         self.copies: defaultdict[str, list[_Copy]] = defaultdict(list)  # the unconfirmed directories, by volume
@@ -119,7 +119,7 @@ def _affinity_terms(volume: Object) -> list[Object]:
 
 
 def _node_name_requirements(volume: Object, term: Object) -> Iterator[Object]:
-    """The expressions of a node affinity term that name nodes.
+    """The expressions in a node affinity term that tie the volume to particular nodes.
 
     A network volume's zone does not count, because the zone may have no node until an autoscaler adds one.
     """
@@ -192,8 +192,8 @@ def _missing_directory_finding(claim: ObjectRef, volume: Object, facts: VolumeFa
     if (report := facts.reports[host].get(name)) is None:
         if name in facts.listed[host] or _CREATED not in annotations_of(volume) or not _lists_volumes(node):
             return None
-        # The node has forgotten the volume, as after the restore of a snapshot. Compute the fault's age, because a new
-        # Node needs a moment to list its volumes.
+        # The node has forgotten the volume, as after the restore of a snapshot. A new Node needs a moment to list its
+        # volumes, so compute the fault's age and let the grace period apply.
         report = DirectoryReport("absent")
         age = now - max(seconds_or_zero(each["metadata"].get("creationTimestamp")) for each in (node, volume))
     if report.state == "present":
@@ -237,7 +237,7 @@ def _missing_hint(claim: ObjectRef, report: DirectoryReport) -> str:
 
 
 def _divergence_finding(claim: ObjectRef, volume: Object, facts: VolumeFacts, is_available: bool) -> Finding | None:
-    """The finding about old copies of a claim's data that have writes which the claim lacks.
+    """Report old copies of a claim's data if they contain writes that the claim lacks.
 
     is_available: whether the claim's own directory can be used.
     """
@@ -246,7 +246,7 @@ def _divergence_finding(claim: ObjectRef, volume: Object, facts: VolumeFacts, is
     if not copies:
         return None
     backup_times = left_behind(volume)
-    # Ignore a running task's own copy, which is in place before the PersistentVolume names its new node.
+    # Ignore the copy that a running task has made. That copy exists before the PersistentVolume names the new node.
     if _full_name(claim) in facts.switching:
         copies = [each for each in copies if each.host in backup_times]
     created = seconds_or_zero(volume["metadata"].get("creationTimestamp"))
@@ -278,5 +278,6 @@ def _failed_restore_finding(claim: ObjectRef, volume: Object | None, facts: Volu
     cancel = command("knarr volume cancel {} -n {}", claim.name, claim.namespace)
     hint = f"{task.hint or 'correct that'}. If the restore is still wanted, run it again; otherwise `{cancel}`"
     evidence = [f"it failed at {format_time(task.ended)}"]
-    age = abs(now - task.ended)  # With abs, a master's fast clock cannot keep the fault in its grace period.
+    # Use abs, because the master's clock may be ahead. A negative age would keep the fault in its grace period.
+    age = abs(now - task.ended)
     return fault.finding(claim, text, hint, age_seconds=age, evidence=evidence, fields={"task": task.name})

@@ -1,6 +1,6 @@
-"""The built-in kinds that run pods from a template, and what each of them has.
+"""The built-in kinds that run pods from a template, and the properties of each kind.
 
-client/workload_resources.py has their resources.
+Their API resources are defined in client/workload_resources.py.
 """
 
 from __future__ import annotations
@@ -52,6 +52,6 @@ POD_SPEC_PATHS: Final[dict[str, tuple[str, ...]]] = {
 
 
 def workload_kind(api_version: str, kind: str) -> WorkloadKind | None:
-    """The row of a built-in workload; None for any other kind, also for a custom kind of the same name."""
+    """The entry in WORKLOAD_KINDS. None for any other kind, even a custom kind that has a built-in kind's name."""
     found = WORKLOAD_KINDS.get(kind)
     return found if found and found.group == api_version.rpartition("/")[0] else None

@@ -32,7 +32,7 @@ from knarr.logs.query import LogQuery
 
 ROWS_MAX: Final = 500  # the most rows in one response
 _REVISION_DIGITS_MAX: Final = 18
-# The overview keeps collecting data for its plots for this long while the user looks at other pages.
+# How long the overview keeps collecting plot data after the user has switched to another page.
 _OVERVIEW_IDLE_SECONDS: Final = 900.0
 _USAGE_SECONDS: Final = 10.0
 _BACKUPS_SECONDS: Final = 10.0
@@ -182,7 +182,7 @@ class Api:
         return details | {"owners": owners, "cards": cards}
 
     async def _timeline(self, query: Query) -> Object:
-        """The timeline of one object if `resource` is given, and otherwise of a namespace or of all."""
+        """The timeline of one object if `resource` is given, and otherwise of one namespace or all namespaces."""
         filters: Filters = {
             "namespace": _namespace_param(query) or None,
             "include": "all" if _bool_param(query, "all") else "edits",

@@ -1,7 +1,7 @@
 """Runs a diagnosis beside the event loop, so that the dashboard can still respond or exit meanwhile.
 
 The diagnosis is a coroutine that computes between its requests. Each computation runs in a thread, and each request in
-the event loop. So a cancelled diagnosis ends at its next request, and the caller does not have to wait for that.
+the event loop. So a cancelled diagnosis ends at its next request, and the caller need not wait until it has ended.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ async def compute_in_threads[T](http: HttpClient, work: Callable[[HttpClient], C
 async def _resume_in_thread(resume: Callable[[], _Request]) -> _Request | StopIteration:
     """Resume the work in a thread.
 
-    Unlike with `asyncio.to_thread`, the process does not wait for that thread at its exit.
+    Unlike with `asyncio.to_thread`, the process can exit while the thread is still running.
     """
     future: Future[_Request | StopIteration] = Future()
     future.set_running_or_notify_cancel()

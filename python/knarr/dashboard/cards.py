@@ -58,7 +58,7 @@ def link(kind: str, name: str | None) -> Object | None:
 
 
 def reference(target: Object | None, default_kind: str = "") -> Object | None:
-    """A link for a reference such as `roleRef`, or None if it is not one."""
+    """A link for a reference such as `roleRef`, or None if `target` is not a reference."""
     fields = {key: each for key, each in (target or {}).items() if isinstance(each, str)}
     kind = fields.get("kind", default_kind)
     if not (kind and fields.get("name")):

@@ -57,8 +57,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     consumers = _remaining_consumers(views, plan, claim)
     consumers += _new_consumers(views, plan, claim)[: _CONSUMERS_MAX - len(consumers)]
     is_changed = consumers != (claim.consumers or [])
-    # A claim that was never used keeps its allocation and finalizer: the scheduler adds the finalizer first, and others
-    # may reserve the claim later.
+    # A claim that was never reserved keeps its allocation and finalizer. The scheduler adds the finalizer before it
+    # reserves the claim, and other consumers may reserve the claim later.
     is_released = is_changed or claim.deleted is not None or (deallocated == claim.uid and claim.allocation is None)
     if is_released and not consumers and FINALIZER in (claim.finalizers or ()):
         views.memory[key] = claim.uid
@@ -66,7 +66,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     elif is_changed:
         plan.writes.append(_write_status(claim, reservedFor=consumers or None))
     elif not consumers and claim.deleted is None and (owner := _owner(views, claim)) and owner.is_done:
-        # The pod has ended but still exists. Had it been deleted, the garbage collector would delete the claim.
+        # The pod has ended but still exists, so the garbage collector will not delete the claim. Delete the claim here.
         plan.writes.append(delete_object(RESOURCE_CLAIMS, claim, revision=claim.revision))
     return plan
 
@@ -119,7 +119,7 @@ def _owner(views: Views, claim: Claim) -> Pod | None:
 
 
 def _deallocate(claim: Claim) -> Write:
-    """The next of the two writes that undo an allocation."""
+    """Undoing an allocation takes two writes. Return the write that is due next."""
     if claim.allocation is not None or claim.consumers:
         return _write_status(claim, reservedFor=None, allocation=None)
     body = {"metadata": {"finalizers": [each for each in claim.finalizers or () if each != FINALIZER] or None}}
@@ -131,7 +131,10 @@ def _write_status(claim: Claim, **status: object) -> Write:
 
 
 def _may_have_work(views: Views, key: str) -> bool:
-    """False for the usual changes of a generated claim: its creation, and its allocation by the scheduler."""
+    """Whether the claim may need a reconcile.
+
+    Returns False for the usual changes of a generated claim: its creation, and its allocation by the scheduler.
+    """
     claim = views[Claim].get(*split(key))
     if claim is None or key in views.memory:
         return key in views.memory

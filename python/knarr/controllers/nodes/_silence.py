@@ -1,4 +1,4 @@
-"""Finds the nodes whose Lease is overdue. Healthy nodes cost no work in Python.
+"""Finds the nodes whose Lease is overdue. A sweep does no work in Python for a healthy node.
 
 Each sweep records the revision of the Leases' view. A Lease's own revision then tells for how many sweeps it has not
 been renewed. No times are compared, so neither a clock jump nor a stalled process makes a node look silent.
@@ -23,13 +23,13 @@ _log = logging.getLogger(__name__)
 
 _SWEEPS_PER_GRACE: Final = 10  # By default, a sweep runs every 5 s (node-monitor-period in Kubernetes).
 _OVERDUE_SWEEPS: Final = 6
-_OUTAGE_SECONDS: Final = 5.0  # A server that takes longer to respond has an outage.
+_OUTAGE_SECONDS: Final = 5.0  # A response that takes longer than this counts as an outage.
 # A timer that fires this late means that the process was paused. A shorter pause does not make a healthy node overdue.
 _PAUSE_SECONDS: Final = 25.0
 
 
 class Sweeps:
-    """The revisions at the latest sweeps. grace_seconds: the configured grace period."""
+    """Records the revision of the Leases' view at each recent sweep. grace_seconds: the configured grace period."""
 
     def __init__(self, grace_seconds: float) -> None:
         self.period = grace_seconds / _SWEEPS_PER_GRACE
@@ -55,7 +55,7 @@ class Sweeps:
         return self._revisions[-1 - sweeps] if len(self._revisions) > sweeps else 0
 
     def seconds_since(self, revision: int) -> float:
-        """The time that has certainly passed since this revision."""
+        """A lower bound on the seconds since this revision was written."""
         return max(0, sum(revision <= each for each in self._revisions) - 1) * self.period
 
     def _sweeps_until_overdue(self, interval: int) -> int:

@@ -6,7 +6,8 @@
     allowed           healthy - desired healthy
 
 Each eviction decrements `allowed` itself and records the pod in `disruptedPods` (the gateway's `eviction.rs`). A
-pod that still exists two minutes later counts again. Source: kubernetes `pkg/controller/disruption/disruption.go`.
+pod that still exists two minutes later can count as healthy again.
+Source: kubernetes `pkg/controller/disruption/disruption.go`.
 
 Unlike in Kubernetes, Events are recorded only when the status changes. And if several budgets select the same pod, all
 of them are kept up to date.
@@ -110,8 +111,9 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 def _save_evictions(views: Views, key: str, dropped: dict[str, str], now: datetime) -> None:
     """Remember the evictions that are dropped from `disruptedPods`.
 
-    If the view lacks an evicted pod, the view may be behind, and may yet show that pod as ready. Losing this memory in
-    a restart is harmless, because new views begin with the current state."""
+    An evicted pod may be missing only because the view lags behind. The pod may then appear later as ready, and must
+    not count as healthy. Losing this memory in a restart is harmless, because new views begin with the current state.
+    """
     recent = {name: time for name, time in (views.memory.pop(key, {}) | dropped).items() if _is_recent(time, now)}
     if recent:
         views.memory[key] = recent
@@ -177,8 +179,10 @@ def _expected_pods(views: Views, budget: Budget, pods: list[Pod]) -> tuple[_scal
 
 
 def _overlap_warnings(views: Views, budget: Budget, pods: list[Pod]) -> list[Event]:
-    """A warning for one pod that another budget selects too, because such a pod cannot be evicted. This reads every
-    budget of the namespace, so it is done only when the spec or the number of pods has changed."""
+    """Warn if another budget selects one of the pods too, because such a pod cannot be evicted. Only one pod is named.
+
+    The check reads every budget of the namespace, so it runs only when the spec or the number of pods has changed.
+    """
     ours = {pod.uid for pod in pods}
     others = (other for other in views[Budget].in_namespace(budget.namespace) if ours and other.uid != budget.uid)
     for other in others:

@@ -10,10 +10,10 @@
     a namespace beyond its share of the node's disk -> taint knarr.dev/disk-low PreferNoSchedule
     labels kubernetes.io/os and /arch -> copied to their beta names
 
-As in kube-controller-manager, a heartbeat's time is when this process sees it, so the time on the node does not matter.
+As in kube-controller-manager, a heartbeat is dated when this process sees it, so the time on the node does not matter.
 A healthy node that renews its Lease has no timer and is not reconciled. A sweep wakes the node if its Lease is overdue
-(_silence.py). Every other node has a timer, and its last heartbeat is estimated from the difference between two of its
-timestamps. Source: kubernetes `pkg/controller/nodelifecycle/node_lifecycle_controller.go`.
+(_silence.py). All other nodes have a timer. The time of their last heartbeat is estimated from the difference between
+two renewTime values. Source: kubernetes `pkg/controller/nodelifecycle/node_lifecycle_controller.go`.
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ from knarr.conventions import node_leases
 from knarr.kits.objects import condition_status, find_condition
 from knarr.kits.text.timestamps import format_time, time_or_none
 
-_SWEEP: Final = "/"  # No node has this key.
+_SWEEP: Final = "/"  # The key that runs a sweep of the Leases. No node has this key.
 _ANY_TIME: Final = datetime.fromtimestamp(0, UTC)
 _POLL_SECONDS: Final = 5.0  # seconds between checks of an unhealthy node (node-monitor-period in Kubernetes)
 _MARGIN: Final = 0.1  # a check happens this many seconds after the end of a grace period
 # A node's timer fires after this fraction of the grace period. If the node's clock is set back, its last heartbeat is
-# dated to the previous check, so the rest of the period must suffice for another heartbeat. A node with a long
-# renewal interval has less time to spare, so it is polled instead.
+# assumed to have arrived at the previous check. So the rest of the period must be long enough for another heartbeat.
+# A node with a long renewal interval has less time to spare, so it is polled instead.
 _CHECK_FRACTION: Final = 0.6
 _STARTUP_GRACE: Final = 60.0  # grace period in seconds for a node that has never reported
 _BETA_LABELS: Final = ("beta.kubernetes.io/os", "beta.kubernetes.io/arch")
@@ -128,8 +128,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
     interval = health[key].interval
     plan.requeue_after = _next_check_seconds(views, left, interval)
     if left < 0 and state != "Unknown":
-        # Only mark the node Unknown, because it may still report before that write succeeds. Its taints and pods are
-        # updated in a later reconcile, once the view shows the write.
+        # Mark the node Unknown and do nothing else, because the node may still report before that write succeeds. Its
+        # taints and pods are updated in a later reconcile, once the view shows the write.
         if _outages(views).occurred_within(_grace_seconds(views, interval), now):
             plan.report.append("the node is silent, but gets more time, because this master was slow or down")
         elif _is_lease_current(views, node):
@@ -240,7 +240,7 @@ def _mark_unknown(node: Node, now: datetime) -> Write:
 
 
 def _beta_labels(node: Node) -> dict[str, str]:
-    """The beta labels that are missing or differ from their stable ones."""
+    """The beta labels to set, because they are missing or differ from the corresponding stable labels."""
     labels = zip(_BETA_LABELS, (node.os, node.arch), (node.beta_os, node.beta_arch), strict=True)
     return {key: stable for key, stable, beta in labels if stable is not None and stable != beta}
 
@@ -303,7 +303,10 @@ def _remaining_grace(views: Views, node: Node, health: dict[str, NodeHealth], ke
 
 
 def _last_swept_heartbeat(views: Views, node: Node, lease: Lease, reported: str | None, now: datetime) -> datetime:
-    """When the Lease was last renewed. A later status report counts too, and so does the creation of the Node."""
+    """Estimate the time of the last heartbeat from the sweeps.
+
+    A heartbeat is a Lease renewal, a later status report, or the creation of the Node.
+    """
 
     def written_by(revision: int) -> datetime:
         return now - timedelta(seconds=_sweeps(views).seconds_since(revision))

@@ -1,8 +1,8 @@
 """Deletes pods that no kubelet will ever remove.
 
-These are pods on a node that is gone (after 40 s, in case it comes back), pods that are deleted but were never
-bound or whose node is out of service, and finished pods beyond a threshold of 12,500. Finished pods are taken from
-the namespaces that have the most: evicted pods first, then the oldest.
+It deletes the pods of a missing node after 40 s, in case the node comes back. It deletes a terminating pod if the pod
+was never bound, or if its node is out of service. It also deletes finished pods beyond a threshold of 12,500. These are
+taken from the namespaces that have the most finished pods: evicted pods first, then the oldest.
 Source: kubernetes `pkg/controller/podgc/gc_controller.go`.
 """
 

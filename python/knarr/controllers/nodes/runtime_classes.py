@@ -53,7 +53,7 @@ CONTROLLER = Controller(
     name="runtime-class",
     account="runtime-class-controller",
     watches=(
-        # A runtime label's value is the key, so all nodes share the two keys `/true` and `/false`.
+        # The reconcile key is the value of a runtime label, so all nodes share the two keys `/true` and `/false`.
         Watch(NODES, Node, tuple(map(NamedByField, _PATHS.values())), indexes=tuple(_PATHS.values())),
         Watch(RUNTIME_CLASSES, Identity, (Itself(),)),
     ),

@@ -1,7 +1,7 @@
 """Resets the condition DisruptionTarget of a pod that was not deleted after all.
 
 An eviction or a preemption sets the condition first and deletes the pod afterwards. If the deletion fails, a Job's
-failure policy would take a later failure of the pod for a disruption. Source: kubernetes
+failure policy would mistake a later failure of the pod for a disruption. Source: kubernetes
 `pkg/controller/disruption/disruption.go`, syncStalePodDisruption.
 """
 

@@ -1,4 +1,4 @@
-"""Taint eviction: deletes pods that do not tolerate the NoExecute taints of their node, or only for a limited time.
+"""Taint eviction: deletes pods that do not tolerate their node's NoExecute taints, or whose toleration has expired.
 
     no toleration for one of the taints  -> at once
     tolerationSeconds                    -> after the shortest one; later changes never postpone that deadline
@@ -9,8 +9,8 @@ A node cannot report its recovery to a master that is slow or down, so the node 
 
 Source: kubernetes `pkg/controller/tainteviction/taint_eviction.go`.
 
-If the Node of a waiting pod is deleted, the pod is left to the pod garbage collector. Kubernetes also lets the pod's
-timer run.
+If the Node of a waiting pod is deleted, the pod is left to the pod garbage collector. Kubernetes differs: it keeps the
+pod's timer running as well.
 """
 
 from __future__ import annotations
@@ -98,8 +98,10 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 
 def _may_have_recovered(views: Views, key: str, pending: PendingEvictions, now: datetime) -> bool:
-    """Whether the node is tainted only for its health, and the server may have missed its reports. The server is asked
-    only when an eviction is due."""
+    """Whether the node has only health taints, and an outage may have kept the node from reporting its recovery.
+
+    To detect an outage, this sends a request to the server, but only when an eviction is due.
+    """
     taints, outages = _eviction_taints(views, key), pending.outages
     if not taints or any(taint["key"] not in _HEALTH_TAINTS for taint in taints):
         return False
@@ -126,7 +128,7 @@ def _evict(pod: Pod, now: datetime) -> list[Write]:
     mark = patch_status(PODS, pod, status, patch_type="strategic", missing_ok=True, on_failure=failed)
     if pod.deleted is not None:
         return [mark]
-    # A marked pod is deleted in group 0, so that it does not wait for other pods' status writes, which may fail.
+    # If the pod already has the condition, delete it in group 0, where another pod's failed write cannot block it.
     writes = [] if _has_eviction_condition(pod) else [mark]
     return [*writes, delete_object(PODS, pod, group=len(writes), on_success=event)]
 

@@ -48,8 +48,10 @@ class RowSummaries[S]:
 def from_all_rows[R: ObjectRow, S, T](
     views: Views, row: type[R], summarize: Callable[[R], S], combine: Callable[[list[S]], T], key: Hashable = None
 ) -> T:
-    """Return `combine` of the summaries of all rows. A row is summarized again only after a declared field has changed,
-    and reconciles share the result until then. The caller must not change it.
+    """Summarize each row, and return the result of `combine` on the summaries.
+
+    A row is summarized again only after a declared field has changed. Until then, reconciles share the result, so the
+    caller must not change the result.
 
     key: the result's cache key; by default `combine`.
     """

@@ -2,7 +2,8 @@
 the accounts' tokens.
 
 This is like kube-controller-manager with --use-service-account-credentials. Tokens are valid for an hour, and
-renewed after four fifths of that time. Deleting an account voids its token, so both are then created again.
+renewed after four fifths of that time. Deleting an account voids its token, so the account and the token are then
+created again.
 """
 
 from __future__ import annotations

@@ -69,7 +69,7 @@ class Watch:
     indexes: tuple[str, ...] = ()  # The paths that `with_field` can look up.
     labels: bool = False  # Whether to index labels, which selectors need.
     counts: tuple[type[Any], ...] = ()  # Classes that count groups of objects, for `views.counts`.
-    deferred: bool = False  # The kind may not be served yet. This controller then waits, and the others start.
+    deferred: bool = False  # If the kind is not served yet, this controller waits while the others start.
 
 
 @dataclass(frozen=True, slots=True)
@@ -80,7 +80,7 @@ class Writes:
     resource: Resource
     verbs: tuple[str, ...]
     subresource: str = ""
-    fields: tuple[str, ...] = ()  # The fields that only this controller writes, if others write the kind too.
+    fields: tuple[str, ...] = ()  # For a kind with several writers: the fields that only this controller writes.
 
     def __post_init__(self) -> None:
         if isinstance(cast(object, self.verbs), str):
@@ -105,7 +105,7 @@ class Controller:
     source: str = ""  # The source of the controller's Events; by default its account.
     # Whether the controller's keys are the uids of owners and dependents that need garbage collection.
     ownership: bool = False
-    initial: tuple[str, ...] = ()  # The keys that are queued at the start, for work that no change causes.
+    initial: tuple[str, ...] = ()  # Keys to queue at startup, for work that is not triggered by any change.
     # RBAC rules beyond the declared reads and writes.
     extra_rules: tuple[dict[str, list[str]], ...] = ()
 
@@ -145,7 +145,7 @@ class Lens[R](Protocol):
         """The rows with this controlling owner that do not match a LabelSelector."""
 
     def with_field(self, field: str, value: str) -> list[R]:
-        """The rows with this string at a path of `Watch(indexes=...)`."""
+        """The rows whose `field` equals `value`. The field must be listed in `Watch(indexes=...)`."""
 
     def field_values(self, field: str) -> dict[str, int]:
         """The strings at an indexed path, each with its number of rows."""
@@ -166,7 +166,7 @@ class Counts[R](Protocol):
 
 @dataclass_transform(frozen_default=True)
 class _InheritableTuple(type):
-    """Makes a class a named tuple of its base's fields and its own. NamedTuple's subclasses cannot add fields."""
+    """A metaclass for named tuples that inherit their base's fields. A subclass of a NamedTuple cannot add fields."""
 
     def __new__(cls, name: str, bases: tuple[Any, ...], body: dict[str, Any], **options: Any) -> _InheritableTuple:
         annotate = annotationlib.get_annotate_from_class_namespace(body)
@@ -213,8 +213,10 @@ class ApiService(ObjectRow):
 
 
 class Question(NamedTuple):
-    """A request that changes nothing. With a body, in JSON, it is a POST of an object that is not stored, such as a
-    TokenRequest."""
+    """A request that changes nothing.
+
+    If it has a JSON body, it is a POST. The body is then an object that the server does not store, like a TokenRequest.
+    """
 
     path: str
     body: str = ""
@@ -238,12 +240,12 @@ class Outdated(Exception):
 
 class Views:
     """The data that one controller reads. `views[Pod]` gives the rows of the row class `Pod`. `views.counts(Alike)`
-    gives the numbers of objects, grouped by the fields of `Alike`.
+    gives object counts, grouped by the fields of `Alike`.
 
     `catalog`: the metadata of every resource, if declared.
     `settings`: values from the start of the process (the root CA, grace periods).
-    `memory`: what a controller has seen and when, if the API does not record it. A restart loses it, which may only
-        cause a longer wait.
+    `memory`: what a controller has seen and when, if the API does not record it. A restart clears this memory,
+        and that must cause nothing worse than a longer wait.
     """
 
     __slots__ = ("_answers", "_lenses", "catalog", "memory", "settings")
@@ -331,7 +333,7 @@ def paths_of(row: type[Any]) -> tuple[str, ...]:
 
 
 def watched_paths(controller: Controller, watch: Watch) -> list[str]:
-    """Every path that a controller names in the objects of one of its watches."""
+    """All field paths that a controller's declaration uses in the objects of this watch."""
     paths = [*(path for row in (watch.row, *watch.counts) for path in paths_of(row)), *watch.indexes]
     for wakes in map(core_mapping, watch.wakes):
         paths += [path for path in wakes.fields or () if path != "*"]
@@ -386,7 +388,7 @@ def keys_to_wake(every: Every, lens: Lens[Any]) -> list[str]:
 
 
 def referring_keys(wakes: ReferencedBy, lens: Lens[Any], changed: list[str]) -> list[str]:
-    """The keys of the objects that name the changed ones. lens: any lens over the resource of `wakes.row`."""
+    """The keys of the objects that refer to a changed object. lens: any lens over the resource of `wakes.row`."""
     keys = []
     for key in changed:
         namespace, _, name = key.partition("/")

@@ -23,8 +23,8 @@ _log = logging.getLogger(__name__)
 HEADER: Final = "Knarr-Term"
 _PATH: Final = "/knarr/v1/leadership"
 _RETRY_SECONDS: Final = 0.2  # The pause is short because the server is local.
-# If the views have not caught up after this long, poll again. A watch that started after the last poll has missed the
-# revision that the server sent, and the next poll makes the server send it again.
+# If the views have not caught up after this long, poll again. A poll makes the server send its revision to all watches,
+# but a watch that started after the last poll has missed that revision.
 _CATCH_UP_SECONDS: Final = 1.0
 
 

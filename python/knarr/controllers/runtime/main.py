@@ -1,7 +1,7 @@
 """The controllers' process: connects to the server, watches and reconciles until SIGTERM.
 
-`knarr controllers` calls `run`. Controllers are found by name in `knarr.controllers`; each is the CONTROLLER of its
-module.
+`knarr controllers` calls `run`. Controllers are found by name in `knarr.controllers`. Each controller's module defines
+it as `CONTROLLER`.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class RunConfig:
     root_ca: str | os.PathLike[str] | None = None
     controllers: tuple[str | Controller, ...] | None = None  # By default, all built-in controllers.
     leader_elect: bool = False  # Whether to acquire a Lease before acting.
-    beside_server: bool = False  # Whether to act only while the knarr master on this machine leads.
+    beside_server: bool = False  # Whether to act only while this machine's knarr master is the leader.
     lease: str = _LEASE  # The name of the Lease for `leader_elect`.
     on_ready: Callable[[], None] | None = None  # Called once, when all kinds but the deferred ones have been listed.
     own_accounts: bool = True  # Whether each controller uses its ServiceAccount instead of the process's user.
@@ -113,7 +113,7 @@ async def serve(config: RunConfig, stop: asyncio.Event | None = None, hooks: Hoo
 async def _watch_and_reconcile(
     config: RunConfig, connection: Connection, client: HttpClient, may_act: Callable[[], bool], hooks: Hooks
 ) -> None:
-    """Keep the views up to date, and act on them: always, or while the server on this host leads."""
+    """Keep the views up to date, and reconcile. With `beside_server`, reconcile only while the local server leads."""
     controllers = load(config.controllers)
     operators = [each for each in config.controllers or () if isinstance(each, Controller)]
     settings = dict(config.settings)
@@ -187,7 +187,7 @@ async def _run_controllers(
     may_act: Callable[[], bool],
 ) -> None:
     """Reconcile until cancelled, beginning with all existing keys. `operators` are the users' own controllers. They get
-    no spare workers, because they may rely on their declared number."""
+    no spare workers, because they may rely on the number of workers that they declare."""
     sources = hooks.sources
     views = {resource: source.view for resource, source in sources.items()}
     runners: list[Runner] = []
@@ -223,7 +223,7 @@ async def _run_controllers(
                 await catalog.synced.wait()
                 for runner in readers:
                     group.create_task(runner.run())
-        await asyncio.Event().wait()  # There are no controllers. Returning would look like the end of a term.
+        await asyncio.Event().wait()  # No controllers run. Block, because a return would look like lost leadership.
     finally:
         for runner in runners:
             runner.unsubscribe_all()

@@ -82,7 +82,7 @@ class Metrics:
 
 
 async def serve_port(metrics: Metrics, port: int) -> None:
-    """GET /metrics and /healthz on loopback; any other path is /metrics."""
+    """Serve /metrics and /healthz on loopback. An unknown path returns the metrics."""
     async with await asyncio.start_server(Responder(metrics, "process_"), "127.0.0.1", port) as server:
         await server.serve_forever()
 

@@ -21,7 +21,7 @@ Verb = Literal["create", "update", "patch", "apply", "delete", "deletecollection
 
 class PermanentError(Exception):
     """Raise this error from a reconcile if a retry cannot help. The key's object gets a Warning Event `ReconcileFailed`
-    with the message, and is reconciled again when something that it depends on changes."""
+    with the message. The object is reconciled again when one of its dependencies changes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,8 +34,8 @@ class Write:
     The verb `apply` is a server-side apply, with the controller's name as the field manager. It creates or corrects
     the object, takes conflicting fields from other managers, and removes the fields that it no longer names.
 
-    The verb `absent` writes nothing. It fails with a conflict if the server still has the object with this uid, which
-    guards decisions about objects that no view has seen yet.
+    The verb `absent` writes nothing. It fails with a conflict if the server still has the object with this uid. Use it
+    when a decision assumes that an object is gone, because the views may simply not have seen the object yet.
     """
 
     verb: Verb

@@ -26,8 +26,8 @@ EVENTS_RULE: dict[str, list[str]] = {
 def roles(controllers: Iterable[Controller], prefix: str = "system:controller:") -> list[dict[str, Any]]:
     """ClusterRole and ClusterRoleBinding objects, sorted by name.
 
-    prefix: starts each name. Change it next to a stock control plane, which keeps its own roles under the default
-    names. The stock roles allow `update` where knarr's controllers need `patch`.
+    prefix: the start of each name. Use another prefix when running alongside a stock control plane, because its own
+    roles have the default names. Those roles allow `update` where knarr's controllers need `patch`.
     """
     made: list[dict[str, Any]] = []
     for controller in sorted(controllers, key=lambda c: c.account):

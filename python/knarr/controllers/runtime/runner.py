@@ -47,14 +47,14 @@ from knarr.kits.tasks import supervise
 _log = library_logger(__name__)
 
 _EXPECTATION_TIMEOUT: Final = 300.0  # Seconds that a key waits to observe its own writes, as in Kubernetes.
-# A plan that only writes a status must wait until this many seconds have passed since the key's last status write.
+# The minimum seconds between a key's status writes. It applies only to plans that write nothing but a status.
 _STATUS_INTERVAL: Final = 0.1
 _PRUNE_THRESHOLD: Final = 1000  # Per-key tables drop their expired entries at this size.
 # After a reconcile that only wrote a status, the key is delayed by this multiple of the reconcile's duration. This
 # limits how often an owner is reconciled while many of its pods start.
 _DEBOUNCE_FACTOR: Final = 15
 _DEBOUNCE_MIN, _DEBOUNCE_MAX = 0.025, 0.25  # seconds
-_RECENT_FRACTION: Final = 0.005  # The most recently changed objects of a view skip the backlog, up to this fraction.
+_RECENT_FRACTION: Final = 0.005  # This fraction of a view's objects, the most recently changed, skips the backlog.
 _SPARE_WORKERS: Final = 10  # extra workers, so that busy namespaces cannot starve the others
 _REQUESTS_MAX: Final = 50  # concurrent requests of one reconcile, as for the writes of a plan
 _LEASE_POLL: Final = 0.1  # seconds
@@ -90,8 +90,8 @@ class Runner:
         self.queue = WorkQueue(metrics.queue(controller.name), self._namespace_of, controller.workers)
         self.backlog = Backlog()
         self._shares = shares
-        # A controller with one worker relies on handling one key at a time, so this lock serializes its reconciles.
-        # Its spare workers only keep a paused namespace from blocking the other namespaces.
+        # A controller that declares one worker relies on handling one key at a time, so this lock serializes its
+        # reconciles. It still gets spare workers, but only so that a paused namespace cannot block other namespaces.
         self._serial_lock = asyncio.Lock() if controller.workers == 1 else None
         self._has_namespace_keys = has_namespace_keys(controller)
         self._identities: dict[Resource, Lens[Identity]] = {}
@@ -198,7 +198,10 @@ class Runner:
         self._views.catalog = catalog
 
     def _namespace_of(self, key: str) -> str:
-        """The namespace that a key is charged to. A deleted owner's uid uses the namespace of its first dependent."""
+        """The namespace that a key is charged to.
+
+        If the key is the uid of a deleted owner, this is the namespace of that owner's first dependent.
+        """
         if not self.controller.ownership:
             namespace, _, name = key.partition("/")
             return name if not namespace and self._has_namespace_keys else namespace
@@ -353,7 +356,7 @@ class Runner:
         if not isinstance(failure, Conflict):
             _log.warning("write failed", extra={"controller": self.controller.name, "key": key, "error": str(failure)})
         persistent = self.queue.retry(key) >= _PERSISTENT_BACKOFF
-        if plan.requeue_after is not None:  # a deadline does not wait for the back-off, which grows to a minute
+        if plan.requeue_after is not None:  # Honour this deadline too, because the back-off can grow to a minute.
             self.queue.add_after(key, max(plan.requeue_after, _REQUEUE_MIN))
         if persistent and failure.code in _REJECTION_CODES and not any(write.on_failure for write in plan.writes):
             await self._report_failure(key, failure.message)
@@ -415,8 +418,9 @@ class Runner:
         return responses
 
     def _throttle_status_writes(self, key: str, plan: Plan) -> float | None:
-        """Drop the writes of a plan that only writes a status, if it follows the last status too soon. Returns the
-        seconds until the key must be reconciled again; the new plan then contains the current status.
+        """Drop the writes of a status-only plan if the key's last status write was too recent.
+
+        Returns the seconds until the key must be reconciled again. That reconcile then writes the current status.
 
         A plan with other writes is not changed. Those writes may depend on the status write. Or the status may record
         facts about them that a later reconcile could not reconstruct."""
@@ -478,8 +482,7 @@ class Runner:
         return failure
 
     def _expect_write(self, key: str, source: Source, revision: int, uid: str) -> None:
-        """Do not reconcile the key again before the view has reached this revision, or knows that this uid is being
-        deleted."""
+        """Hold back the key until the view has reached `revision`, or shows that the object `uid` is being deleted."""
         entry = (source, revision, uid, time.monotonic() + _EXPECTATION_TIMEOUT)
         if not _is_observed(*entry):
             self._expected.setdefault(key, []).append(entry)

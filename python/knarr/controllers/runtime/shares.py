@@ -57,8 +57,11 @@ class NamespaceThrottle:
             await self._rate.wait(namespace)
 
     async def execute(self, namespace: str, client: HttpClient, steps: list[Step]) -> Outcomes:
-        """Like `client.execute`. While other namespaces have work, the large plans of one namespace send a single small
-        batch at a time, so that the others' writes do not queue behind hundreds."""
+        """Like `client.execute`, but limits large plans while other namespaces have work.
+
+        All large plans of a namespace together then send one small batch at a time. So other namespaces do not have to
+        wait behind hundreds of writes.
+        """
         if not namespace or len(steps) <= CONTENDED_WRITES:
             return await client.execute(steps)
         lock = self._write_locks.setdefault(namespace, asyncio.Lock())

@@ -1,7 +1,7 @@
 """Sources: each resource has one informer and one view, which all controllers share. Also the catalog of all
 resources.
 
-A source passes the keys of changed objects to its readers, and wakes those that wait to see their own write.
+A source passes the keys of changed objects to its readers. It also wakes callers that wait to see their own write.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ _log = library_logger(__name__)
 
 METADATA_ONLY: Final = "application/json;as=PartialObjectMetadata{};g=meta.k8s.io;v=v1,application/json"
 _DISCOVERY_PERIOD: Final = 30.0  # seconds, as in kube-controller-manager's garbage collector
-_UNWATCHED: Final = {"events", "events.events.k8s.io"}  # Events own nothing, are numerous, and expire
+_UNWATCHED: Final = {"events", "events.events.k8s.io"}  # Events are numerous, they expire, and they own no objects.
 _REQUIRED_VERBS: Final = frozenset({"list", "watch", "delete"})
 _PAGE: Final = 1000
 _LARGE_OBJECTS_PAGE: Final = 50  # The page size for objects of up to 1 MiB, to fit a small master's memory.

@@ -19,8 +19,8 @@ class Wakes:
 
     # The paths whose changes wake a key; by default, all paths of the row class. `("*",)` means any change.
     fields: tuple[str, ...] | None = None
-    # Only for knarr's own controllers: gets the views and a key, and returns whether its reconcile may have work.
-    # A large view reports such keys in batches, up to half a second late.
+    # A filter, only for knarr's own controllers. It takes the views and a key, and returns whether the key may need a
+    # reconcile. With a filter, a large view reports keys in batches, up to half a second late.
     only_if: Callable[[Any, str], bool] | None = None
 
 
@@ -48,14 +48,14 @@ class ItsController(Wakes):
 
 @dataclass(frozen=True, slots=True)
 class NamedByLabel(Wakes):
-    """Wakes the object in the same namespace that a label of the changed object names."""
+    """Wakes the object whose name is in a label of the changed object. Both objects are in the same namespace."""
 
     label: str
 
 
 @dataclass(frozen=True, slots=True)
 class NamedByField(Wakes):
-    """Wakes the cluster-scoped object that a field names, such as `/node-1` for `spec.nodeName`."""
+    """Wakes the cluster-scoped object whose name is in a field, such as `/node-1` for `spec.nodeName`."""
 
     path: str
 
@@ -89,7 +89,7 @@ class Every(Wakes):
 
 @dataclass(frozen=True, slots=True)
 class Related(Wakes):
-    """Wakes the keys that a function finds for each key of another mapping (only for knarr's own controllers).
+    """Passes each key of another mapping to a function, and wakes the returned keys. Only for knarr's own controllers.
 
     This mapping ignores the objects that exist at the start, so the related objects must also wake their own keys.
     """

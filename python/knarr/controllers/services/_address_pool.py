@@ -183,8 +183,8 @@ def allocate(
     taken.update(node_addresses)
     others = [each for each in others if family in each.families]
     homeless = [each for each in others if shown[each.uid] not in pool and not each.request(family)]
-    # A Service that needs its former address back has priority over a request for that address, because anybody can
-    # make a request.
+    # If one Service needs its former address back and another Service requests that address, the former holder wins.
+    # The reason is that anybody can make a request.
     own_former = former_addresses(service.conditions)
     vacant = [each for each in pool if each not in taken]
     taken.update({_first_free(former_addresses(each.conditions), vacant) for each in homeless}.difference(own_former))
@@ -208,7 +208,7 @@ def _choose(service: PoolService, free: list[str], homeless: list[PoolService], 
     if own := _first_free(service.wishes, free):
         return own
     promised = {_first_free(each.wishes, free) for each in homeless}
-    # Choose another Service's former address last, because its clients may still use that address.
+    # Choose another Service's former address last, because that Service's clients may still use the address.
     known = {address for each in others for address in former_addresses(each.conditions)}
     return min((each for each in free if each not in promised), key=known.__contains__, default="")
 
@@ -230,7 +230,9 @@ def is_in_subnet(address: str, subnet: str | None) -> bool:
 
 
 def choose_candidates(nodes: Collection[PoolNode]) -> list[str]:
-    """Choose the nodes that may hold an address: the oldest, so that Services share them and new nodes change nothing.
+    """Choose the nodes that may hold an address.
+
+    The oldest nodes are chosen, so that Services share their candidates, and a new node does not change the choice.
 
     Masters are left out if at least two other nodes remain. A master's failure can cause an API outage, and during an
     outage an address keeps working only while all its candidate nodes are up.
@@ -275,7 +277,7 @@ def former_condition(
 
 
 def conditions_patch(service: PoolService, *conditions: Mapping[str, Any]) -> Object:
-    """The part of a status patch that sets these conditions of the load balancer, and removes its other ones."""
+    """Build part of a status patch. It sets these conditions, and removes the load balancer's other conditions."""
     wanted: dict[str, Mapping[str, Any]] = {
         name: {} for name in (*CONDITIONS.values(), FORMER_CONDITION, RECORD_CONDITION)
     }

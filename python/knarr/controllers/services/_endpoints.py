@@ -73,7 +73,10 @@ class Pod(ObjectRow):
 
 
 def _canonical(ipv6: str) -> str:
-    """An IPv4-mapped address becomes IPv4. This is ten times as fast as the module ipaddress."""
+    """The canonical form of an IPv6 address. An IPv4-mapped address becomes IPv4.
+
+    This function is ten times as fast as the module ipaddress.
+    """
     try:
         text = socket.inet_ntop(socket.AF_INET6, socket.inet_pton(socket.AF_INET6, ipv6))
     except OSError, ValueError:

@@ -1,7 +1,7 @@
 """Gives the Service kube-dns an EndpointSlice for each master, for nodes that run kube-proxy.
 
 knarr's own nodes answer at the Service's address themselves, and ignore these endpoints. Each node also answers at the
-network address of its pod range (knarr.network.dns). Other nodes reach that address in the same way as the node's pods.
+network address of its pod range (knarr.network.dns). Other nodes reach that address just as they reach the node's pods.
 """
 
 from __future__ import annotations

@@ -50,7 +50,7 @@ _DISTRIBUTIONS: Final = ("PreferClose", "PreferSameZone", "PreferSameNode")
 _ENDPOINTS_MAX: Final = 100
 _ZONES_SECONDS: Final = 30.0  # Topology-aware Services poll this often, because Node changes do not wake them.
 _BATCHING_NODES_MIN: Final = 1000
-_NODES_PER_SECOND: Final = 3000  # each Service's batching delay is 1 s per this many nodes
+_NODES_PER_SECOND: Final = 3000  # A Service's batching delay in seconds is the node count divided by this number.
 
 
 class Slice(ObjectRow):
@@ -198,7 +198,7 @@ def _sync_slices(
         after[row.uid] = kept
     changed = {row.uid for row in slices if after[row.uid] != (row.endpoints or []) or (row.labels or {}) != labels}
     new = list(left.values())
-    # New endpoints go to slices that are written anyway, fullest first, then to any with room.
+    # Prefer the slices that must be written anyway, fullest first. Then use any other slice that has room.
     by_room = sorted(slices, key=lambda row: (row.uid not in changed, -len(after[row.uid]), row.name))
     for row in by_room:
         room = _ENDPOINTS_MAX - len(after[row.uid])

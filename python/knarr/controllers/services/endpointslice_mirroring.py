@@ -2,7 +2,8 @@
 
 Proxies and DNS read only slices. Without the copy, a Service that leads out of the cluster through manually created
 Endpoints would not work. There is one slice for each address family and set of ports, with at most 1,000 addresses.
-Endpoints with the label `skip-mirror` (their author also writes slices) and those of leader elections are ignored.
+Endpoints with the label `skip-mirror` are ignored, because their author also writes slices. Endpoints that are used for
+leader election are ignored too.
 Source: kubernetes `pkg/controller/endpointslicemirroring`.
 """
 

@@ -36,8 +36,8 @@ class Address(ObjectRow):
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
     """Sync IPAddresses. The key is either `/ADDRESS` (`/None` for a headless Service) or a Service's key.
 
-    A view cannot index the items of a list, so it cannot find a Service by its second address. That address is synced
-    under the Service's key instead, and its Service is recorded in `views.memory`.
+    A view cannot index the items of a list, so it cannot find a Service by the Service's second address. That address
+    is synced under the Service's key instead, and `views.memory` maps the address to the Service.
     """
     plan = Plan()
     namespace, name = split(key)

@@ -4,8 +4,8 @@
     a port is in use     -->  no address (kubectl shows <pending>), and an event that says who uses it
     a new port is in use -->  the Service keeps its addresses and old ports, and gets the same event
 
-A port belongs to only one Service. First comes a Service that uses it as a node port, then the Service that already has
-the port, then the oldest Service that wants the port.
+A port belongs to only one Service. A Service that uses the port as a node port has the highest priority. Next is the
+Service that already has the port, and then the oldest Service that wants the port.
 
 A Service keeps a port until its spec drops the port, even without an address (balancer_status.py). An annotation of
 each Node lists the ports that programs and pods use there (knarr.agent.node.used_ports). If a program or pod takes a
@@ -70,7 +70,7 @@ class Service(pool_rules.PoolService):
 
     @property
     def served(self) -> set[Port]:
-        """The ports that the Service's status already lists on the nodes."""
+        """The ports that the Service's status already lists for node addresses."""
         return self.listed if len(self.ingress or ()) > len(self.virtuals) else set()
 
     @property
@@ -248,7 +248,7 @@ def _node_addresses(grant: NodeGrant, family: Family, requests: list[str], local
 
 
 def _port_conflicts(views: Views, service: Service) -> Iterator[tuple[Port, str]]:
-    """Each port that the Service wants but another Service owns, with the owner's name."""
+    """Yield each of the Service's ports that belongs to another Service, together with the owner's name."""
     wanted, pool = service.wanted, current_pool(views)
     own_ranks = _port_ranks(service)
     for other in (*views[Service].with_field(*_BALANCERS), *views[Service].with_field("spec.type", "NodePort")):
@@ -269,8 +269,8 @@ def _port_conflicts(views: Views, service: Service) -> Iterator[tuple[Port, str]
 def _port_ranks(service: Service) -> dict[Port, tuple[bool | str, ...]]:
     """The rank of a Service's claim to each port; the lowest wins.
 
-    A port that the status lists with an address outranks a port that is only recorded as held. The controller of an
-    earlier release may have given a recorded port to another Service.
+    A Service whose status lists the port with an address outranks a Service that only has the port in `held`. This
+    matters because the controller of an earlier release may have given a held port to another Service.
     """
     served, held = service.served, service.held
     is_tenant = service.namespace not in _SYSTEM_NAMESPACES

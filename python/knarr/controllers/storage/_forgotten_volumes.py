@@ -52,7 +52,7 @@ def find_forgotten(views: Views, claim: Claim, chosen_node: str) -> UnconfirmedV
     trusts_all = views.settings.get("restored_group") or views.settings.get("is_on_etcd")
     for each in from_all_rows(views, Node, _marks, _marks_by_claim).get((claim.namespace, claim.name), ()):
         if (each.name, each.node) == (f"pvc-{claim.uid}", chosen_node):
-            # The snapshot has this very claim, from before it was bound, so the claim gets its directory back.
+            # The directory belongs to this same claim, which was still unbound in the snapshot. The claim gets it back.
             continue
         volume = views[Volume].get("", each.name)
         if (trusts_all or each.node == chosen_node) and not each.is_known(volume.claim_uid if volume else None):
@@ -61,7 +61,7 @@ def find_forgotten(views: Views, claim: Claim, chosen_node: str) -> UnconfirmedV
 
 
 def confirm(node: Node, volume: Volume) -> list[Write]:
-    """Remove the mark of a volume that is on this node."""
+    """Remove the Node's "unconfirmed" mark for a volume that is on this node."""
     key = UNCONFIRMED_PREFIX + volume.name
     marks = unconfirmed_volumes(node.name, {key: node.annotation(key)})
     return [_annotate(node, key, None) for each in marks if each.is_known(volume.claim_uid)]

@@ -22,7 +22,7 @@ def awaits_finalizer(row: FinalizerRow | Volume, finalizer: str) -> bool:
 
 
 def add_finalizer(resource: Resource, row: FinalizerRow | Volume, finalizer: str) -> list[Write]:
-    """Adds the finalizer if it is missing, as after `kubectl replace`. A deleted object cannot get one."""
+    """Add the finalizer if it is missing, as after `kubectl replace`. A terminating object cannot get a finalizer."""
     if row.deleted is not None or finalizer in (row.finalizers or ()):
         return []
     return [_set_finalizers(resource, row, [*(row.finalizers or ()), finalizer])]

@@ -1,4 +1,4 @@
-"""Attaches CSI volumes to the nodes of their pods, by VolumeAttachments that the driver's attacher acts on.
+"""Attaches CSI volumes to their pods' nodes. It creates VolumeAttachments, and the driver's attacher acts on them.
 
     pod on a node --> VolumeAttachment --attacher: attached--> in the Node's volumesAttached --> the node mounts it
     no pod, not in volumesInUse --> out of volumesAttached --> VolumeAttachment deleted --attacher: detached--> gone
@@ -110,7 +110,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
 
 
 def _may_have_volumes(views: Views, key: str) -> bool:
-    """Whether a node's key can have work. Without CSI volumes, only the leftovers of earlier volumes need work."""
+    """Whether a node may need a reconcile. If no CSI volume exists, that is so only if earlier volumes left state."""
     if views.memory or len(views[Attachment]) or views[Volume].field_values(_CSI_DRIVER):
         return True
     node = views[Node].get("", split(key)[1])

@@ -121,8 +121,10 @@ def _sync_volume(views: Views, plan: Plan, volume: Volume) -> None:
 
 
 def _sync_finalizer(plan: Plan, volume: Volume) -> None:
-    """Keep the finalizer on a volume whose folder will have to be removed. A volume that is deleted without a claim is
-    never released, so its folder stays."""
+    """Add or remove the finalizer. A volume needs the finalizer only if its folder will have to be removed.
+
+    If a volume is deleted while it has no claim, it is never released, so its folder stays.
+    """
     will_remove = volume.get("persistentVolumeReclaimPolicy") == "Delete" and bool(_volume_host_name(volume))
     if not will_remove or (volume.deleted is not None and volume.phase not in ("Bound", "Released")):
         if FINALIZER in (volume.finalizers or ()):
@@ -132,7 +134,7 @@ def _sync_finalizer(plan: Plan, volume: Volume) -> None:
 
 
 def _mark_node_volumes_created(views: Views, plan: Plan, node: Node, only: str = "") -> None:
-    """Mark the volumes that a Node lists as created. A Node is trusted only about its own volumes."""
+    """Mark each volume in the Node's list as created. A Node is trusted only about its own volumes."""
     names = set((node.created_volumes or "").split(","))
     for name in sorted(names & {only} if only else names):
         volume = views[Volume].get("", name)
@@ -141,7 +143,7 @@ def _mark_node_volumes_created(views: Views, plan: Plan, node: Node, only: str =
 
 
 def _confirm(plan: Plan, node: Node, volume: Volume | None) -> None:
-    """Remove the Node's mark that says that this volume is unconfirmed.
+    """Remove this volume's "unconfirmed" mark from the Node.
 
     A volume that was moved to this node stays unconfirmed while its PersistentVolume names another node.
     """
@@ -316,8 +318,9 @@ def _remove_released_volume(views: Views, plan: Plan, volume: Volume) -> None:
 
 
 def _cancel_removal(views: Views, plan: Plan, volume: Volume) -> None:
-    """Stops a removal that waits for a slow node, if the volume was retained meanwhile. This runs under the key of
-    the claim's uid, because the volume's key is busy with that removal.
+    """Cancel a removal if the volume's reclaim policy has changed while the removal waits for a slow node.
+
+    The reconcile key for this is the claim's uid, because the volume's own key is busy with the removal.
     """
     is_retained = volume.phase == "Released" and volume.get("persistentVolumeReclaimPolicy") != "Delete"
     if is_retained and volume.annotation(PROVISIONED_BY) == NAME and (node := _node_of(views, volume)) is not None:
@@ -357,7 +360,7 @@ def _volume_host_name(volume: Volume) -> str:
 def _release_annotation_patch(node: Node, volume: Volume, value: str | None, group: int) -> Write:
     """Set or clear the Node annotation that permits a volume's removal.
 
-    The node needs this annotation, because it is not allowed to read a PersistentVolume that none of its pods uses.
+    The node cannot check the PersistentVolume instead, because a node may read only the volumes that its pods use.
     """
     body = {"metadata": {"annotations": {_RELEASED + volume.name: value}}}
     return Write("patch", NODES, "", node.name, body, group=group)

@@ -103,8 +103,8 @@ class _Binder:
     def _offer_to_pending_claims(self, volume: Volume) -> None:
         """Binds the claims that would accept a free volume, oldest first, until one takes it.
 
-        A claim that prefers another volume is bound to its preferred volume right away. If the claim waited for that
-        volume's own reconcile instead, and another claim took that volume first, nothing would wake the claim.
+        If a claim prefers a different volume, it is bound to that volume right away. It must not wait for that volume's
+        own reconcile, because another claim could take the volume first. Nothing would then wake the waiting claim.
         """
         for claim in sorted(self._views[Claim].with_field("status.phase", "Pending"), key=_age_sort_key):
             if volume.name in self._taken:
@@ -216,7 +216,7 @@ class _Binder:
 
     def _bind(self, claim: Claim, volume: Volume) -> None:
         """Plan the remaining writes of a binding. The volume goes first, because only one claim can take it. Only the
-        first write to each object checks the revision, because that write changes the revision."""
+        first write to each object checks the revision, because later writes cannot know the new revision."""
         self._taken.add(volume.name)
         writes = self.plan.writes
         is_taken_now = volume.claim_uid != claim.uid or not volume.is_for(claim)
@@ -265,8 +265,8 @@ class _Binder:
     def _unbind(self, volume: Volume) -> None:
         """Unbind a volume whose claim is bound to another volume.
 
-        The volume is released only if it was newly provisioned for the claim. A volume may hold data if the binder
-        matched it to the claim, or if it was Bound or Available before.
+        The volume is released only if it was newly provisioned for the claim, because any other volume may hold data.
+        The volume is not new if the binder matched it to the claim, or if it was Bound or Available before.
         """
         is_new = volume.has(PROVISIONED_BY) and volume.phase not in ("Bound", "Available")
         if volume.has(BOUND_BY_CONTROLLER):
@@ -291,7 +291,7 @@ class _Binder:
 def _may_bind(claim: Claim, volume: Volume) -> bool:
     """Whether a claim may bind a volume.
 
-    A terminating claim gets only its reserved volume, because any other would be released.
+    A terminating claim may bind only its reserved volume. Any other volume would be released when the claim disappears.
     """
     return claim.deleted is None or volume.claim_uid == claim.uid
 

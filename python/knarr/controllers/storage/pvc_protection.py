@@ -1,5 +1,5 @@
-"""A deleted claim is removed only when no pod uses it any more. A bound claim's condition Unused says how long no
-pod has needed it. Source: kubernetes `pkg/controller/volume/pvcprotection`.
+"""A deleted claim is removed only when no pod uses it any more. On a bound claim, the condition Unused says how
+long the claim has been idle. Source: kubernetes `pkg/controller/volume/pvcprotection`.
 
 The condition Unused is computed from the cached pods, whereas Kubernetes reads a fresh list of pods.
 """
@@ -120,7 +120,7 @@ CONTROLLER = Controller(
     account="pvc-protection-controller",
     watches=(
         Watch(PERSISTENT_VOLUME_CLAIMS, Claim, (ItsNamespace(),)),
-        # The text matches persistentVolumeClaim and volumeClaimTemplate, so other pods cost nothing.
+        # "Claim" matches persistentVolumeClaim and volumeClaimTemplate. Pods with neither trigger no reconcile.
         Watch(PODS, PodState, (ItsNamespace(containing=("spec.volumes", "Claim")),)),
     ),
     writes=(

@@ -87,7 +87,7 @@ class _ReconcileState:
     now: datetime
 
     def status_write(self, *changes: tuple[str, bool, str, str], listed_at: str = "") -> Write:
-        """Set conditions of the migration, after the plan's other writes. A change is type, status, reason, message."""
+        """Set the migration's conditions after the plan's other writes. A change is (type, status, reason, message)."""
         migration, conditions = self.migration, self.migration.conditions or []
         for change in changes:
             conditions = set_condition(conditions, self._condition(conditions, *change))
@@ -120,7 +120,8 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         views.memory.pop(key, None)
         return _release_definition(views, split(key)[1], now)
     state = _ReconcileState(views, migration, views[Definition].get("", f"{migration.plural}.{migration.group}"), now)
-    # A user has marked the running migration as ended. Abort it, because some objects may still be in old versions.
+    # A user has marked the running migration as ended. Abort it rather than complete it, because some objects may
+    # still be stored in old versions.
     if migration.is_true("Succeeded", "Failed"):
         return _abort(state)
     if not _has_turn(views, migration):
@@ -155,7 +156,7 @@ def _release_definition(views: Views, name: str, now: datetime) -> Plan:
 
 
 def _has_turn(views: Views, migration: Migration) -> bool:
-    """Migrations of one resource run one at a time, the oldest first."""
+    """Whether this migration may run now. The migrations of a resource run one at a time, oldest first."""
     rows = views[Migration].with_field("spec.resource.resource", migration.plural)
     waiting = (row for row in rows if row.group == migration.group and not row.is_true("Succeeded", "Failed"))
     return min(waiting, key=lambda row: (not row.is_true("Running"), row.created or "", row.name)).uid == migration.uid

@@ -36,7 +36,7 @@ def with_gate(pod: Object, gate: str | None) -> Object:
 
 
 def has_other_gate(ready: str | None, own: str | None, wanted: str | None) -> bool:
-    """Whether a pod may be held by a gate that has since been corrected or withdrawn."""
+    """Whether an unready pod still has an old gate, which the workload has since corrected or withdrawn."""
     return ready != "True" and own not in (None, wanted)
 
 

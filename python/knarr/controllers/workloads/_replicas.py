@@ -1,9 +1,9 @@
 """Keeps the requested number of pods running: the common part of ReplicaSet and ReplicationController.
 
 It adopts matching pods without a controller, and releases pods that no longer match. It creates pods in growing
-batches (slow start), and deletes the least valuable ones first. The view counts the pods; single pods are read only
-to choose those to delete. Source: kubernetes `pkg/controller/replicaset/replica_set.go`, `controller_utils.go`. In
-Kubernetes, too, an adapter turns a ReplicationController into a ReplicaSet
+batches (slow start), and deletes the least valuable ones first. The view counts the pods. Individual pods are read
+only when some must be deleted. Source: kubernetes `pkg/controller/replicaset/replica_set.go`, `controller_utils.go`.
+Kubernetes also has one implementation for both kinds: an adapter turns a ReplicationController into a ReplicaSet
 (`pkg/controller/replication/conversion.go`). Here, only the resource and the form of the selector differ.
 
 The order of deletion differs from that of Kubernetes. The restarts of all init containers count, not only those of
@@ -107,7 +107,7 @@ class ReadyGroup(NamedTuple):
 
 
 class OwnerParent(ObjectRow):
-    """The controller of an owner; needed only when pods are deleted."""
+    """The owner references of an `Owner`, such as a ReplicaSet's Deployment. They are needed only to delete pods."""
 
     owners: Annotated[list[dict[str, Any]] | None, "metadata.ownerReferences"]
 
@@ -155,7 +155,8 @@ class ReplicaReconciler:
             return plan
         selector = self.selector(found)
         if found.deleted is None and (claims := self._adopt_and_release(views, found, selector)):
-            return Plan(claims)  # Do nothing else, because these writes change the counts. They wake the key again.
+            # Do nothing else, because these writes change the pod counts. The writes trigger another reconcile.
+            return Plan(claims)
         state = _ReconcileState(self.resource, views, plan, found, selector, now)
         groups = views.counts(PodGroup).of(found.uid, selector, found.namespace)
         active = [pods for pods in groups if _is_active(pods)]
@@ -167,7 +168,7 @@ class ReplicaReconciler:
         return plan
 
     def _adopt_and_release(self, views: Views, found: Owner, selector: dict[str, Any] | None) -> list[Write]:
-        """Writes that release and adopt active pods."""
+        """Build the writes that release and adopt active pods."""
         pods = views[Pod]
         strays = in_same_namespace(found, filter(_is_active, pods.strays(found.uid, selector)))
         orphans = confirm_adoptable(
@@ -224,8 +225,10 @@ def _scale_pods(state: _ReconcileState, active: int) -> None:
 
 
 def _related_pods_per_node(views: Views, found: Owner) -> Counter[str]:
-    """The number of active pods per node, of this owner and its siblings (other sets of the same Deployment). Pods that
-    share a node are deleted first."""
+    """Count the active pods on each node, because pods that share a node are deleted first.
+
+    The count covers this owner and the other sets of the same Deployment.
+    """
     count: Counter[str] = Counter()
     members = {found.uid}
     owners = views[OwnerParent].of_uid(found.uid)

@@ -80,7 +80,10 @@ class LatestRevision:
 
 
 def revision_watches(resource: Resource, row: type[RevisionOwner]) -> tuple[Watch, Watch]:
-    """The watches of revisions. A change wakes the owner, and sets that may adopt the revision or need its name."""
+    """Build the ControllerRevision watches.
+
+    A changed revision wakes its owner. It also wakes each set that may adopt the revision or may need its name.
+    """
     selected = SelectedBy(row, "spec.selector", fields=("metadata.labels", "metadata.ownerReferences"))
     owned = ItsController(resource.kind, fields=(*paths_of(Revision), "metadata.ownerReferences"))
     return Watch(CONTROLLER_REVISIONS, Revision, (owned, selected), labels=True), Watch(CONTROLLER_REVISIONS, Identity)
@@ -103,8 +106,10 @@ def _without_nulls(value: Any) -> Any:
 
 
 def data_hashes(data: Object, collisions: int) -> Iterator[str]:
-    """Yield a hash for each collision count from `collisions` on. As in Kubernetes' StatefulSet controller, it is FNV-1
-    of the data's JSON and the count."""
+    """Yield a hash for each collision count, starting at `collisions`.
+
+    As in Kubernetes' StatefulSet controller, the hash is FNV-1 of the data's JSON and the count.
+    """
     common = _fnv1(0x811C9DC5, json_dumps(data))
     return (safe_encode_hash(_fnv1(common, str(number).encode())) for number in count(collisions))
 

@@ -132,8 +132,9 @@ def _status_writes(state: _ReconcileState) -> list[Write]:
 
 
 def _prune_active_jobs(state: _ReconcileState) -> None:
-    """Removes the Jobs that have finished or disappeared from the list of running ones. The view may not have a new Job
-    yet, so the server confirms that a Job is missing. Raises ApiError if it cannot tell.
+    """Remove finished and missing Jobs from `state.active`.
+
+    The view may lack a new Job, so the server must confirm that a Job is missing. Raises ApiError if the request fails.
     """
     namespace, running = state.cronjob.namespace, []
     for entry in state.active:
@@ -179,7 +180,7 @@ def _record_jobs(state: _ReconcileState) -> None:
 
 
 def _scheduled_time(cronjob: CronJob, job: ChildJob) -> datetime | None:
-    """The time for which this controller created the Job. None for any other Job, such as a copy of one."""
+    """The Job's scheduled time. None if this controller did not create the Job, as with a copy of a scheduled Job."""
     time = time_or_none(job.scheduled)
     return time if time is not None and job.name == _job_name(cronjob, int(time.timestamp())) else None
 
@@ -245,7 +246,7 @@ def _parse_schedule(state: _ReconcileState) -> Schedule | None:
     try:
         ZoneClock(zone)
         return None if state.spec.get("suspend") else Schedule(text, zone)
-    except KeyError:  # This catches ZoneInfoNotFoundError without importing zoneinfo, which only a time zone needs.
+    except KeyError:  # Catches ZoneInfoNotFoundError, so that zoneinfo is imported only if a time zone is set.
         state.add_event("UnknownTimeZone", f'invalid timeZone: "{zone}": unknown time zone {zone}', "Warning")
     except ValueError as error:
         state.add_event("UnparseableSchedule", f'unparseable schedule: "{text}" : {error}', "Warning")
@@ -253,8 +254,9 @@ def _parse_schedule(state: _ReconcileState) -> Schedule | None:
 
 
 def _start_due_job(state: _ReconcileState, schedule: Schedule, changed: int) -> None:
-    """Plan the Job that is due, if one may be started, and requeue for the next time. changed: when the schedule was
-    changed. The schedule's times before that were never due, so they are not missed.
+    """Plan the Job that is due, if it may be started, and requeue for the next scheduled time.
+
+    changed: when the schedule was changed. Earlier times were never due, so they do not count as missed.
     """
     spec, now = state.spec, int(state.now)
     since = _status_time(state, "lastScheduleTime") or time_or_none(state.cronjob.created)

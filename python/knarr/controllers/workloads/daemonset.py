@@ -57,7 +57,7 @@ class _ReconcileState:
     newest: LatestRevision
     now: datetime
     census: Census
-    pods: dict[str, list[Pod]]  # the pods of the open nodes, by their node
+    pods: dict[str, list[Pod]]  # the pods on each open node (`_daemonset/census.py` defines "open")
     wanted: set[str]  # the open nodes that should run a pod
 
     def add_event(self, reason: str, message: str, *, warning: bool) -> None:
@@ -161,7 +161,7 @@ def _prune_history(state: _ReconcileState, revisions: list[Revision], pods: list
 
 
 def _claim_pods(views: Views, plan: Plan, found: DaemonSet, census: Census) -> list[Pod]:
-    """The set's pods on the open nodes. Adopts and releases pods according to the selector."""
+    """Adopt and release pods according to the selector. Returns the set's pods on the nodes in `census.open`."""
     lens = views[Pod]
     strays = {pod.uid for pod in in_same_namespace(found, lens.strays(found.uid, found.selector))}
     orphans = [pod for pod in lens.orphans(found.selector, found.namespace) if pod.deleted is None]
@@ -181,7 +181,10 @@ def _claim_pods(views: Views, plan: Plan, found: DaemonSet, census: Census) -> l
 
 
 def _group_by_node(pods: list[Pod]) -> dict[str, list[Pod]]:
-    """Group pods by node: bound pods first, then the oldest. Skips ended pods that are being deleted."""
+    """Group pods by node, with bound pods first and then by age, oldest first.
+
+    A pod is skipped if it has ended and is being deleted.
+    """
     on_nodes: dict[str, list[Pod]] = {}
     for pod in sorted(pods, key=lambda pod: (not pod.node, pod.created or "", pod.name)):
         if pod.target and not (pod.ended and pod.deleted):
@@ -190,7 +193,7 @@ def _group_by_node(pods: list[Pod]) -> dict[str, list[Pod]]:
 
 
 def _sync_nodes(state: _ReconcileState) -> RolloutStep:
-    """Makes sure that each wanted node has one pod, and others none."""
+    """Give each node in `state.wanted` one pod. Delete surplus pods, and pods that may not stay on their node."""
     step = RolloutStep()
     _expire_backoffs(state)
     for node in sorted(
@@ -282,7 +285,7 @@ def _write_status(state: _ReconcileState) -> None:
     found, before, settled = state.found, state.found.status or {}, state.census.settled_counts()
     existing = state.census.nodes.keys() & state.pods.keys()
     first = [state.pods[node][0] for node in existing & state.wanted]
-    # Check all pods, because a surge update waits for the second pod of a node.
+    # Check every pod, not just each node's first, because a surge update waits for the second pod to be available.
     waits = {pod.uid: pod.seconds_until_available(found, state.now) for pods in state.pods.values() for pod in pods}
     if later := [wait for wait in waits.values() if wait]:
         requeue(state.plan, min(later) + 0.01)

@@ -177,7 +177,7 @@ def _resize(state: _ReconcileState) -> None:
         state.plan.report.append("waiting for the status of a set")
         return
     for row in state.sets:
-        # A set that keeps its size must record the new number too, or the rollout would never go on.
+        # Even a set whose size stays the same must record the Deployment's new replica count, or the rollout stalls.
         if row.uid in sizes or _has_stale_size(state.deployment, row):
             _scale_replica_set(state, row, sizes.get(row.uid, row.replicas))
 
@@ -309,7 +309,7 @@ def _rolling_update(state: _ReconcileState) -> bool:
 
 
 def _mark_draining_sets(state: _ReconcileState) -> None:
-    """Mark the sets whose pods drain: during a release, and while an unfinished release is rolled back.
+    """Mark the old sets for draining, during a release or the rollback of an unfinished release.
 
     With one replica and no surge, the pod does not drain, because it may hold a volume or a port that its successor
     needs.
@@ -433,7 +433,7 @@ def _write_status(state: _ReconcileState, *, rolling: bool) -> None:
 
 
 def _status_patch(deployment: Deployment, body: Object) -> Write:
-    # Check only the uid. The status names its generation, so it stays correct if the spec changes.
+    # The uid is the only precondition. The status has observedGeneration, so a spec change does not make it wrong.
     return patch_status(DEPLOYMENTS, deployment, body, group=2, missing_ok=True)
 
 

@@ -308,7 +308,7 @@ def _propose_replicas(views: Views, key: str, check: Evaluation, scale: Object) 
 
 
 def _overlapping_autoscalers(views: Views, key: str, hpa: Autoscaler) -> list[str]:
-    """The autoscalers, including this one, that share pods; empty if there is only this one."""
+    """This autoscaler and all others that share pods with it. Empty if no other autoscaler shares a pod."""
     ours = views.memory[key].pods
     overlapping = [
         f"{{{other.name} {other.namespace}}}"

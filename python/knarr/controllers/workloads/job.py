@@ -2,8 +2,8 @@
 
 Each reconcile first adopts pods. Then it checks whether the Job has to end. If so, it deletes the running pods,
 otherwise it creates or deletes pods as needed. Then it counts the pods that have terminated (`_job/count.py`).
-Source: kubernetes `pkg/controller/job/job_controller.go`. Kubernetes' controller waits for pods that are missing in
-its cache; here the runner does that.
+Source: kubernetes `pkg/controller/job/job_controller.go`. Kubernetes' Job controller itself waits for new pods to
+reach its cache. In knarr, the runner does that waiting.
 """
 
 from __future__ import annotations
@@ -39,8 +39,8 @@ _BURST: Final = 500  # pods created or deleted per reconcile; more for a large J
 # A reconcile of a large Job is slow, because it reads all pods except the counted successes. To make up for that, the
 # reconcile may create one new pod per this many existing pods.
 _PODS_PER_CREATION: Final = 20
-# A large Job's pods end constantly, so its reconciles are throttled by one second per this many pods. A reconcile
-# takes about a tenth of that delay.
+# In a large Job, pods finish all the time, so reconciles are throttled. The delay between them is one second for each
+# _PODS_PER_SECOND pods. A reconcile takes about a tenth of that delay.
 _PODS_PER_SECOND: Final = 20_000
 _SMALL_JOB_PODS: Final = 100  # up to this many pods, each change leads to a reconcile
 _REREAD_SECONDS: Final = 1.0  # the requeue delay while some pods' restart counts are unread
@@ -198,7 +198,7 @@ def _suspension_change(state: JobState) -> Change:
 
 
 def _scale_pods(state: JobState, plan: Plan, counts: PodCounts, pause: float) -> PodCounts:
-    """Create or delete pods as needed; returns the numbers after the plan. pause: the rest of the Job's back-off."""
+    """Create or delete pods as needed, and return the resulting pod counts. pause: the Job's remaining back-off."""
     spec, active = state.spec, state.active
     parallelism = spec.get("parallelism", 1)
     if spec.get("suspend"):
@@ -244,7 +244,7 @@ def _surplus_pods(state: JobState, too_many: int) -> list[Pod]:
 
 
 def _create_pods(state: JobState, plan: Plan, missing: int) -> int:
-    """Plan new pods, or requeue for the end of their back-off; returns how many."""
+    """Plan new pods, or requeue for the end of their back-off. Returns the number of planned pods."""
     builder = PodBuilder(state.job)
     if state.indexed:
         bodies = [
@@ -292,7 +292,8 @@ def _delete_pods(state: JobState, plan: Plan, pods: list[Pod], *, tracked: bool)
     regarding = reference_to(JOBS, state.job)
     if not tracked:
         plan.writes += [remove_tracking_finalizer(pod, 0) for pod in pods if pod.tracked]
-    # A pod that has lost its finalizer is never counted, so its deletion must not wait for the other pods' writes.
+    # A pod without the finalizer is never counted, so it must not keep running. Delete it in group 0, where a failed
+    # write to another pod cannot block the deletion.
     plan.writes += (delete_pod(regarding, pod, 1 if pod.tracked else 0) for pod in pods)
 
 

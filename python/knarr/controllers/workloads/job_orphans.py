@@ -21,7 +21,7 @@ from knarr.controllers.workloads._job.pods import TRACKING
 from knarr.kits.objects import find_controller
 
 _JOB_NAME: Final = "metadata.ownerReferences[kind=Job].name"
-# One plan releases this many pods, or a twentieth of a large Job's pods.
+# One plan releases up to this many pods, or up to a twentieth of the Job's pods if that is more.
 _BATCH_SIZE: Final = 500
 _ROUNDS: Final = 20
 _REQUEUE_SECONDS: Final = 0.1
@@ -52,7 +52,7 @@ def reconcile(views: Views, key: str, now: datetime) -> Plan:
         pods.append(named)
     orphans = [pod for pod in pods if TRACKING in (pod.finalizers or ()) and _is_orphaned(views, pod)]
     batch = orphans[: max(_BATCH_SIZE, len(pods) // _ROUNDS)]
-    # The view of Jobs may be behind the view of pods, so the server confirms that the Job of a live pod is gone.
+    # The view of Jobs may lag behind the view of pods. So for a live pod, ask the server whether its Job is gone.
     owners = (find_controller(pod.owners) for pod in batch if pod.deleted is None)
     unseen = {(each["name"], each["uid"]) for each in owners if each and views[JobOutcome].of_uid(each["uid"]) is None}
     plan.writes += [Write("absent", JOBS, namespace, job, uid=uid, missing_ok=True) for job, uid in sorted(unseen)]

@@ -49,7 +49,10 @@ _NAMES_MAX: Final = 3  # the most names in a message
 
 
 class Workload(ObjectRow):
-    """A Deployment, StatefulSet or DaemonSet. Their controllers read the same fields, so the views store no more."""
+    """A Deployment, StatefulSet or DaemonSet.
+
+    This row costs no extra memory in the views, because the controllers of these kinds read the same fields.
+    """
 
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     generation: Annotated[int | None, "metadata.generation"]
@@ -191,7 +194,7 @@ def _compare_values(state: _ReconcileState, before: Record, present: Record) -> 
     triples = list(zip(tracked.uses, before.digests, present.digests, strict=True))
     changed = [source for source, old, new in triples if old and new and old != new]
     missing = [source for source, _, new in triples if not new]
-    # A missing source keeps its digest, so that nothing restarts if it comes back as it was.
+    # Keep the old digest of a missing source, so that the source causes no restart if it comes back unchanged.
     updated = before._replace(digests=[new or old for _, old, new in triples])
     if not changed or not has_observed(state.workload, before.generation):
         if updated != before:

@@ -52,7 +52,7 @@ from knarr.kits.text.timestamps import time_or_none
 
 _HASH: Final = "controller.kubernetes.io/hash"
 _CLAIM_PAUSE_MIN, _CLAIM_PAUSE_MAX = 1.0, 30.0  # seconds between checks for a claim that is being deleted
-_STATUS, _FIRST = 1, 2  # groups of writes: revisions and owners before the status, pods after it
+_STATUS, _FIRST = 1, 2  # Write groups. Revisions and owners go first, then the status, then pods.
 
 
 @dataclass(slots=True)
@@ -66,7 +66,7 @@ class _ReconcileState:
     templates: dict[str, dict[str, Any]] = field(default_factory=dict)
     owners: dict[str, list[Write]] = field(default_factory=dict)  # the patches of each member's claims
     replaced: set[str] = field(default_factory=set)  # the names of the pods that are deleted for an update
-    group: int = _FIRST  # the write group that waits for the new pods
+    group: int = _FIRST  # the first write group after the pod creations planned so far
     creations_left: int = 0
     gates: dict[str, str | None] = field(default_factory=dict)  # by the name of a revision
 
@@ -109,7 +109,7 @@ class _ReconcileState:
         )
 
     def delete(self, member: Member, *, drains: bool = False) -> None:
-        """Deletes a pod, but only when its claims have the right owners."""
+        """Plan a pod's deletion. The deletion runs only after the owners of the pod's claims have been corrected."""
         group = max(self.group, _FIRST + bool(self.owners.get(member.name)))
         if drains and member.pod is not None:
             self.plan.writes += request_drain(reference_to(STATEFUL_SETS, self.found), [member.pod], group)
@@ -184,7 +184,7 @@ def _sync_held_pods(state: _ReconcileState, update: str) -> bool:
 
 
 def _claim_pods(state: _ReconcileState) -> list[Pod]:
-    """The set's pods: those with its labels and a matching name. Others are released."""
+    """Return the pods that have the set's labels and a matching name. Release the set's other pods."""
     found, lens = state.found, state.views[Pod]
     strays = {pod.uid for pod in lens.strays(found.uid, found.selector)}
     pods = []
@@ -203,7 +203,7 @@ def _claim_pods(state: _ReconcileState) -> list[Pod]:
 
 
 def _protect_claims(state: _ReconcileState) -> None:
-    """Remove the owner references of claims that must be retained, even while an ordered set waits for a pod."""
+    """Remove the owner references from retained claims. This runs even while an ordered set waits for a pod."""
     views, found = state.views, state.found
     if not found.claims:
         return
@@ -246,7 +246,8 @@ def _may_create(state: _ReconcileState, member: Member) -> bool:
     if claim.deleted:
         state.plan.events.append(state.event("create", member, f"pvc {claim.name} is being deleted"))
     state.plan.report.append(f"{member.name} waits until the claim {claim.name} is gone")
-    # Poll, because a claim without the set's labels wakes no key. The delay doubles, which also limits the events.
+    # Poll, because a claim triggers no reconcile if it lacks the set's labels. The delay doubles each time,
+    # which also limits the number of events.
     waited = (state.now - (time_or_none(claim.deleted) or state.now)).total_seconds()
     requeue(state.plan, min(max(waited, _CLAIM_PAUSE_MIN), _CLAIM_PAUSE_MAX))
     return False
@@ -261,7 +262,7 @@ def _repair_pod(state: _ReconcileState, member: Member, pod: Pod) -> None:
     ):
         state.plan.writes += new
         state.creations_left -= 1
-        if not state.creations_left:  # poll: a claim without the set's labels wakes no key
+        if not state.creations_left:  # Poll, because a claim without the set's labels triggers no reconcile.
             requeue(state.plan, _CLAIM_PAUSE_MIN)
     _apply_retention(state, member, condemned=False)
     if not has_identity_label(pod):
@@ -309,7 +310,7 @@ def _scale_down(state: _ReconcileState) -> bool:
     found = state.found
     for member in state.condemned:
         _apply_retention(state, member, condemned=True)
-    # An ordered set deletes an unavailable pod only if no pod with a lower ordinal is unavailable too.
+    # An ordered set deletes an unavailable pod only if that pod has the lowest ordinal of all unavailable pods.
     first_unavailable = next(
         (one for one in (*state.kept, *reversed(state.condemned)) if state.is_unavailable(one)), None
     )

@@ -167,7 +167,7 @@ def _fetch_custom_values(
 
 
 def _metric_selector_text(metric: Object) -> str:
-    """The metric's selector as text. It may be invalid, because the API does not validate it."""
+    """The metric's selector as text. The selector may be invalid, because the API does not validate it."""
     try:
         return selector_text(metric.get("selector"))
     except KeyError as error:

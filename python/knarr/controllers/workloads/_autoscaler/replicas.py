@@ -22,7 +22,7 @@ from knarr.kits.text.timestamps import time_or_none
 from knarr.pods import pod_total
 from knarr.values import duration_seconds
 
-# For this long after a pod starts, its CPU usage counts only while it is ready.
+# For this long after a pod starts, its CPU usage is ignored unless the pod is ready.
 _CPU_INITIALIZATION: Final = timedelta(minutes=5)
 # A pod that turned unready this soon after its start counts as never ready.
 _READINESS_DELAY: Final = timedelta(seconds=30)
@@ -166,7 +166,7 @@ def _is_starting(status: Object, usage: Usage, now: datetime) -> bool:
 
 
 def requests_by_pod(pods: Sequence[Object], resource: str, container: str) -> dict[str, int]:
-    """The request of each pod, in thousandths. Raises MetricsError if one of its containers has no request."""
+    """The request of each pod, in thousandths. Raises MetricsError if any container has no request."""
     found: dict[str, int] = {}
     for pod in pods:
         name, spec = pod["metadata"]["name"], pod["spec"]

@@ -1,4 +1,4 @@
-"""What a DaemonSet's last reconcile knew about each node, so that the next one reads only what has changed.
+"""Caches a DaemonSet's state on each node between reconciles, so that a reconcile reads only what has changed.
 
 A node that should run a pod is "settled" if it has exactly one, and that pod needs no action except perhaps its
 replacement in a rollout. Settled nodes are only counted. The other nodes that have or should have a pod are "open", and
@@ -38,7 +38,7 @@ class Census:
 
     def __init__(self, version: object) -> None:
         self.version = version
-        self.nodes: dict[str, int] = {}  # All nodes, each with its position.
+        self.nodes: dict[str, int] = {}  # Maps each node to its position in the order of discovery.
         self.wanted: set[str] = set()  # The nodes that should run a pod.
         self.staying: set[str] = set()  # The nodes whose pods may stay.
         self.open: set[str] = set()
@@ -64,7 +64,7 @@ class Census:
             self._open(node)
 
     def open_outdated(self, count: int, rejections: Mapping[str, int]) -> None:
-        """Open the nodes that are next in a rollout."""
+        """Mark the nodes that are next in a rollout as open, so that the reconcile examines them."""
         order = (lambda node: (rejections.get(node, 0), node)) if rejections else None
         for node in heapq.nsmallest(count, self._outdated, key=order):
             self._open(node)

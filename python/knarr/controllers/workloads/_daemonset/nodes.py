@@ -50,7 +50,7 @@ class Pod(ObjectRow):
     created: Annotated[str | None, "metadata.creationTimestamp"]
     labels: Annotated[dict[str, str] | None, "metadata.labels"]
     node: Annotated[str | None, "spec.nodeName"]
-    # The required node affinity names the node of a pod that is not bound yet.
+    # Until a pod is bound, its node is named in its required node affinity.
     terms: Annotated[list[dict[str, Any]] | None, f"spec.affinity.nodeAffinity.{_REQUIRED}.nodeSelectorTerms"]
     phase: Annotated[str | None, "status.phase"]
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
@@ -94,7 +94,7 @@ class NodeFilter:
 
 
 def new_pod(daemon_set: DaemonSet, digest: str, node: str) -> Object:
-    """The pod for a node. digest: the hash of the template, which identifies its pods."""
+    """The pod for a node. digest: the template's hash, which identifies the pods made from that template."""
     pod = pod_from_template(daemon_set.template, controller_reference(DAEMON_SETS, daemon_set.name, daemon_set.uid))
     labels = {**(pod["metadata"].get("labels") or {}), REVISION: digest}
     if generation := (daemon_set.annotations or {}).get(GENERATION):

@@ -14,7 +14,8 @@ from typing import NamedTuple
 from knarr.controllers._pods import resolve_percentage
 from knarr.controllers.workloads._daemonset.nodes import GENERATION, POD_GENERATION, REVISION, DaemonSet, Pod
 
-#: A node's new pod and its old pod. None if the node has several of either, because the surplus is deleted first.
+#: A node's new pod and its old pod. The pair is None if the node has several new pods or several old pods, because the
+#: extra pods must be deleted first.
 type PodPair = tuple[Pod | None, Pod | None] | None
 
 
@@ -27,7 +28,7 @@ class RolloutStep:
 
 
 class SettledCounts(NamedTuple):
-    """The numbers of settled nodes, which a reconcile counts but does not examine (`census.py`).
+    """Totals for the settled nodes. A reconcile counts these nodes, but does not examine them (`census.py`).
 
     Each of these nodes has one pod, which is either available or not ready.
     """
@@ -43,8 +44,11 @@ def allows_surge(found: DaemonSet) -> bool:
 
 
 def has_current_template(found: DaemonSet, pod: Pod, digest: str) -> bool:
-    """Whether a pod has the current template. A new default can change the hash of the same template, so a matching
-    generation counts too, unless the pod comes from an earlier DaemonSet."""
+    """Whether a pod has the current template.
+
+    A new API default can change the hash of an unchanged template. So a pod with a matching generation is also current,
+    unless it comes from an earlier DaemonSet.
+    """
     labels = pod.labels or {}
     if labels.get(REVISION) == digest:
         return True
@@ -95,8 +99,7 @@ def plan_rolling_update(
 def _plan_without_surge(
     pairs: Mapping[str, PodPair], limit: int, is_available: Callable[[Pod | None], bool]
 ) -> RolloutStep:
-    """Delete old pods: first all that do not work, then others as long as at most `limit` nodes lack an available
-    pod."""
+    """Delete all broken old pods. Then delete more old pods, leaving at most `limit` nodes without an available pod."""
     missing = 0
     unavailable_old: list[Pod] = []
     candidates: list[Pod] = []

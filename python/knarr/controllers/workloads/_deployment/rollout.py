@@ -1,9 +1,9 @@
-"""The rows of the Deployment controller, and the arithmetic of a rollout. Pure; all numbers are numbers of pods.
+"""The rows of the Deployment controller, and the arithmetic of a rollout. Pure; all numbers are pod counts.
 
 Source: kubernetes `pkg/controller/deployment/util/deployment_util.go`, `rolling.go`.
 
-Unlike in Kubernetes, a rollout goes on after a Deployment is scaled to the size of its only active ReplicaSet. Recreate
-also waits until each old set has a status for size 0.
+Unlike in Kubernetes, a rollout continues after a Deployment is scaled to the size of its only active ReplicaSet. Also,
+the Recreate strategy waits until each old set's status reflects the scale-down to 0.
 """
 
 from __future__ import annotations
@@ -90,7 +90,7 @@ class ReplicaSet(ObjectRow):
         return (self.annotations or {}).get(name, "")
 
     def annotated_size(self, name: str) -> int | None:
-        """The size in the annotation DESIRED or MAXIMUM; None if it is missing or no valid size."""
+        """The size in the annotation DESIRED or MAXIMUM; None if the annotation is missing or invalid."""
         size = parse_number(self.annotation(name), -1)
         return size if 0 <= size <= _INT32_MAX else None
 
@@ -124,7 +124,7 @@ class ReplicaSet(ObjectRow):
     def has_stale_status(self) -> bool:
         """Whether the status is for an earlier spec, and lists available pods.
 
-        `available` counts these pods as 0, but they must not be removed as unhealthy.
+        `available` then returns 0, but these pods must not be removed as unhealthy.
         """
         return not self.observed and min(self.status_count("availableReplicas"), self.replicas) > 0
 
@@ -169,8 +169,11 @@ def sorted_by_age(sets: list[ReplicaSet]) -> list[ReplicaSet]:
 
 
 def find_new_replica_set(deployment: Deployment, sets: list[ReplicaSet]) -> ReplicaSet | None:
-    """The oldest ReplicaSet with the deployment's template. An exact match wins over one that spells a quantity
-    differently: earlier releases created a set for each spelling, and switching sets would replace the pods."""
+    """The oldest ReplicaSet with the deployment's template.
+
+    An exact match wins over a template that spells a quantity differently. Earlier releases created a set for each
+    spelling, and switching to another of these sets would replace the pods.
+    """
     wanted = template_key((deployment.spec or {}).get("template"))
     ordered = sorted_by_age(sets)
     same = next((row for row in ordered if template_key(row.template) == wanted), None)
@@ -182,8 +185,8 @@ def annotation_changes(
 ) -> dict[str, str | None]:
     """The changes to the new set's annotations (None: remove).
 
-    An existing set keeps its own annotations, such as kubectl's change-cause. Its revision can only increase, and the
-    previous one is added to its history.
+    An existing set keeps its own annotations, such as kubectl's change-cause. The set's revision can only increase,
+    and the previous revision is added to the set's history.
     """
     change: dict[str, str | None] = {}
     for key, value in (deployment.annotations or {}).items():
@@ -290,8 +293,11 @@ def _scaled_size(deployment: Deployment, row: ReplicaSet, allowed: int) -> int:
 def _rebalance_for_availability(
     deployment: Deployment, active: list[ReplicaSet], shares: dict[str, int]
 ) -> dict[str, int]:
-    """Move replicas from unavailable pods to available ones until minimum availability is met. Proportional scaling
-    alone turns 6 available and 4 broken pods into 2 and 2, although 3 must stay. `active` is sorted oldest first."""
+    """Shift replicas from sets with unavailable pods to sets with available pods, until minimum availability is met.
+
+    For example, proportional scaling alone would turn 6 available and 4 broken pods into 2 and 2, even though 3 pods
+    must stay available. `active` is sorted oldest first.
+    """
     after = dict(shares)
     shortfall = min_available(deployment) - sum(min(after[row.uid], row.available) for row in active)
     donors = active[::-1]

@@ -166,8 +166,10 @@ def has_timed_out(deployment: Deployment, new: str) -> bool:
 
 
 def with_pause_condition(deployment: Deployment, conditions: list[Object], now: datetime) -> list[Object]:
-    """Progressing is Unknown while paused and right after resuming, so that the pause does not count towards the
-    deadline."""
+    """Return the conditions with Progressing set to Unknown, if the Deployment is paused or has just been resumed.
+
+    This keeps the pause from counting towards the deadline.
+    """
     if deployment.deadline is None:
         return conditions
     current = find_condition(conditions, "Progressing")

@@ -15,13 +15,15 @@ from knarr.kits.text.timestamps import time_or_none
 
 _DELAY_MIN: Final = timedelta(seconds=10)
 _DELAY_MAX: Final = timedelta(minutes=10)
-_GRACE_SECONDS_MAX: Final = 2**31  # the API accepts more than a datetime can hold
+_GRACE_SECONDS_MAX: Final = 2**31  # A cap, because the API accepts grace periods that would overflow a datetime.
 _NEVER: Final = datetime.min.replace(tzinfo=UTC)
 
 
 def ended_at(pod: PodDetail, outcome: PodFailure) -> datetime:
-    """When the pod's last container ended, sidecars included. If not all of them are recorded as terminated, the time
-    when the pod became unready or was deleted."""
+    """When the pod's last container ended, sidecars included.
+
+    If any container is not recorded as terminated, this returns the time when the pod became unready or was deleted.
+    """
     states = [each.get("state") or {} for each in (*(outcome.containers or ()), *(outcome.init_containers or ()))]
     if pod.phase in ("Succeeded", "Failed") and pod.ended_at and all("terminated" in state for state in states):
         # Times in the same format can be compared as text.

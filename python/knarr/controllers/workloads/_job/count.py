@@ -30,8 +30,8 @@ from knarr.controllers.workloads._job.indexes import Intervals
 from knarr.controllers.workloads._job.pods import TRACKING, Job, Pod, PodDetail, PodFailure, index_failure_counts
 from knarr.kits.text.timestamps import format_time
 
-# One plan counts _BATCH_SIZE pods, or more if the Job would otherwise need over _ROUNDS plans. Their uids are stored
-# in the status meanwhile: 200 kB for a Job of 100,000 pods.
+# One plan counts _BATCH_SIZE pods, or more if the Job would otherwise need over _ROUNDS plans. The uids of a batch are
+# stored in the status while they are being counted. They take 200 kB for a Job of 100,000 pods.
 _BATCH_SIZE: Final = 500
 _ROUNDS: Final = 20
 
@@ -284,7 +284,7 @@ def _tally_ended_pods(state: JobState, ending: FinishCondition | None) -> _Tally
         int(state.status.get("failed") or 0) + len(state.uncounted_failures) - len(failing),
         succeeding,
         failing,
-        # A uid that is added to a counter must lose its finalizer in the same plan, or its pod would count twice.
+        # When a pod is added to a counter, the same plan must remove its finalizer, or the pod would count twice.
         [pod for pod in state.pods if pod.uid in state.uncounted and pod.tracked],
     )
     kept = {pod.uid for pod in state.replaced.values()}

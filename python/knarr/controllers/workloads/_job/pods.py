@@ -43,7 +43,7 @@ class Job(ObjectRow):
 
 
 class Pod(ObjectRow):
-    """The few pod fields that each reconcile of a Job reads for all of its pods."""
+    """The few fields that each reconcile reads from all of a Job's pods."""
 
     deleted: Annotated[str | None, "metadata.deletionTimestamp"]
     finalizers: Annotated[list[str] | None, "metadata.finalizers"]
@@ -52,7 +52,8 @@ class Pod(ObjectRow):
     ready: Annotated[str | None, "status.conditions[type=Ready].status"]
     restarts: Annotated[int | None, "status.containerStatuses[max].restartCount"]
     init_restarts: Annotated[int | None, "status.initContainerStatuses[max].restartCount"]
-    # These two fields trigger a reconcile when a container other than the most restarted one fails.
+    # The two fields above hold only the highest restart count. The next two trigger a reconcile when a container with
+    # a lower count fails.
     crashed_at: Annotated[str | None, "status.containerStatuses[max].lastState.terminated.finishedAt"]
     init_crashed_at: Annotated[str | None, "status.initContainerStatuses[max].lastState.terminated.finishedAt"]
 
@@ -106,7 +107,7 @@ class PodFailure(ObjectRow):
 
 
 def index_failure_counts(pod: PodDetail) -> tuple[int, int]:
-    """How many earlier pods of this pod's index failed: the counted failures, and those that a policy ignores."""
+    """How many earlier pods with this pod's index have failed, as (counted failures, failures ignored by a policy)."""
     counted, ignored = _annotations.parse_number(pod.failures), _annotations.parse_number(pod.ignored)
     return counted if counted <= _COUNT_MAX else 0, ignored if ignored <= _COUNT_MAX else 0
 

@@ -23,8 +23,11 @@ class FailurePolicyResult(NamedTuple):
 
 
 def match_failure_policy(policy: Object | None, pod: PodFailure) -> FailurePolicyResult:
-    """The first matching rule decides. If none matches, the pod counts as failed. Rules with an action or an operator
-    of a later API level are skipped."""
+    """Match a failed pod against a podFailurePolicy.
+
+    The first matching rule decides. If no rule matches, the pod counts as failed. A rule is skipped if its action or
+    operator comes from a later API level.
+    """
     conditions = pod.conditions or [{"type": "DisruptionTarget", "status": pod.disrupted}]
     for number, rule in enumerate((policy or {}).get("rules") or ()):
         action = rule["action"]

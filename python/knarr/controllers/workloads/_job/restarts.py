@@ -1,7 +1,7 @@
 """Counts the restarts in the pods of a Job with `restartPolicy: OnFailure`.
 
-The view has only the highest count of each pod, because the statuses of all containers of a cluster would take too
-much memory. So a pod with restarts is read from the server, once after each change. Source: kubernetes
+The view has only each pod's highest restart count, because the statuses of all containers of a cluster would take too
+much memory. So a pod that has restarts is read from the server each time it changes. Source: kubernetes
 `pkg/controller/job/job_controller.go`, pastBackoffLimitOnFailure.
 """
 
@@ -27,8 +27,8 @@ class RestartCountCache:
     complete: bool = True  # all pods have been read
 
     def have_reached_limit(self, limit: int, pods: list[Pod], views: Views) -> bool:
-        """Whether the restarts of all pending and running pods add up to `limit`. Until a pod has been fetched, its
-        highest container count is used as a lower bound."""
+        """Whether the restarts of all pending and running pods add up to `limit`. Until a pod has been fetched, the
+        highest restart count among its containers is used as a lower bound."""
         restarted = [pod for pod in pods if _restarts_lower_bound(pod) and pod.phase in ("Pending", "Running")]
         if sum(map(_restarts_lower_bound, restarted)) >= limit:
             return True

@@ -1,4 +1,4 @@
-"""Delays the rollout of a new template for a moment, if its workload restarts on changes.
+"""Briefly delays the rollout of a new template, if the workload has opted in to restarts on configuration changes.
 
 An apply may write the workload before its ConfigMap. Pods that start in between would have the old values, and would
 need a second rollout. The delay also gives the restart controller time to put back an annotation that `replace` drops.

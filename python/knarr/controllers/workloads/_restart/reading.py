@@ -1,4 +1,7 @@
-"""Reads the sources of a workload from the server. The views have only their revisions, which tell when to read."""
+"""Reads a workload's sources (its ConfigMaps and Secrets) from the server.
+
+The views hold only each source's revision, which shows when the source must be read again.
+"""
 
 from __future__ import annotations
 
@@ -52,7 +55,7 @@ def outdated_sources(views: Views, namespace: str, tracked: Tracked) -> list[Sou
 
 
 def read_sources(views: Views, namespace: str, tracked: Tracked) -> bool:
-    """Update the readings. Returns False if some are left for the next reconcile. Raises ApiError."""
+    """Read the outdated sources. Returns False if some are left for the next reconcile. Raises ApiError."""
     outdated = outdated_sources(views, namespace, tracked)
     batch = outdated[:_READS_MAX]
     # Skip invalid names: no such object can exist, and the request's path would lead elsewhere.

@@ -4,7 +4,7 @@ The record is a Secret in kube-system. So tenants can neither read nor forge it,
 workload.
 
 Each record has its own random HMAC key, so equal values give different digests in different records. The digests depend
-on no other key of the cluster. So a record stays valid when a snapshot restores it with the objects that it describes.
+on no other key of the cluster. So a record stays valid when it is restored from a snapshot together with its objects.
 """
 
 from __future__ import annotations

@@ -74,7 +74,7 @@ def _references(holders: list[Object | None] | None, suffix: str) -> Iterator[tu
 
 
 def _first_part(path: str) -> str:
-    """The entry of the volume's top directory that a path leads through, or "" for the whole volume."""
+    """The first component of a path within a volume, or "" if the path means the whole volume."""
     first = next(iter(PurePosixPath(path).parts), "")
     return "" if first == "..data" else first
 

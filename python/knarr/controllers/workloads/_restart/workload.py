@@ -52,7 +52,7 @@ def has_updated_pods(workload: Workload) -> bool:
 
 
 def restart_mark(template: Object) -> str:
-    """The annotation of the last restart, or "". A text that is longer than knarr's own values is cut."""
+    """The annotation of the last restart, or "". A value longer than any that knarr writes is truncated."""
     annotations: dict[str, str] = (template.get("metadata") or {}).get("annotations") or {}
     return annotations.get(RESTARTED, "")[:_MARK_LENGTH_MAX]
 

@@ -136,8 +136,10 @@ def remove_stale_owners(views: Views, found: StatefulSet, member: Member, condem
 
 
 def members_with_stale_owners(views: Views, found: StatefulSet) -> list[Member]:
-    """The ordinals whose claims would be deleted with the set, although its policy now retains them. Their pods, which
-    may have been scaled down long ago, are not looked up."""
+    """The members whose claims would be deleted with the set, although the current policy says to retain the claims.
+
+    The members' pods are not looked up, and may have been scaled down long ago.
+    """
     if _policy_deletes(found, "whenDeleted"):
         return []
     prefixes = [f"{template['metadata']['name']}-" for template in found.claims]
@@ -168,8 +170,11 @@ def are_deleted_on_scale_down(found: StatefulSet) -> bool:
 
 
 def confirm_unchanged(views: Views, found: StatefulSet) -> None:
-    """Raises Outdated unless the server has the same set with the same spec. The view may lack a newer policy or size,
-    or a deletion that orphans the claims. A mistake would delete claims, whose data cannot be brought back."""
+    """Raises Outdated unless the server has the same set with the same spec.
+
+    The view may have missed a change of the policy or the size, or a deletion that orphans the claims. Acting on such a
+    view could delete claims, and their data cannot be recovered.
+    """
     confirm_adoptable(views, STATEFUL_SETS, found, [found])
     (live,) = views.ask(Question(STATEFUL_SETS.path(found.namespace, found.name)))
     if isinstance(live, ApiError) or live["metadata"].get("generation") != found.generation:
@@ -182,7 +187,7 @@ def _policy_deletes(found: StatefulSet, when: str) -> bool:
 
 
 def _current_owner_uid(found: StatefulSet, member: Member, owner: Object) -> str | None:
-    """The uid of the set or the pod, if the reference has its kind and name; "" for a pod that does not exist."""
+    """If `owner` names the set or the member's pod, return that object's current uid ("" if the pod does not exist)."""
     named = (owner.get("apiVersion"), owner.get("kind"), owner.get("name"))
     if named == (STATEFUL_SETS.api_version, STATEFUL_SETS.kind, found.name):
         return found.uid

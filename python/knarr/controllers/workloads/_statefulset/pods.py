@@ -27,7 +27,7 @@ from knarr.conventions.release_gate import ANSWERING
 REVISION: Final = "controller-revision-hash"
 _NAME: Final = "statefulset.kubernetes.io/pod-name"
 _INDEX: Final = "apps.kubernetes.io/pod-index"
-_MISSING_MAX: Final = 500  # pods created per reconcile; a set may have two billion replicas
+_MISSING_MAX: Final = 500  # The most pods created per reconcile, because a set may ask for two billion replicas.
 _ORDINAL_MAX: Final = 2**32  # the first ordinal and the size have 31 bits each
 _MEMBER: Final = re.compile(r"(.*)-(0|[1-9][0-9]*)")
 
@@ -121,8 +121,8 @@ def desired_and_surplus_members(
     by_ordinal = {ordinal: pod for pod in pods if (ordinal := ordinal_of(found, pod.name)) is not None}
     kept = found.partition
     if kept is None:
-        # A parallel set must not create a pod with the old template here. It replaces unavailable old pods at once, so
-        # it would delete and create that pod forever.
+        # A parallel set must not create a pod with the old template here. Such a set replaces unavailable old pods at
+        # once, so it would delete and recreate that pod forever.
         kept = int((found.status or {}).get("currentReplicas") or 0) if found.rolling and found.ordered else 0
 
     def member(ordinal: int) -> Member:
