@@ -46,14 +46,14 @@ _TRUE_IS_GOOD: Final = {each.lower() for each in (*HEALTHY_CONDITIONS, "Containe
 _TRUE_IS_BAD: Final = {
     each.lower() for each in (*UNHEALTHY_CONDITIONS, *FAULT_CONDITIONS, "ReplicaFailure", "FailureTarget")
 }
-_CLUSTER: Final = ("knarr.dev/v1", "Cluster")  # the object of a fault that belongs to no host
+_CLUSTER: Final = ("knarr.dev/v1", "Cluster")  # A fault that belongs to no host is reported on this kind.
 _RATIO: Final = re.compile(r"(\d{1,9})/(\d{1,9})", re.ASCII)
 # The status of a container that has ended without a reason.
 _EXIT: Final = re.compile(r"(ExitCode|Signal):[1-9]\d*", re.ASCII)
 
 
 def status_tone(status: str) -> Tone:
-    """The tone of a word, or the worst one of a list such as `Ready,SchedulingDisabled`."""
+    """The tone of a status word. For a list such as `Ready,SchedulingDisabled`, the worst tone wins."""
     tones = {_word_tone(each) for each in (status, *status.split(","))}
     return next((each for each in _WORST_FIRST if each in tones), "neutral")
 
@@ -66,7 +66,7 @@ def _word_tone(word: str) -> Tone:
 
 
 def condition_tone(type_: str, status: str) -> Tone:
-    """The tone of a condition. There is none if it is not known whether True is good for this type."""
+    """The tone of a condition. If True could be either good or bad for this type, the condition has no tone."""
     tones: dict[str, Tone] = {}
     if type_.lower() in _TRUE_IS_GOOD:
         tones = {"true": "good", "false": "bad", "unknown": "warning"}

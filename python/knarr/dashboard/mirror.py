@@ -1,4 +1,4 @@
-"""`Mirror`: an informer whose state can be shown, and that still works for a user who may list but not watch."""
+"""`Mirror`: an informer that reports its state to the page. It also works for a user who may list but not watch."""
 
 from __future__ import annotations
 

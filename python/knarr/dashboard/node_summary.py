@@ -1,4 +1,4 @@
-"""The card of a node's resources: what its pods request and use, and what it has."""
+"""The card of a node's resources: what the pods request and use, and what the node offers."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ _FIRST: Final = ("cpu", "memory", "pods")
 
 
 async def read_requests(http: HttpClient, node: str) -> Object:
-    """Returns either `requests`, the total of the node's pods that have not ended, or `requestsError`."""
+    """Sum the resource requests of the node's unfinished pods. The result has either `requests` or `requestsError`."""
     selector = {"fieldSelector": f"spec.nodeName={node},status.phase!=Succeeded,status.phase!=Failed"}
     try:
         async with asyncio.timeout(_PODS_TIMEOUT_SECONDS):

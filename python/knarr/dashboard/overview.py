@@ -55,7 +55,7 @@ class _Row(NamedTuple):
 
 
 class _Projection:
-    """Some fields of every object of a kind, held by the core. details: fields that are read for only a few objects."""
+    """Keeps selected fields of all objects of a kind in the core. details: fields read for only a few objects."""
 
     def __init__(self, fields: Sequence[str], details: Sequence[str] = ()) -> None:
         self._view = View([*fields, *details])
@@ -179,8 +179,10 @@ class Overview:
         }
 
     def _summarize(self) -> Object:
-        """Summarize the nodes by column, which keeps the JSON short. Loads are percentages of the allocatable
-        amount."""
+        """Summarize the nodes as one list per column, which keeps the JSON short.
+
+        Loads are percentages of the allocatable amount.
+        """
         active: Counter[str | None] = Counter()
         states: Counter[str] = Counter()
         for namespace, name, _, _, node, phase, ready, deleted in self._pods.rows():

@@ -35,7 +35,7 @@ class PodDetails(NamedTuple):
 
 
 def plain_state(phase: str | None, ready: str | None, deleted: str | None) -> str:
-    """The state of most pods, or "" if `detailed_state` is needed."""
+    """A pod's state in the common cases, or "" if `detailed_state` is needed."""
     if phase == "Succeeded":
         return "Completed"
     if deleted and phase != "Failed":

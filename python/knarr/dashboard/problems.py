@@ -18,7 +18,7 @@ from knarr.diagnosis import Diagnosis, diagnose_all
 from knarr.kits.text.wording import printable
 
 DIAGNOSIS_SECONDS: Final = 5.0
-FINDINGS_PAGE: Final = 100  # the most findings to show until the user asks for all
+FINDINGS_PAGE: Final = 100  # At most this many findings are shown until the user asks for all.
 _VERDICT_SECONDS: Final = 15.0  # The interval is long because the master starts a process for each request.
 
 

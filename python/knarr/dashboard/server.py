@@ -1,8 +1,8 @@
 """The HTTP server on loopback, and its checks.
 
 Other users of the machine and other pages in the browser can reach loopback too. So a request must name this server in
-`Host` (against DNS rebinding) and come from no other origin, and only the page's own files are served without the
-token. The token is sent in a header, not a cookie: a browser sends cookies to every port of a host.
+`Host`, which prevents DNS rebinding, and must not come from another origin. Every request needs the token, except for
+the page's own files. The token is sent in a header, not a cookie: a browser sends cookies to every port of a host.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ async def _stream_batches(request: web.BaseRequest, batches: Batches) -> web.Str
 
 
 def _abort_connections(server: web.Server) -> None:
-    """Abort all connections to cancel their handlers. A shutdown would wait forever for a log stream."""
+    """Abort all connections to cancel their handlers. Otherwise a shutdown would wait forever for a log stream."""
     for connection in server.connections:
         if connection.transport is not None:
             connection.transport.abort()

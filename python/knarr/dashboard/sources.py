@@ -57,7 +57,7 @@ class _ActiveSource:
 
 
 class SourceCache:
-    """Starts sources on first use. Stops idle sources, and the least recently used beyond SOURCES_MAX."""
+    """Starts sources on first use. Stops idle sources. Above SOURCES_MAX, stops the least recently used ones too."""
 
     def __init__(self) -> None:
         self._running: dict[Hashable, _ActiveSource] = {}
@@ -96,8 +96,10 @@ class SourceCache:
 
 
 class PollingSource[T]:
-    """The latest result of a request that is repeated every `seconds`, or less often if it is slow. cheap: the request
-    costs the server little, so slow responses do not lengthen the interval."""
+    """Repeats a request every `seconds`, and keeps the latest result. A slow request is repeated less often.
+
+    cheap: the request costs the server little, so slow responses do not lengthen the interval.
+    """
 
     def __init__(self, fetch: Callable[[], Awaitable[T]], seconds: float, *, cheap: bool = False) -> None:
         self.ready = asyncio.Event()

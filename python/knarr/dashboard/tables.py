@@ -1,5 +1,5 @@
-"""The rows of one kind, with the columns that the server computes for `kubectl get`. They are filtered and sorted here,
-and the page gets a window of them."""
+"""The rows of one kind, with the columns that the server computes for `kubectl get`. This module filters and sorts the
+rows, and the page gets only a slice of them."""
 
 from __future__ import annotations
 

@@ -17,8 +17,8 @@ from knarr.kits import clock
 from knarr.kits.log_format import escape_unprintable
 from knarr.kits.text.timestamps import format_micro_time
 
-CHANGES_MAX: Final = 100  # the most changes on one page
-LINES_MAX: Final = 200  # the most lines per change
+CHANGES_MAX: Final = 100  # the maximum number of changes on one page
+LINES_MAX: Final = 200  # the maximum number of lines per change
 _WIDTH: Final = 500  # characters of one value
 
 

@@ -20,8 +20,8 @@ _ITEM_CHECKS = {
 def node(tag: str, name: str, /, **fields: Any) -> Node:
     """Build a node. Fields that are None, False, "" or [] are omitted, because the core defaults to these values.
 
-    A trailing underscore of a field's name is removed (`if_`), and an inner one becomes camel case (`once_set`:
-    `onceSet`).
+    Field names lose a trailing underscore, and are converted to camel case: `if_` becomes `if`, and `once_set` becomes
+    `onceSet`.
     """
     out: dict[str, Any] = {tag: name}
     for key, value in fields.items():

@@ -65,17 +65,17 @@ class Scale(CheckedFields):
 class Subresource(CheckedFields):
     """A subresource.
 
-    If `changes` is empty, the `status` subresource may change the status. Any other subresource may then change
-    everything except the status.
+    An empty `changes` selects the default: the `status` subresource may change the status, and any other subresource
+    may change everything except the status.
     """
 
     name: str
-    verbs: tuple[str, ...] = ()  # if empty, a built-in kind takes verbs and body from Kubernetes' table
+    verbs: tuple[str, ...] = ()  # if empty, `verbs` and `body` of a built-in kind come from Kubernetes' table
     body: tuple[str, str, str] | None = None  # the request's group, version and kind, if not the parent's
     update: Nodes = ()
     changes: tuple[str, ...] = ()  # the fields that an update may change, besides metadata
     prepare: Nodes = ()  # steps that run before the `update` rules
-    cold: bool = False  # whether a Python route serves the subresource instead of the core
+    cold: bool = False  # whether a Python route, rather than the core, serves the subresource
     scale: Scale | None = None
 
     def document(self) -> dict[str, Any]:
@@ -192,7 +192,7 @@ class Kind(CheckedFields):
     lifetime_seconds: int = 0  # objects are deleted this long after their last change; 0 means never
     returns_deleted: bool = False  # whether a delete returns the object (Kubernetes' ReturnDeletedObject)
     protobuf: bool = True  # whether clients may use protobuf
-    creates: tuple[str, str, str] | None = None  # forwards creates to this (group, plural, subresource)
+    creates: tuple[str, str, str] | None = None  # the (group, plural, subresource) that create requests are sent on to
     storage: Storage | None = None
     create_on_update: bool = False
     unconditional_update: bool = True

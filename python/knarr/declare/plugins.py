@@ -1,4 +1,4 @@
-"""The declaration of an admission plugin: Kubernetes' name, settings, and the resources that it runs for."""
+"""The declaration of an admission plugin: its Kubernetes name, its settings, and the resources that it applies to."""
 
 from __future__ import annotations
 

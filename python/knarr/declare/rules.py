@@ -3,7 +3,7 @@
 Error texts may contain `{value}`, `{field}` and `{kind}`.
 
 A rule is applied to one place in the object. `at` selects a child, and `when` selects rules by a condition. `apply`
-applies the named rules of a type. Within those rules, `$` is the value that they are applied to, and `$$` is the
+runs a type's rules, which it finds by name. Within those rules, `$` is the value under validation, and `$$` is the
 caller's `$`. Errors are reported in the order of the rules, which is Kubernetes' order.
 """
 
@@ -18,7 +18,7 @@ from knarr.declare.json import Node, Nodes, node
 
 def at(path: str, *rules: Node, report: str | None = None) -> Node:
     """Apply rules to children: `spec.ports[*].name` (each item), `data{*}` (each value), `data{key}` (each key),
-    `labels[example.com/a]` (the value of one key). `report`: the name of the last field in errors.
+    `labels[example.com/a]` (the value of one key). `report`: the name that errors show for the path's last field.
     """
     return node("rule", "at", path=path, rules=list(rules), report=report)
 
@@ -44,8 +44,8 @@ def required(detail: str = "", *, pointer: bool = False, number: bool = False) -
 
 
 def one_of(*values: str, optional: bool = False, required: bool = False, invalid: str | None = None) -> Node:
-    """Report `Unsupported value` unless the value is in `values`, which the error lists in this order. A missing value
-    counts as "" unless `optional` or `required` is set."""
+    """Report `Unsupported value` unless the value is in `values`. The error lists `values` in the given order.
+    A missing value counts as "" unless `optional` or `required` is set."""
     return node("rule", "enum", values=list(values), optional=optional, required=required, invalid=invalid)
 
 
@@ -77,7 +77,7 @@ def at_most(count: int, *, invalid: str | None = None) -> Node:
 def text(
     format_: str, *, empty: bool = False, prefix: bool = False, report: str | None = None, before: str = ""
 ) -> Node:
-    """Require a named string format. "" is checked only with `empty`. `report` is the child field to blame."""
+    """Require a named string format. "" is checked only with `empty`. `report` is the child field named in errors."""
     return node("rule", "format", format=format_, empty=empty, prefix=prefix, report=report, before=before)
 
 

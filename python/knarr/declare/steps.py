@@ -36,7 +36,7 @@ KEEP_METADATA = tuple(
 def native(name: str) -> Node:
     """A step written in Rust (rust/knarr-kinds)."""
     # The two names below are accepted for compatibility. In earlier releases, those steps dropped feature-gated fields.
-    # That needs no step, because the core drops such fields for every kind.
+    # No step needs to do so, because the core drops such fields for every kind.
     if name == "disabledDeviceFields":
         return clear("spec", when=any_of())  # never applies
     return node("step", "native", name="lateDefaults" if name == "gatedFields" else name)

@@ -16,7 +16,7 @@ from knarr.kits.objects import at, condition, conditions_of, reason_and_message,
 from knarr.kits.text.wording import format_count
 
 _FIRST_METRICS_SECONDS: Final = 120  # A new pod has no metrics until it has been measured twice.
-#: The API group that serves a metric, by the reason of the failure to get it.
+#: Maps the reason of a failed metrics request to the API group that serves the metric.
 _METRICS_APIS: Final = {
     "FailedGetResourceMetric": "metrics.k8s.io",
     "FailedGetContainerResourceMetric": "metrics.k8s.io",

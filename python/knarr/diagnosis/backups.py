@@ -52,8 +52,9 @@ async def add_backups_of(inquiry: Inquiry, item: Object, verdict: Verdict) -> Ve
 
 
 async def check_all_backups(inquiry: Inquiry, namespace: str) -> Verdict:
-    """The causes and notes of all claims in a namespace, or in the cluster, and the failed restores of absent
-    claims.
+    """Check the backups of all claims in a namespace, or in the cluster.
+
+    Also reports failed restores whose claim does not exist.
     """
     survey = _Survey(inquiry, "error", None)
     with inquiry.reader.ignoring_denials():
@@ -93,7 +94,8 @@ class _Survey:
             self.add_volume(item)
             return []
         claims = await _claims_used_by(self._inquiry, item)
-        # Check the claims' data here: a pod whose volume directory is gone looks healthy, so no other check does it.
+        # Check the claims' data here. No other check does, because a pod looks healthy even if its volume's directory
+        # is gone.
         faults = [cause for each in claims for cause in await claim_data_causes(self._inquiry, each)]
         for cause in faults:
             cause.affected.append(ref_of(item))
@@ -117,8 +119,7 @@ class _Survey:
     def _add_unscheduled(self, claim: Object, volume: Object) -> None:
         """Note a backup interval that has no effect.
 
-        This check is needed because, while backups are off, no master tells the claim's owner that the interval is
-        ignored.
+        While backups are off, no master tells the claim's owner that the interval is ignored. So this check does.
         """
         every, state = annotations_of(claim).get(EVERY_ANNOTATION), state_of(volume, self._inquiry.now)
         if every is not None and state and not (state.due or state.interval.notice or state.verdict == "excluded"):

@@ -25,7 +25,7 @@ from knarr.diagnosis.route_faults import GATEWAY_GROUP
 from knarr.kits.objects import name_of, namespace_of
 from knarr.kits.text.wording import command, format_names
 
-#: These kinds are not read: they play no part in what a policy closes, and other checks report their faults.
+#: These kinds are not read: they do not affect which ports a policy blocks, and other checks report their faults.
 _NOT_NEEDED: Final = ("Secret", "EndpointSlice", "ReferenceGrant")
 _PARENT_KINDS: Final = ("GatewayClass", "Gateway", "ListenerSet")
 _EVIDENCE_BY_CODE: Final = {
@@ -120,9 +120,9 @@ def _is_service_port_mistake(row: Entrance, end: Obstacle, used: set[int]) -> bo
 
 
 def _is_contradictory(table: Entrances, row: Entrance, end: Obstacle) -> bool:
-    """Whether the policies admit a client whose own egress rules block it.
+    """Whether the ingress rules admit a client, but the client's own egress rules block the connection.
 
-    A client counts only if the policies select it by its labels. If they admit all pods, the real clients are unknown.
+    A client counts only if a rule selects it by its labels. If all pods are admitted, the real clients are unknown.
     """
     return end.code in ("EgressNotAllowed", "DnsNotAllowed") and all(map(table.policies.names_clients, row.way.targets))
 

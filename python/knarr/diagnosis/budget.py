@@ -10,11 +10,11 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
-# A step is one label, port or pod of one comparison, and takes a few microseconds.
+# A step is the work of comparing one label, port or pod. It takes a few microseconds.
 _INITIAL_STEPS: Final = 200_000
 _STEPS_PER_INPUT: Final = 50
 _FREE_STEPS: Final = 100  # Ordinary objects stay below this, so they are examined even when the account is empty.
-_GUESS_PAIRS_MAX: Final = 2_000_000  # pairs of characters, for all guesses of a namespace
+_GUESS_PAIRS_MAX: Final = 2_000_000  # character comparisons per namespace, for all "did you mean" searches
 _WORD_LENGTH_MIN: Final = 8  # A shorter word is charged at this length, because comparing it is hardly cheaper.
 
 
@@ -35,7 +35,7 @@ class Budget:
     def spend(self, namespace: str, steps: int) -> None:
         """Charge some steps to a namespace's account.
 
-        Raises TooMuchWork if they exceed half of the balance, so that some budget is left for later objects.
+        Raises TooMuchWork if the steps exceed half of the balance. That leaves some budget for later objects.
         """
         if steps <= _FREE_STEPS:
             return

@@ -24,7 +24,7 @@ EXPIRING: Final = FaultType("CertificateExpiring", "warning")
 
 _TLS_SECRETS: Final = "type=kubernetes.io/tls"
 _NOTICE_SECONDS_MAX: Final = 30 * 86_400
-#: Issuers renew when a third of the lifetime is left, so a renewal is overdue when only this share is left.
+#: A renewal is overdue when only this fraction of the lifetime is left. Issuers renew when a third is left.
 _NOTICE_SHARE: Final = 1 / 4
 _REPLACE: Final = "knarr create secret tls {} -n {} --cert FILE --key FILE --dry-run=client -o yaml | knarr apply -f -"
 

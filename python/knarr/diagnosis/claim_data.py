@@ -1,4 +1,4 @@
-"""Reads what conventions/volume_verdicts.py needs, and turns its findings into causes."""
+"""Reads the input for conventions/volume_verdicts.py, and turns that module's findings into causes."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ async def claim_data_causes(inquiry: Inquiry, claim: Object) -> list[Cause]:
 
 
 async def absent_claim_causes(inquiry: Inquiry, namespace: str) -> list[Cause]:
-    """The failed restores of claims that do not exist, in a namespace or in the cluster."""
+    """The causes for failed restores whose claim does not exist. Searches one namespace, or the whole cluster."""
     facts = await inquiry.once(_facts, False)
     causes: list[Cause] = []
     for claim in map(claim_ref, sorted({*facts.failed_restores, *facts.refused_restores})):

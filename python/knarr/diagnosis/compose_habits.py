@@ -40,7 +40,7 @@ _ERROR: Final = re.compile(r"(Error|Exception|error|fatal|panic):|\b(ERROR|FATAL
 _REJECTS_ROOT: Final = re.compile(r'"root" execution|run \w+ as root|running as root is not', re.IGNORECASE)
 _SERVICE_LINK: Final = re.compile(r"tcp://\d+\.\d+\.\d+\.\d+:\d+")
 _HOST: Final = r"([a-z][-a-z0-9]{0,62})"
-#: The messages of common clients that cannot resolve a host name without a domain.
+#: Matches the errors that common clients print when they fail to resolve a single-label host name.
 _UNKNOWN_HOST: Final = re.compile(
     r"(?:translate host name|resolve host(?::|(?= '))|bad address|unknown (?:mysql )?server host|ENOTFOUND|EAI_AGAIN"
     r"|UnknownHostException:|failed to resolve(?= ')|getaddrinfo for|host not found in upstream|dial tcp: lookup"
@@ -74,7 +74,7 @@ def start_hint(container: Object, report: str) -> str:
 
 
 def probe_hint(settings: Object) -> str:
-    """What to do about a failing probe that is written like a health check of Compose, or ""."""
+    """The hint for a failing probe that is written like a Compose health check; "" for any other probe."""
     words = at(settings, "exec", "command") or [""]
     if words[0] == "CMD":
         return "remove CMD from the probe's command; only Compose has it"

@@ -56,8 +56,8 @@ async def dead_address_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where
 async def cluster_dns_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause | None:
     """The cause for a pod whose DNS servers do not know a Service.
 
-    It is only a warning, because the pod may just advertise the Service's name and never look it up. A pod most likely
-    does that with the name of its own Service, so its own Service is not reported.
+    It is only a warning, because the pod may just advertise the Service's name and never look it up. The pod's own
+    Service is not reported at all, because its name is the most likely to be only advertised.
     """
     name, _, namespace = trouble.detail.partition(".")
     if namespace == pod.namespace and (service := await inquiry.reader.get(SERVICES, name, namespace, optional=True)):

@@ -43,7 +43,7 @@ _PULL_HINTS: Final = (
     (r"no such host|dial tcp|timeout|connection re", "check the image's name, and that the node reaches its registry"),
     (r"not found|manifest unknown", "correct the image's name or tag, or push it"),
 )
-_PULL_SECRETS_MAX: Final = 20  # the most pull secrets that are looked up
+_PULL_SECRETS_MAX: Final = 20  # At most this many pull secrets are looked up.
 #: The assumed start-up time of an application. Few applications have a startup probe that would give the real time.
 _BOOT_SECONDS: Final = 90
 _STOPPED_CODES: Final = (0, 128 + signal.SIGKILL, 128 + signal.SIGTERM)
@@ -242,7 +242,7 @@ async def _termination_cause(container: Container, ended: Object, severity: Seve
 
 
 async def _explain_compose_habit(container: Container, cause: Cause) -> bool:
-    """Explain a failure by a setting that works only in Compose. Returns whether the cause is now certain."""
+    """Check whether a Compose-only setting explains the failure. Returns whether the cause is now certain."""
     explanation = await compose_habits.explain_exit(container.inquiry, container.pod, container.spec, cause.logs)
     if explanation is None:
         return False

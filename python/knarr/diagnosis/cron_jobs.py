@@ -30,7 +30,8 @@ from knarr.kits.text.wording import command, format_count
 _SCHEDULE_WARNINGS: Final = ("MissSchedule", "UnknownTimeZone", "UnparseableSchedule", "InvalidSchedule")
 _LATE_START_SECONDS: Final = 60
 _STATUS_DELAY_SECONDS: Final = 5  # A CronJob and its Jobs are not read at the same moment.
-#: A run counts as hung if the next run is due, and the run has taken both twice its usual time and at least this long.
+#: A run counts as hung only if it has taken at least this long. It must also have taken twice its usual time, and the
+#: next run must be due.
 _HANG_SECONDS_MIN: Final = 120
 #: If no successful Job shows the usual duration, a run may take two periods, but not longer than this.
 _FIRST_RUN_SECONDS_MAX: Final = 6 * 3600
@@ -123,7 +124,7 @@ def _run_history(item: Object, jobs: list[Object]) -> _RunHistory:
         minute, job = name.removeprefix(f"{name_of(item)}-"), by_name.get(name)
         if minute.isdecimal() and not (job and _is_finished(job)):
             active.append(_Run(name, int(minute) * 60, _creation_time(job) if job else int(minute) * 60))
-    # Only with Forbid does an active run delay later runs. Otherwise, ignore runs from before the last success.
+    # An active run delays later runs only under Forbid. Under other policies, ignore runs from before the last success.
     if item["spec"].get("concurrencyPolicy") != "Forbid":
         active = [each for each in active if each.started >= succeeded]
     return _RunHistory(
@@ -156,7 +157,7 @@ def _overdue_cause(inquiry: Inquiry, record: _RunHistory, failures: list[Cause],
     end = record.active[0].due - 1 if record.active else now - _LATE_START_SECONDS
     is_missed = has_error(failures) or has_vanished or runs.is_any_between(record.counted_from, end)
     hung = _hung_run(record, runs, now)
-    # A hung run needs no cause of its own if an error of an active Job already says why it does not end.
+    # A hung run needs no cause of its own if an error of an active Job already explains the hang.
     if not is_missed and (hung is None or has_error(current)):
         return None
     text = f"{title(item)} {'no longer succeeds' if record.succeeded else 'has never succeeded'}"

@@ -43,7 +43,7 @@ class DataLoss(NamedTuple):
     path: DataPath
     former: DataRow
     text: str
-    is_certain: bool = True  # False if an unresolved variable in the path may lead to the same directory.
+    is_certain: bool = True  # False if the subPath has an unresolved variable, so the directory may be unchanged.
 
 
 class _Container(NamedTuple):
@@ -70,7 +70,7 @@ def data_losses(
     """One loss for each workload and path. A workload that only stops loses nothing, because its volumes stay.
 
     before, after: the objects, as for `data_table`. A claim that is not among them is identified by its name.
-    takeovers: maps an earlier workload to the new workloads that get its requests. The earlier one may keep running.
+    takeovers: maps an old workload to the new workloads that take over its requests. The old workload may keep running.
     """
     old, new = _Workloads(list(before)), _Workloads(list(after))
     added: dict[str, list[ObjectRef]] = {}

@@ -44,7 +44,7 @@ class DataPath(NamedTuple):
     """The key of a row."""
 
     workload: ObjectRef  # the workload that users edit, or a pod without such an owner
-    ordinal: int | None  # the ordinal of a StatefulSet's pod, if each has its own claim
+    ordinal: int | None  # the ordinal of a StatefulSet's pod, if each pod has its own claim
     container: str
     path: str
 
@@ -107,7 +107,7 @@ def data_table(
 
 
 def claim_row(claim: Object, volume: Object | None, bin_entry: str = "") -> DataRow:
-    """What a pod finds in a claim. volume: the volume that the claim names, if it is known."""
+    """The row that describes a claim's storage. volume: the volume that the claim names, if it is known."""
     volume_name = at(claim, "spec", "volumeName") or ""
     host = host_of(volume) if volume else ""
     return DataRow(

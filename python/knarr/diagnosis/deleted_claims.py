@@ -94,7 +94,7 @@ async def causes_in_namespace(inquiry: Inquiry, namespace: Object) -> list[Cause
 
 
 async def causes_for_pod(inquiry: Inquiry, pod: Object) -> list[Cause]:
-    """The causes for a pod's deleted claims. They matter because other hints may say to delete the pod."""
+    """The causes for a pod's deleted claims. Other hints may say to delete the pod, which could destroy the data."""
     causes: list[Cause] = []
     for name in claim_names(pod) if pod["spec"].get("nodeName") else ():
         claim = await inquiry.reader.get(PERSISTENT_VOLUME_CLAIMS, name, namespace_of(pod), optional=True)

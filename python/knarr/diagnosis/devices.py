@@ -38,7 +38,7 @@ _SHORTAGE: Final = re.compile(r" devices: claim \S+, request ([^\s:/]+)")
 
 
 async def resource_claim_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
-    """The claims that a pod without a node waits for."""
+    """The causes for an unscheduled pod that is waiting for its ResourceClaims."""
     namespace, causes = namespace_of(pod), []
     for each in pod_claims(pod):
         resource, name = (RESOURCE_CLAIMS, each.name) if each.name else (RESOURCE_CLAIM_TEMPLATES, each.template or "")
@@ -117,9 +117,9 @@ def with_template_names(verdict: str, pod: Object) -> str:
 
 
 async def unknown_request_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
-    """Warn of the first container that names a device request which its claim lacks.
+    """Warn if a container names a device request that is not in the claim.
 
-    Such a container starts without the device.
+    Such a container starts without the device. Only the first such container is reported.
     """
     claim_names = {each.entry: each.name for each in pod_claims(pod)}
     for container, reference in named_device_requests(pod["spec"]):

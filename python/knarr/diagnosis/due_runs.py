@@ -35,7 +35,7 @@ _OFFSETS: Final = (
 
 class DueRuns:
     def __init__(self, text: str, zone: str | None, last_run: float) -> None:
-        """Parse a schedule. last_run: a time at which it was due, or 0. Raises ValueError for an invalid schedule."""
+        """Parse a schedule. last_run: a time at which a run was due, or 0. Raises ValueError if `text` is invalid."""
         self._offsets = [0]
         if zone is not None:
             with suppress(KeyError):  # This host does not know the zone.
@@ -56,7 +56,7 @@ class DueRuns:
         return self._after(time, self._offsets[0])
 
     def is_any_between(self, start: float, end: float, *, allow_clock_change: bool = True) -> bool:
-        """Whether a run is certainly due after `start`, and not after `end`."""
+        """Whether some run is certain to be due in the interval (start, end]."""
         for offset in self._offsets:
             due = self._after(start, offset)
             if allow_clock_change and offset and due - start > _HOUR:  # Summer time may end meanwhile.

@@ -11,9 +11,9 @@ from knarr.client.protocol import Object
 
 LOOPBACK_HOSTS: Final = ("localhost", "127.0.0.1")
 DOCKER_HOST: Final = "host.docker.internal"
-_VARIABLES_MAX: Final = 200  # the most variables per container
+_VARIABLES_MAX: Final = 200  # the maximum number of variables per container
 _VALUE_LENGTH_MAX: Final = 1024
-#: The usual ports of databases and brokers, by the words for them in a URL's scheme or a variable's name.
+#: The usual port of each database or broker. A key is a word that appears in a URL's scheme or a variable's name.
 _DATABASE_PORTS: Final = {
     **dict.fromkeys(("postgres", "postgresql", "pg"), 5432),
     **dict.fromkeys(("mysql", "mariadb"), 3306),
@@ -38,7 +38,7 @@ _EVALUATES: Final = re.compile(r"\b(eval|envsubst)\b")
 
 
 class Address(NamedTuple):
-    """A host that a variable names: a name without a domain, or DOCKER_HOST."""
+    """A host in an environment variable. The host is either a name without a domain, or `host.docker.internal`."""
 
     container: str
     variable: str
@@ -127,7 +127,7 @@ def _unexpanded_variables(container: Object) -> Iterator[UnexpandedVariable]:
 
 
 def _is_undefined(used: str, user: str, names: list[str]) -> bool:
-    """Whether nothing defines the variable `used`, which the variable `user` refers to.
+    """Whether the variable `used` is undefined. user: the variable that refers to `used`.
 
     Only upper-case names count, because `$(word)` in lower case may be a shell's command substitution.
     """
@@ -136,7 +136,7 @@ def _is_undefined(used: str, user: str, names: list[str]) -> bool:
 
 
 def shell_variable(text: str) -> str:
-    """The name of the first variable in the text that is written as for Compose or a shell, or ""."""
+    """The name in the text's first Compose-style or shell-style variable reference, or ""."""
     match = _SHELL_VARIABLE.search(text[:_VALUE_LENGTH_MAX])
     return (match[1] or match[3]) if match else ""
 

@@ -26,7 +26,7 @@ NO_SERVICE_HINT: Final = (
 )
 DOCKER_HOST_EVIDENCE: Final = f"only Docker defines the name {DOCKER_HOST}"
 DOCKER_HOST_HINT: Final = "use the host's address; a variable gets that of its node from the fieldRef status.hostIP"
-_PORTS_MAX: Final = 100  # the most ports per Service
+_PORTS_MAX: Final = 100  # the maximum number of ports per Service
 #: The evidence and the hint for each kind of `UnexpandedVariable`.
 _UNFILLED: Final = {
     "shell": (

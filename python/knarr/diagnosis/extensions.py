@@ -20,7 +20,7 @@ _TRIAL_PATH: Final = "/knarr/v1/webhook-trial"
 async def check_webhooks(inquiry: Inquiry, configuration: Object) -> Verdict:
     """Check a configuration's webhooks.
 
-    A webhook has no status, so this looks at its backend, and lets a master try a connection.
+    A webhook has no status, so this checks the webhook's backend, and asks a master to try a connection.
     """
     causes = [
         cause

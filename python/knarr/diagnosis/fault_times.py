@@ -43,8 +43,8 @@ def restart_count(pod: Object) -> int:
 def crashes_began(pod: Object, changes: Iterable[Change], now: float) -> float:
     """The first crash of a pod's current series. `changes` are the pod's latest changes, newest first.
 
-    The status does not show that time: it has only the last crash, and a pod without a probe is ready between any two
-    crashes.
+    The pod's status does not show when the series began. The status records only the last crash, and a pod without a
+    probe becomes ready again after each crash.
     """
     began = 0.0
     for change in changes:

@@ -96,7 +96,7 @@ def _is_accepted(item: Object) -> bool:
 def _backends(route: Object) -> list[tuple[str, Backend]]:
     """A route's backends in its own namespace.
 
-    Services of other namespaces are left to the conditions, because the user may not read them.
+    The user may lack permission to read Services in other namespaces, so only the route's conditions cover those.
     """
     found = (each for rule in entries_at(route, "spec", "rules") for each in rule_backends(route, rule))
     return [("requests", each) for each in found if each and each.namespace == namespace_of(route)]

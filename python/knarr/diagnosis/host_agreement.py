@@ -50,7 +50,7 @@ async def disagreement_causes(inquiry: Inquiry) -> list[Cause]:
 
 
 def _seniority(node: Object) -> tuple[bool, str, str]:
-    """A sort key that puts the oldest master first. In a tie, the hosts that agree with it count as correct."""
+    """A sort key that puts the oldest master first. In a tied vote, hosts that agree with that master are correct."""
     return _MASTER not in labels_of(node), node["metadata"].get("creationTimestamp") or "", name_of(node)
 
 
@@ -133,7 +133,7 @@ async def read_leases(inquiry: Inquiry) -> dict[str, Object]:
 
 
 def renewal_seconds(leases: Iterable[Object | None]) -> float:
-    """The time within which all these Leases are renewed, if their nodes work."""
+    """The longest time that a working node may take to renew any of these Leases."""
     longest = max(map(node_leases.interval_of, leases), default=node_leases.USUAL_INTERVAL_SECONDS)
     return node_leases.renewal_seconds_max(longest)
 

@@ -19,7 +19,7 @@ _HINT: Final = "remove that hostPort, and give the pod an Ingress; or keep the p
 async def host_port_causes(inquiry: Inquiry, ingress: Object) -> list[Cause]:
     """The causes for pods whose hostPort captures an Ingress's requests.
 
-    Only a diagnosis of the whole cluster finds them, because only it reads the pods of all namespaces.
+    Finding these causes needs the pods of all namespaces, so only a diagnosis of the whole cluster reports them.
     """
     entries = at(ingress, "status", "loadBalancer", "ingress")
     if not entries or inquiry.reader.scope != "":
@@ -36,7 +36,7 @@ async def host_port_causes(inquiry: Inquiry, ingress: Object) -> list[Cause]:
 
 
 async def _find_holders(inquiry: Inquiry) -> dict[tuple[str, int], Pod]:
-    """The pod that has each of Traefik's ports, by address and port."""
+    """The pods whose hostPort takes one of Traefik's ports, by address and port."""
     holders: dict[tuple[str, int], Pod] = {}
     for node in await inquiry.reader.objects(NODES) or ():
         addresses = [each["address"] for each in at(node, "status", "addresses") or ()]

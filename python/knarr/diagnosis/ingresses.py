@@ -157,9 +157,9 @@ async def _certificate_causes(inquiry: Inquiry, ingress: Object, faults: list[Fa
 
 
 def _hosts_served(ingress: Object, secret: str) -> list[str]:
-    """The hosts that have both a rule and this Secret.
+    """The hosts in an Ingress's rules that use this TLS Secret.
 
-    If `tls` has a single entry without hosts, it applies to all rules.
+    If `tls` has only one entry and that entry lists no hosts, the entry applies to all rules.
     """
     entries = ingress["spec"]["tls"]
     secured = [host for each in entries if each.get("secretName") == secret for host in each.get("hosts") or ()]

@@ -27,7 +27,7 @@ from knarr.kits.text.wording import printable
 #: How long a controller may take to react, and how long a start may take, before either counts as trouble.
 REACTION_SECONDS: Final = 30
 START_SECONDS: Final = 300
-CAUSES_MAX: Final = 50  # the most causes per object
+CAUSES_MAX: Final = 50  # the maximum number of causes per object
 _INTERMEDIATE: Final = workload_resources(INTERMEDIATE_KINDS)
 _AFFECTED_MAX: Final = 20
 _EVIDENCE_MAX: Final = 6
@@ -53,12 +53,12 @@ class Cause:
     logs: list[str] = field(default_factory=list)
     affected: list[ObjectRef] = field(default_factory=list)
     related: list[Cause] = field(default_factory=list)  # underlying causes, reported with each duplicate
-    port: Object | None = None  # the only port of a Service that the cause concerns
+    port: Object | None = None  # set if the cause concerns only this port of a Service
     is_new: bool = True  # False for a duplicate, so that checks fetch its evidence only once
     missing: Absent | None = None  # the object whose absence is the cause
     history: Literal["related", "own", "none"] = "related"  # the objects whose edits may explain the cause
     is_dormant: bool = False  # whether the cause harms running pods only at their next start
-    origin: Cause | None = None  # the fault of which this cause is a milder form
+    origin: Cause | None = None  # the original cause, if this is a copy with a lower severity
     oldest_pod: Object | None = None  # the oldest of the examined pods that have this cause
     # The first examined objects, other than pods, that have this cause. Dependents come before their owners.
     holders: list[Object] = field(default_factory=list)
@@ -184,7 +184,7 @@ class Inquiry:
         return cause
 
     async def once[T](self, compute: Callable[..., Awaitable[T]], *arguments: Hashable) -> T:
-        """The result of `compute(self, *arguments)`, which is kept. This is for indexes that many checks use."""
+        """Call `compute(self, *arguments)` once, and cache the result. This is for indexes that many checks use."""
         key = (compute, *arguments)
         if key not in self._computed:
             self._computed[key] = await compute(self, *arguments)
@@ -216,7 +216,7 @@ class Inquiry:
         hint: str = "",
         identity: Hashable = None,
     ) -> Cause:
-        """Create a cause. If a duplicate exists, return that duplicate with its own evidence instead.
+        """Create a cause. If a duplicate exists, return the existing cause instead, and ignore `evidence`.
 
         Duplicates have the same message and the same object. If `identity` is given, the identity and the namespace are
         compared instead of the object.
@@ -300,7 +300,7 @@ def has_error(causes: Iterable[Cause]) -> bool:
 
 
 def only_warnings(causes: Iterable[Cause]) -> bool:
-    """Whether all causes are warnings, which cannot explain a failure."""
+    """Whether all causes are warnings. A warning cannot explain a failure."""
     return all(cause.severity == "warning" for cause in causes)
 
 

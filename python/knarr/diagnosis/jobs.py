@@ -1,4 +1,4 @@
-"""Checks Jobs. A failure is ignored if a later attempt has succeeded, or may well do so."""
+"""Checks Jobs. A failure is ignored if a later attempt has succeeded, or is likely to succeed."""
 
 from __future__ import annotations
 

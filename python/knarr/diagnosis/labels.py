@@ -16,7 +16,7 @@ _ANY: Final = ("", "")  # No label has an empty key, so this pair stands for all
 
 
 class Labelled[T](NamedTuple):
-    """An item with its labels. size: the steps that it takes to look at the item."""
+    """An item with its labels. size: the cost of examining the item, in steps of the work budget."""
 
     item: T
     labels: Mapping[str, str]
@@ -42,7 +42,7 @@ class LabelIndex[T]:
     def selected(self, selector: Object, payer: str | None = None) -> list[T]:
         """The items that match a LabelSelector. Raises TooMuchWork.
 
-        payer: the namespace of the selector, if it differs from the items' namespace.
+        payer: the selector's namespace, which is charged for the work. Needed if the items are in another namespace.
         """
         rarest = min(_required_labels(selector), key=self._sizes.__getitem__)
         candidates = self._by_label.get(rarest, [])

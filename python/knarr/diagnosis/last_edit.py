@@ -29,13 +29,13 @@ from knarr.kits.tasks import describe_error
 
 _log = logging.getLogger(__name__)
 
-#: An edit is named only if the fault began within this time after it. A rollout may take minutes to reach a pod.
+#: An edit is reported only if it came at most this long before the fault. A rollout may take minutes to reach a pod.
 LEAD_SECONDS: Final = 30 * 60
 #: If no status says when a fault began, as with a wrong selector, an edit is named only if it is this recent.
 UNDATED_SECONDS: Final = 24 * 60 * 60
 _ROUNDING_SECONDS: Final = 1  # The times in a status are cut to whole seconds.
 _FAULTS_MAX: Final = 20
-_CHANGES_MAX: Final = 500  # the most changes that one query reads
+_CHANGES_MAX: Final = 500  # One query reads at most this many changes.
 _POD_CHANGES_MAX: Final = 200
 _OWNERS_MAX: Final = 4
 _OWNERS: Final = {(each.api_version, each.kind): each for each in (*workload_resources(), resources.PODS)}
@@ -51,7 +51,7 @@ _DATA_HOLDERS: Final = (
 class _HistoryReader:
     """Reads the history.
 
-    After a failure it sends no more requests, unless the failure was only a missing right for a part of the history.
+    After a failure it sends no more requests, unless the user merely lacks permission for a part of the history.
     """
 
     def __init__(self, http: HttpClient) -> None:
@@ -81,7 +81,7 @@ class _HistoryReader:
 
 
 async def add_last_edits(inquiry: Inquiry, http: HttpClient, faults: Sequence[Cause]) -> list[str]:
-    """Set `last_edit` of the first faults. Returns notes for the report."""
+    """Set `last_edit` on the first _FAULTS_MAX faults. Returns notes for the report."""
     history = _HistoryReader(http)
     gaps: list[Gap] = []
     with inquiry.reader.ignoring_failures():
@@ -186,7 +186,7 @@ async def _with_owners(inquiry: Inquiry, item: Object) -> list[Key]:
 
 
 async def _deletion(history: _HistoryReader, missing: Absent) -> Change | None:
-    """The edit that deleted an object, or its namespace, its kind or its owner."""
+    """The edit that deleted an object, either directly or by deleting the object's namespace, kind or owner."""
     kind, where = missing
     filters: Filters = {"group": kind.group, "resource": kind.plural, "namespace": where.namespace, "name": where.name}
     filters["include"] = "lasting"  # also deletions by controllers

@@ -27,8 +27,8 @@ def left_over_cause(inquiry: Inquiry, run: str) -> Cause:
 async def left_over_causes(inquiry: Inquiry, namespace: str) -> list[Cause]:
     """One cause for each run that has ended and left objects behind.
 
-    The diagnosis of a single namespace gets only a note instead. A run that seems alive gets a note too, since it may
-    just have been killed.
+    If only one namespace is diagnosed, the report gets a note instead of a cause. A run that seems alive is noted too,
+    because it may have been killed a moment ago.
     """
     reader = inquiry.reader
     if reader.notes_on_the_past():  # A past state cannot be checked, because the history has no Leases.

@@ -14,7 +14,7 @@ from knarr.kits.text.wording import format_names
 
 _RELEASE_LABELS: Final = ("app.kubernetes.io/instance", "release")
 _HELM_RELEASE: Final = "meta.helm.sh/release-name"
-_COMPARED_MAX: Final = 20  # the most releases, and the most Services, to compare
+_COMPARED_MAX: Final = 20  # Compare at most this many releases, and this many Services.
 
 
 async def mixed_release_causes(inquiry: Inquiry, service: Object, pods: list[Pod]) -> list[Cause]:

@@ -1,4 +1,4 @@
-"""Mistakes in a pod's volumes and mounts that the API accepts."""
+"""Finds mistakes in a pod's volumes and mounts. The API does not reject these mistakes."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from knarr.kits.objects import at
 
 _TOKEN_PREFIX: Final = "kube-api-access-"
 _USUAL_PATH: Final = ("/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin")
-#: How runc and crun name a program that does not exist.
+#: Matches the errors of runc and crun about a program that does not exist.
 _MISSING_PROGRAM: Final = re.compile(
     r'exec: "([^"]+)": (?:stat [^:]*: no such file|executable file not found)|executable file `([^`]+)` not found'
 )
@@ -22,14 +22,14 @@ _PATH_LENGTH_MAX: Final = 4096
 
 
 def unmounted_claims(spec: Object) -> list[Object]:
-    """The volumes with a claim that no container uses."""
+    """The PersistentVolumeClaim volumes that no container uses."""
     claims = [each for each in spec.get("volumes") or () if "persistentVolumeClaim" in each]
     used = _used_volume_names(_all_containers(spec)) if claims else set()
     return [each for each in claims if each["name"] not in used]
 
 
 def relative_host_paths(spec: Object, container: Object | None = None) -> list[Object]:
-    """The volumes with a relative hostPath that a container mounts; by default, any container."""
+    """The mounted volumes whose hostPath is relative. If `container` is given, only its mounts count."""
     relative = [each for each in spec.get("volumes") or () if not (at(each, "hostPath", "path") or "/").startswith("/")]
     used = _used_volume_names([container] if container else _all_containers(spec)) if relative else set()
     return [each for each in relative if each["name"] in used]
@@ -44,7 +44,7 @@ def describe_mounts(spec: Object, container: Object) -> list[object]:
 
 
 def mount_over_program(container: Object, report: str) -> tuple[Object, str] | None:
-    """The mount and the program, if the runtime reports a missing program whose path is below a mount."""
+    """Find the mount that hides a program, if the runtime reports the program as missing. Returns (mount, program)."""
     if (match := _MISSING_PROGRAM.search(report)) is None:
         return None
     program = match[1] or match[2]
@@ -56,7 +56,10 @@ def mount_over_program(container: Object, report: str) -> tuple[Object, str] | N
 
 
 def mount_over_argument(container: Object, logs: Iterable[str]) -> tuple[Object, str] | None:
-    """The mount and the file, if the log reports a missing file that the command names and that is below a mount."""
+    """Find a mount that hides a file, and return (mount, file).
+
+    The file must be named in the container's command line, and the log must report it as missing.
+    """
     complaints = [line for line in logs if _MISSING_FILE.search(line)]
     for word in [*container.get("command", ()), *container.get("args", ())][:_ARGUMENTS_MAX]:
         is_missed = "." in word and any(word in line for line in complaints)

@@ -41,7 +41,7 @@ class Listener(NamedTuple):
 
 
 class StalledPort(NamedTuple):
-    """A TCP port whose server lets connections wait. seconds: the longest wait."""
+    """A TCP port whose server leaves incoming connections waiting. seconds: the longest wait."""
 
     port: int
     connections: int
@@ -122,7 +122,7 @@ class PodFactReader:
         return f"cannot ask node {node} about its pods: {self._failures[node]}"
 
     async def why_still_unreachable(self, node: str) -> str:
-        """Try one of `unreachable_ports` again. Returns "" unless the connection fails again."""
+        """Retry a node in `unreachable_ports`. Returns the error if the connection fails again, and otherwise ""."""
         del self.unreachable_ports[node]
         await self._fetch(node, "")
         return self._failures[node] if node in self.unreachable_ports else ""
@@ -173,7 +173,10 @@ class PodFactReader:
 
 
 async def fetch_facts(http: HttpClient, node: str, namespace: str) -> dict[str, Facts]:
-    """The facts of a node's pods, by uid. namespace: "" for all. Raises ApiError, and others for an invalid report."""
+    """The facts of a node's pods, by uid. namespace: "" for all.
+
+    Raises ApiError. An invalid report raises other exceptions.
+    """
     params = {"node": node, **({"namespace": namespace} if namespace else {})}
     return _parse(await http.request("GET", _PATH, params=params, timeout_seconds=_TIMEOUT_SECONDS))
 

@@ -25,7 +25,7 @@ from knarr.pods import pod_total
 
 _PERIODIC_SECONDS_MAX: Final = 3600  # OOM kills that are farther apart than this are not a crash loop.
 _RECOVERY_SECONDS_MIN: Final = 120
-_START_UP_SECONDS: Final = 30  # A container may exit this soon just because a server that it needs is not up yet.
+_START_UP_SECONDS: Final = 30  # An exit within this time may just mean that a required server is not up yet.
 CRASH_LOOP_RESTARTS: Final = 3
 #: When a container has run for this many seconds, its node resets the container's failure history.
 RECENT_SECONDS: Final = 600
@@ -34,7 +34,7 @@ _SOURCE_KINDS: Final = {
     for prefix, kind in (("secret", "Secret"), ("configMap", "ConfigMap"))
     for suffix in ("", "Ref", "KeyRef")
 }
-_ENVIRONMENT_MAX: Final = 20  # the most notable variables per pod
+_ENVIRONMENT_MAX: Final = 20  # the maximum number of notable environment variables kept per pod
 _TOKEN_VOLUME: Final = re.compile(rb"kube-api-access-[a-z0-9]{5}")  # The token volume has a different name in each pod.
 _MIRROR: Final = "kubernetes.io/config.mirror"
 
@@ -149,7 +149,7 @@ class PodIndex:
         return pod
 
     def _summarize_spec(self, item: Object) -> _SpecSummary:
-        """Summarize a pod's spec. Replicas follow each other in a list, so the last summary usually fits."""
+        """Summarize a pod's spec. Replicas are adjacent in a list, so the previous summary can usually be reused."""
         spec = item["spec"]
         key = _TOKEN_VOLUME.sub(b"", json_dumps(spec | {"nodeName": "", "affinity": None}))
         if self._last_spec and self._last_spec[0] == key:
@@ -228,7 +228,7 @@ def index_by_labels(budget: Budget, namespace: str, pods: Iterable[Pod]) -> Labe
 
 
 def probed_port(container: Object, probe: str) -> int:
-    """The port of the pod's own address that a probe connects to, or 0."""
+    """The port that a probe connects to; 0 unless the probe connects to the pod's own address."""
     settings = container.get(f"{probe}Probe") or {}
     action = settings.get("httpGet") or settings.get("tcpSocket") or settings.get("grpc")
     if not action or action.get("host"):
@@ -255,9 +255,7 @@ def _objects_read_once(spec: Object, containers: list[Object]) -> Iterator[tuple
 
 
 def named_device_requests(spec: Object) -> Iterator[tuple[str, Object]]:
-    """Each entry of a container's `resources.claims` that names a request, as a pair of the container's name and the
-    entry.
-    """
+    """Yield (container name, entry) for each `resources.claims` entry that names a request."""
     if not spec.get("resourceClaims"):
         return
     for container in (*(spec.get("initContainers") or ()), *spec["containers"]):

@@ -93,7 +93,7 @@ async def _trouble_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble) -> Cause 
 
 
 async def _replace_hint(inquiry: Inquiry, pod: Pod) -> str:
-    """A hint on how to replace a pod. It deletes only this pod, because the other replicas may be healthy."""
+    """A hint on how to replace a pod. The hint names only this pod, because the other replicas may be healthy."""
     hint = command("knarr delete pod {} -n {}", pod.name, pod.namespace)
     if not pod.controller:
         hint = "save the pod's manifest, delete the pod, and create it again"
@@ -131,7 +131,7 @@ def _full_mount_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: Objec
 
 
 async def _is_shared(inquiry: Inquiry, pod: Pod, claim: str) -> bool:
-    """Whether a pod of another workload has the claim too."""
+    """Whether a pod of another workload uses the claim too."""
     index = await inquiry.reader.all_pods(pod.namespace)
     users = (each for each in (index.by_namespace.get(pod.namespace, ()) if index else ()) if claim in each.claims)
     return any((each.owner or each.uid) != (pod.owner or pod.uid) for each in users)
@@ -169,7 +169,7 @@ def _image_volume_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: Obj
 
 
 async def _killed_process_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause:
-    """The cause for a process that was killed for memory.
+    """The cause for a process that was OOM-killed.
 
     A single kill is only a warning, because the process may have been a one-off command.
     """
@@ -188,7 +188,7 @@ async def _killed_process_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, wh
 async def _unwritable_cause(inquiry: Inquiry, pod: Pod, trouble: Trouble, where: ObjectRef) -> Cause | None:
     """The cause for a claim that the container cannot write to.
 
-    Nothing is wrong if the container only reads the claim, as is likely if another workload shares it.
+    Nothing is wrong if the container only reads the claim. That is likely if another workload shares the claim.
     """
     is_shared = await _is_shared(inquiry, pod, trouble.claim)
     if is_shared and trouble.state == "unwritable":

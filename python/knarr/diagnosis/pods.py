@@ -66,7 +66,7 @@ async def check_pod(inquiry: Inquiry, pod: Object) -> Verdict:
 
 
 async def _low_memory_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
-    """Find memory limits that no container can start with. They usually have a wrong unit."""
+    """Find memory limits that are too low for any container to start. Such limits usually have a wrong unit."""
     spec, causes = pod["spec"], []
     for holder in (spec, *spec.get("initContainers", ()), *spec["containers"]):
         limit = at(holder, "resources", "limits", "memory")

@@ -25,7 +25,7 @@ from knarr.kits.text.wording import command, format_count, format_names
 from knarr.values import selector_text
 
 LOOPBACK_HINT: Final = "make the server listen on 0.0.0.0; only the pod itself reaches its loopback address"
-_CONNECTIONS_MAX: Final = 3  # the most pods to try for each port
+_CONNECTIONS_MAX: Final = 3  # the maximum number of pods to connect to, per port
 _SUGGESTED_SOCKETS_MAX: Final = 50
 _LISTEN_SECONDS: Final = 120  # how long a server without probes may take to open its port
 
@@ -169,7 +169,7 @@ class _PortCheck:
         return self._unverified_causes(unchecked)
 
     async def _stalled_causes(self, ready: list[Pod]) -> list[Cause]:
-        """The causes for a server that lets connections wait.
+        """The causes for a server that leaves incoming connections waiting.
 
         A tcpSocket probe does not detect this, because the kernel completes the handshake even if the server hangs.
         """
@@ -239,7 +239,7 @@ class _PortCheck:
         return [self._cause(severity, "ListensOnlyOnIPv4", clause, evidence, hint=hint)]
 
     def _retarget_hint(self, pod: Pod, listeners: list[Listener]) -> str:
-        """How to point the port at a socket of the pod that the Service does not use yet; "" if there is none."""
+        """A hint to point the port at one of the pod's unused sockets; "" if no such socket is suitable."""
         if pod.uses_host_network:  # The sockets may belong to any program, such as the API server.
             return ""
         unused = self._backends.unused_sockets(pod, listeners)
@@ -275,7 +275,7 @@ class _PortCheck:
         )
 
     def _unverified_causes(self, pod: Pod | None) -> list[Cause]:
-        """Judge by the declared ports alone. `pod` is a ready one whose sockets are unknown."""
+        """Judge by the declared ports alone. pod: a ready pod whose sockets are unknown."""
         if pod is not None and self._inquiry.nodes.is_unchecked(pod):
             return []
         is_declared = (self._target, self._protocol) in self._backends.declared_targets

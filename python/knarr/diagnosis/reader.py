@@ -48,7 +48,7 @@ _DETAILS_MAX: Final = 30  # expensive requests of each type per diagnosis
 _LOG_REQUESTS: Final = "logs were read"
 _LOGS_PER_POD_MAX: Final = 5
 _EVENTS_MAX: Final = 200  # the latest Events of an object
-_PARAMETER_LENGTH_MAX: Final = 2048  # A server may close the connection instead of reading a longer name or selector.
+_PARAMETER_LENGTH_MAX: Final = 2048  # With a longer name or selector, a server may close the connection.
 _LOG_LINES: Final = 8
 _LOG_BYTES_MAX: Final = 1 << 20
 _LOG_TIMEOUT_SECONDS: Final = 10.0
@@ -78,7 +78,7 @@ class Reader:
         self.budget = Budget()
         self.malformed: dict[ObjectRef, str] = {}  # the listed objects that were left out, each with its error
         self.stale_apis: list[str] = []  # the group and version of each API that discovery lists as unavailable
-        self.notes: dict[str, None] = {}  # the limits of this diagnosis, which say nothing about health
+        self.notes: dict[str, None] = {}  # limitations of this diagnosis; they do not affect the health status
         self._http = http
         self.now = now
         self._objects: dict[tuple[Resource, str, str, bool], Object | ApiError] = {}
@@ -154,9 +154,9 @@ class Reader:
         return "" if self.scope == "" or not resource.namespaced else namespace
 
     def _narrowing_selector(self, resource: Resource, namespace: str, labels: str) -> str:
-        """The label selector to send with a list, or "" to list everything once.
+        """The label selector for a list request, or "" to list all objects once instead.
 
-        The number of lists with a selector is limited, because each could return the same objects again.
+        Only a limited number of requests get a selector, because each request could return the same objects again.
         """
         if not labels or self.covers(namespace) or len(labels) > _PARAMETER_LENGTH_MAX:
             return ""
@@ -261,14 +261,14 @@ class Reader:
         return None if found is None else list(found.values())
 
     async def get_if_allowed(self, resource: Resource, name: str) -> Object | None:
-        """Like `get` for a cluster-scoped object, but a user who may not read it gets no note about that."""
+        """Like `get` for a cluster-scoped object, but a denied request is not noted in the report."""
         with self.ignoring_denials():
             return await self.get(resource, name)
 
     async def objects_if_allowed(
         self, resource: Resource, namespace: str = "", labels: str = ""
     ) -> list[Object] | None:
-        """Like `objects` with a selector, but a user who may not list them gets no note about that."""
+        """Like `objects` with a selector, but a denied request is not noted in the report."""
         with self.ignoring_denials():
             found = await self._list(resource, namespace, labels)
         return None if found is None else list(found.values())
@@ -392,7 +392,7 @@ class Reader:
         return await self._pod_index(self._list_scope(PODS, namespace))
 
     async def pods(self, namespace: str, selector: Object, owners: Collection[str] | None = None) -> list[Pod] | None:
-        """The pods that match a LabelSelector. If `owners` is given, their controller must have one of these uids.
+        """The pods that match a LabelSelector. owners: if given, a pod's controller must have one of these uids.
         Raises TooMuchWork."""
         labels = "" if self.covers(namespace) else self._narrowing_selector(PODS, namespace, selector_text(selector))
         if (index := await self._pod_index(self._list_scope(PODS, namespace), labels)) is None:
@@ -443,7 +443,8 @@ class Reader:
         self._reads[EVENTS, kind] += 1
         if self._reads[EVENTS, kind] <= _SINGLE_READS_MAX:
             found = await self._event_index(namespace, f"involvedObject.uid={uid_or_name(item)}")
-        else:  # List the Events of pods per namespace, to avoid the many Events of namespaces with only healthy pods.
+        else:
+            # For pods, list one namespace at a time. That skips the many Events of namespaces whose pods are healthy.
             scope = namespace if kind == "Pod" else self._list_scope(EVENTS, namespace)
             found = await self._event_index(scope, f"involvedObject.kind={kind}")
         return (found or {}).get(uid_or_name(item), [])

@@ -106,7 +106,7 @@ def is_about_a_reference(report: str) -> bool:
 
 
 class _Reports:
-    """A node's messages, by what they say is missing. The first message about each thing counts."""
+    """A node's messages, indexed by the missing object or key. Only the first message about each is kept."""
 
     def __init__(self, reports: list[str]) -> None:
         self._objects: dict[tuple[str, ...], str] = {}

@@ -71,7 +71,7 @@ def _pod_labels(item: Object | None) -> Object:
 
 
 def used_by(pod: Object) -> set[Key]:
-    """What a pod refers to, even optionally, and the Services whose names are hosts in its variables."""
+    """The objects that a pod refers to, even optionally. Includes the Services that its environment variables name."""
     spec, namespace = pod["spec"], namespace_of(pod)
     names = [("PersistentVolumeClaim", name) for name in claim_names(pod)]
     names += [("Secret", each.get("name")) for each in spec.get("imagePullSecrets") or ()]
@@ -93,8 +93,9 @@ def _sources(holders: Iterable[Object]) -> Iterator[tuple[str, str]]:
 
 
 def choose_suspect_edit(changes: Iterable[Change], missing: str = "", deletion: Change | None = None) -> list[Change]:
-    """The changes of the most suspect entry, newest first. `changes` are the changes that concern the fault.
+    """Choose the history entry that most likely caused the fault, and return its changes, newest first.
 
+    changes: the changes that concern the fault.
     missing: the name of the object whose absence is the fault.
     deletion: the edit that deleted the missing object. The deletion is the suspect even if the fault showed much later.
     But if a later edit added the reference to that object, the later edit is the suspect.
@@ -188,6 +189,6 @@ def _describe_change(change: Change) -> str:
     action = action_of(change)
     if action != "changed" or not (fields := change.fields):
         return f"{kind} {name} was {action}"
-    if change.resource == "secrets" and not change.group:  # The server hides the values, but do not depend on that.
+    if change.resource == "secrets" and not change.group:  # Hide values here too, in case the server does not.
         return f"{kind} {name} was changed: {', '.join(each.path for each in fields)}"
     return f"{kind} {name}: {summary(fields)}"

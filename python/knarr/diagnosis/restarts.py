@@ -1,6 +1,6 @@
 """Whether running pods could start again, and the hints that restart them.
 
-A running pod no longer needs the objects that it read at its start, so no other check notices if those are deleted.
+A running pod no longer needs the objects that it read at its start, so no other check notices their deletion.
 Pods with the same needs share one lookup, and only metadata is read where that is enough.
 
 If the user may not read an object, the pod's node is asked whether the object exists. If the node cannot answer, the

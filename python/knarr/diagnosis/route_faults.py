@@ -18,7 +18,7 @@ ACME: Final = "kubernetes.io/tls-acme"
 DETAIL_ANNOTATION: Final = "knarr.dev/detail"
 """On an Event: the fault's text alone. The message has the hint too."""
 GATEWAY_GROUP: Final = "gateway.networking.k8s.io"
-FAULTS_MAX: Final = 8  # the most faults per object
+FAULTS_MAX: Final = 8  # the maximum number of faults per object
 #: The reasons that `why` takes from Events, each with a headline and a hint. A namespace's users can write Events, so
 #: an Event's text is shown only as evidence.
 REPORTED: Final = {
@@ -141,7 +141,7 @@ def acme_faults(ingress: Object) -> Iterator[Fault]:
 
 
 def tls_host_faults(ingress: Object) -> Iterator[Fault]:
-    """Compare the hosts in `tls` with the hosts in the rules. Extra hosts on just one side may be intended."""
+    """Compare the hosts in `tls` with the hosts in the rules. Extra hosts in only one list may be intended."""
     entries = ingress["spec"].get("tls") or ()
     routed = {rule.get("host") or "" for rule in ingress["spec"].get("rules") or ()}
     if not entries or not routed or "" in routed or not all(each.get("hosts") for each in entries):
@@ -166,7 +166,7 @@ def is_covered(host: str, names: Container[str]) -> bool:
 
 
 def entries_at(item: Object, *path: str) -> list[Object]:
-    """The objects in a list of a custom resource, which can have any shape."""
+    """The objects in a list field of a custom resource. Any shape of the resource is accepted."""
     found = at(item, *path)
     return [each for each in found if isinstance(each, dict)] if isinstance(found, list) else []
 

@@ -74,7 +74,7 @@ _CHECKS: Final[dict[Resource, Check]] = {
     resources.NAMESPACES: check_namespace,
 }
 _BY_KIND: Final = {(resource.api_version, resource.kind): check for resource, check in _CHECKS.items()}
-#: The findings about the diagnosis itself, which no edit explains.
+#: These findings are about the diagnosis itself, so no edit in the history can explain them.
 _OWN_LIMITS: Final = ("CheckFailed", "TooComplex", "TooManyFindings")
 
 
@@ -114,8 +114,8 @@ async def diagnose(
 
 
 async def diagnose_all(http: HttpClient, namespace: str = "", *, connect: bool = False) -> Diagnosis:
-    """Diagnose a namespace, or the cluster if `namespace` is "". It lists each kind once, in pages, and sends further
-    requests only for causes and to a limited number of nodes.
+    """Diagnose a namespace, or the cluster if `namespace` is "". Each kind is listed once, in pages. Further requests
+    only examine a cause, or ask a limited number of nodes.
 
     Raises ApiError if the namespace does not exist, or the server does not respond; InputError for an invalid name.
     """
@@ -197,7 +197,10 @@ async def _run_check_for_kind(inquiry: Inquiry, item: Object) -> Verdict:
 
 
 async def _causes_of_kind(inquiry: Inquiry, resource: Resource, namespace: str) -> list[Cause]:
-    """Check all objects of a kind, except those covered by an owner, such as the failed pods of a completed Job."""
+    """Check all objects of a kind.
+
+    An object is skipped if its owner's check covers it, as with the failed pods of a completed Job.
+    """
     if namespace and not resource.namespaced:
         return []
     if resource == resources.PODS:

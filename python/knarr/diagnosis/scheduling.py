@@ -25,7 +25,7 @@ from knarr.pods import Placement, host_ports, pod_total
 
 _CORDON: Final = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
 _NAMED_NODES_MAX: Final = 3
-_COMPARED_BYTES_MAX: Final = 20_000_000  # the limit on the size of a pod's constraints times the number of nodes
+_COMPARED_BYTES_MAX: Final = 20_000_000  # the limit on (bytes of a pod's constraints) * (number of nodes)
 _EFFECTS: Final = ("NoSchedule", "NoExecute")
 _TAKEN_PLACE_REASONS: Final = ("HostPortInUse", "InsufficientResources", "PodAntiAffinity", "TopologySpread")
 _SELECTOR_MISMATCH: Final = ("NodeSelectorMismatch", "correct the nodeSelector or node affinity, or label a node")
@@ -89,7 +89,7 @@ async def scheduling_causes(inquiry: Inquiry, pod: Object) -> list[Cause]:
 
 
 async def _waits_for_predecessor(inquiry: Inquiry, pod: Object) -> bool:
-    """Whether a new pod may get the place of a pod that its workload is stopping."""
+    """Whether a new pod may just be waiting for a terminating pod of the same workload to make room."""
     if not controller_of(pod) or inquiry.seconds_since(pod["metadata"]["creationTimestamp"]) >= START_SECONDS:
         return False
     return await inquiry.workload_of(pod) in await inquiry.once(_workloads_with_stopping_pods, namespace_of(pod))
@@ -121,7 +121,8 @@ async def _unschedulable_causes(inquiry: Inquiry, pod: Object, verdict: str) -> 
     obstacles = ((reason, hint) for pattern, reason, hint in _SCHEDULER_FAILURES if re.search(pattern, verdict))
     reason, hint = next(obstacles, ("Unschedulable", "change what the scheduler reports"))
     requests = pod_total(spec, "requests")
-    # Deduplicate without the scheduler's changing counts and without the per-node affinity of DaemonSet pods.
+    # Build the key that merges duplicate causes. Leave out the counts in the scheduler's message, because they change.
+    # Also leave out a DaemonSet pod's affinity, because it differs for each node.
     affinity = where.name if where.kind == "DaemonSet" else spec.get("affinity")
     constraints = [requests, affinity, spec.get("nodeSelector"), spec.get("tolerations")]
     identity = json_dumps([re.sub(r"\d+", "", verdict), *constraints])

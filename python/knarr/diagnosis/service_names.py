@@ -94,7 +94,7 @@ async def _why_no_dns_names(inquiry: Inquiry, stateful_set: Object, domain: str)
         return f"its serviceName is {domain}, and no Service has that name"
     labels = at(stateful_set, "spec", "template", "metadata", "labels") or {}
     selector = at(service, "spec", "selector") or {}
-    # A label that the template lacks is no mismatch, because the pods may get further labels.
+    # Ignore the selector's labels that the template lacks, because the pods may get further labels.
     if any(labels.get(key, value) != value for key, value in selector.items()):
         return f"its serviceName is {domain}, and that Service selects other pods"
     return ""
@@ -132,6 +132,6 @@ def _hosts_of(workload: Object) -> Iterator[str]:
 def _short_labels(host: str, namespace: str) -> tuple[str, ...]:
     """A host's DNS labels without the namespace and the cluster's domain.
 
-    `0` also counts as the namespace, because `_hosts_of` replaces variables with it.
+    The label `0` also counts as the namespace, because `_hosts_of` replaces variables with `0`.
     """
     return tuple(re.sub(rf"\.({namespace}|0)(\.svc(\..*)?)?$", "", host).split("."))

@@ -33,7 +33,7 @@ def _service_of(endpoint_slice: Object) -> str:
 
 
 async def ready_endpoints(inquiry: Inquiry, service: Object) -> int | None:
-    """The number of ready endpoints in the address family that has the most."""
+    """Count the ready endpoints of each address family, and return the highest count."""
     return await inquiry.once(_count_ready_endpoints, namespace_of(service), name_of(service))
 
 
@@ -108,7 +108,7 @@ async def _missing_pods_causes(inquiry: Inquiry, service: Object, ended: list[Po
     ]
     if workloads := [item for index in indexes for item in index.selected(selector)]:
         return await _workload_causes(inquiry, service, min(workloads, key=_is_scaled_to_zero))
-    # A headless Service for a Job's pods is fine without pods, because it just gives them DNS names while they run.
+    # A headless Service for a Job only provides DNS names while the Job's pods run. So having no pods is not a fault.
     if service["spec"].get("clusterIP") == "None":
         jobs = await inquiry.once(_index_workloads, JOBS, where.namespace)
         if jobs.selected(selector):
@@ -149,13 +149,13 @@ async def _workload_causes(inquiry: Inquiry, service: Object, workload: Object) 
     if _is_scaled_to_zero(workload):
         severity = "warning"
     elif verdict.summary and await inquiry.reader.pods(namespace_of(workload), workload["spec"]["selector"]) == []:
-        severity = "progressing"  # The workload's status is outdated: its last pod has gone since.
+        severity = "progressing"  # The workload's status does not show yet that its last pod is gone.
     hint = "scale it up when it should serve again" if workload["spec"].get("replicas") == 0 else ""
     return [inquiry.cause(severity, "NoEndpoints", text, ref_of(service), evidence, hint=hint)]
 
 
 def _severity_by_age(inquiry: Inquiry, service: Object) -> Severity:
-    """The severity of a Service's fault: `progressing` at first, because its backends are often created after it."""
+    """The severity of a Service's fault. A new Service is only `progressing`, because backends often follow later."""
     return inquiry.severity(service["metadata"]["creationTimestamp"], REACTION_SECONDS, "error")
 
 

@@ -36,8 +36,8 @@ async def _causes_of_pod(inquiry: Inquiry, pod: Pod, waiting: set[ObjectRef]) ->
     for reason, text, evidence in [each async for each in _outdated_parts(inquiry, pod)][: CAUSES_MAX + 1]:
         where = await inquiry.workload_of(pod.stub())
         cause = inquiry.cause("warning", reason, text, where, evidence)
-        # The workload's pods share this cause. If an earlier pod's hint warns against a restart, keep that hint,
-        # because a restart ends all pods and each pod must be able to start again.
+        # The workload's pods share this cause and its hint. A restart is safe only if every pod can start again.
+        # So if the hint from an earlier pod warns against a restart, keep that hint.
         if not cause.hint.startswith(NOT_YET):
             hint = await restart_hint(inquiry, pod, where)
             cause.hint = f"{NOT_YET}: one of its new pods has not started" if where in waiting else hint
@@ -54,7 +54,8 @@ async def _outdated_parts(inquiry: Inquiry, pod: Pod) -> AsyncIterator[tuple[str
         yield "StaleImage", f"image {image} changed after the pod started", evidence
     for kind, name, is_mounted in pod.read_once:
         has_changed = None if is_mounted else facts.sources.get(f"{kind}/{name}")
-        # If the node cannot tell, use the time of the last write, although that does not show which keys changed.
+        # If the node cannot tell whether the object changed, use the time of the object's last write.
+        # That time does not show which keys changed.
         written = await inquiry.once(_last_write_time, kind, name, pod.namespace) if has_changed is None else 0
         if not has_changed and written <= pod.started:
             continue

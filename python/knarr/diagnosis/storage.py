@@ -59,7 +59,7 @@ async def _class_names(inquiry: Inquiry) -> str:
 
 
 async def _unbound_cause(inquiry: Inquiry, claim: Object) -> Cause | None:
-    """Explain why a claim is unbound. Returns None if its class makes it wait for a pod."""
+    """Explain why a claim is unbound. Returns None if the StorageClass makes the claim wait for a pod."""
     spec, where, reader = claim["spec"], ref_of(claim), inquiry.reader
     class_name = spec.get("storageClassName")
     volume = spec.get("volumeName")

@@ -1,4 +1,4 @@
-"""Which part of a volume a mount has, as far as the container's spec tells. Pure."""
+"""Resolves a mount's subPath, as far as the container's spec allows. Pure."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def sub_path(container: Object, mount: Object) -> str:
 
 
 def open_variables(path: str) -> list[str]:
-    """The variables in a result of `sub_path` whose values only a node knows."""
+    """The variables that `sub_path` left unresolved in this path. Only a node knows their values."""
     return [each[1] for each in find_variable_references(path) if each.lastindex]
 
 

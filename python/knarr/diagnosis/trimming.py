@@ -1,4 +1,4 @@
-"""Reduces objects to what the checks read, so that a diagnosis keeps little, and nothing secret."""
+"""Reduces objects to what the checks read, so that a diagnosis uses little memory and holds no secrets."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from knarr.kits.text.timestamps import seconds_or_zero
 from knarr.kits.text.wording import shorten
 
 MESSAGE_MAX: Final = 4096  # Messages are shortened to this many characters, because users can write parts of them.
-_CERTIFICATES_MAX: Final = 10  # the most certificates per Secret
+_CERTIFICATES_MAX: Final = 10  # the maximum number of certificates per Secret
 _DATA_FIELDS: Final = frozenset(("f:data", "f:stringData", "f:binaryData"))
 _SCHEDULE_FIELDS: Final = frozenset(("f:schedule", "f:suspend", "f:timeZone"))
 
@@ -85,7 +85,7 @@ def _summarize_data(item: Object, writers: Sequence[Object]) -> None:
 def _summarize_schedule_edits(item: Object, writers: Sequence[Object]) -> None:
     """Add two times to a CronJob.
 
-    `scheduleWritten`: since this time, the schedule is known to be unchanged and active.
+    `scheduleWritten`: the time from which the schedule is known to be unchanged and active.
     `resumed`: when somebody other than the author of the template last set `suspend`.
     """
     specs = [(seconds_or_zero(each.get("time")), at(each, "fieldsV1", "f:spec") or {}) for each in writers]

@@ -39,7 +39,7 @@ _FAILURES_MIN: Final = 3  # the fewest failures of new pods that count as a seri
 
 
 async def pods_of(inquiry: Inquiry, item: Object, owners: set[str] | None) -> list[Pod] | None:
-    """The pods that a workload selects. If `owners` is given, their controller must have one of these uids."""
+    """The pods that a workload selects. owners: if given, a pod's controller must have one of these uids."""
     selector = at(item, "spec", "selector") or {}
     if item["kind"] == "ReplicationController":
         selector = {"matchLabels": selector}
@@ -83,7 +83,7 @@ async def check_deployment(inquiry: Inquiry, item: Object) -> Verdict:
 async def _go_back_hint(inquiry: Inquiry, item: Object, sets: list[Object], pods: list[Pod]) -> str:
     """The hint for a rollback.
 
-    The hint names the revision that still runs, because the previous revision may have failed too.
+    The hint names the newest earlier revision that has a ready pod, because the previous revision may have failed too.
     """
     revisions = {uid_or_name(each): annotations_of(each).get(REVISION, "") for each in sets}
     earlier = sorted((int(each) for each in revisions.values() if each.isdecimal()), reverse=True)[1:]
@@ -174,7 +174,7 @@ async def _pod_causes(inquiry: Inquiry, item: Object, pods: list[Pod] | None) ->
 def _failed_pod_causes(inquiry: Inquiry, item: Object, pods: list[Pod]) -> list[Cause]:
     """The causes for a workload's failed pods.
 
-    Failed pods are replaced, so they are only a warning, unless their replacements keep failing too.
+    A failed pod is only a warning, because it gets replaced. If the replacements keep failing too, that is an error.
     """
     failed = [json_loads(pod.encoded) for pod in pods if pod.phase == "Failed" and not pod.deleted]
     if not failed:

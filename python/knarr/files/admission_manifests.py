@@ -57,5 +57,5 @@ def digest(files: Mapping[str, bytes]) -> str:
 
 
 def fingerprint_key(plugin: str) -> str:
-    """The name under which masters compare a plugin's manifests."""
+    """The key for the fingerprint of a plugin's manifests. Masters compare these fingerprints."""
     return f"{plugin} manifests"

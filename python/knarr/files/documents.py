@@ -35,7 +35,7 @@ def to_utf8(data: bytes | str) -> bytes:
 
 
 def documents(data: bytes | str, *, lines_per_document: bool = False, odd_spaces: bool = False) -> Iterator[Any]:
-    """Yield the non-empty documents one by one, so that a caller can use those before a mistake. Raises YamlError.
+    """Yield the non-empty documents. Raises YamlError, but only after yielding the documents before the mistake.
 
     Two options imitate kubectl more closely.
     lines_per_document: in an error, count the line number from the last `---`.
@@ -117,11 +117,14 @@ def line_of(data: bytes, path: Sequence[str | int]) -> int:
 
 
 def check_types(file: Path, data: bytes, document: Any, schema: Any, what: str) -> None:
-    """Raises ValueError with the file, line and field of the first value of the wrong type. schema: a type, a mapping
-    of schemas, or a list with the schema of its items. what: the name of the whole document."""
+    """Check the types of a document's values. Raises ValueError with the file, line and field of the first mismatch.
+
+    schema: a type, a mapping of schemas, or a list with the schema of its items.
+    what: the name of the whole document.
+    """
     for path, expected, value in _type_mismatches(document, schema, ()):
         field = format_path(path) or what
-        # A number may be a password, so only the type is named.
+        # The error names only the value's type, because even a number may be a password.
         actual = {bool: "a boolean", int: "a number", float: "a number"}.get(type(value)) or _TYPE_NAMES[type(value)]
         raise ValueError(f"{file}, line {line_of(data, path)}: {field} must be {_TYPE_NAMES[expected]}, not {actual}")
 

@@ -69,7 +69,7 @@ def read_keys(path: Path) -> list[Key]:
 
 
 def render(keys: Sequence[Key]) -> bytes:
-    """The content of a file with these keys, each once."""
+    """Render a key file with these keys. Duplicates are dropped."""
     listed = [
         {"name": key.name or key.id, "secret": base64.b64encode(key.secret).decode()} for key in dict.fromkeys(keys)
     ]
@@ -109,9 +109,9 @@ class KeyFile:
         return keys
 
     def write_again_if_lost(self) -> bool:
-        """Bring back a deleted file, with the keys that it last had. Returns whether it was written.
+        """Bring back a deleted file, with the keys that it last had. Returns whether the file was written.
 
-        If its mount is gone, nothing is written, because the keys must not end up on the underlying disk.
+        If the file's mount is gone, nothing is written, because the keys must not end up on the underlying disk.
         """
         if not self._last_keys or exists(self.path) or _device_of(self.path) != self._last_device:
             return False

@@ -14,7 +14,10 @@ def format_path(steps: Iterable[str | int]) -> str:
 
 
 def steps_to(field: str, value: Any) -> Iterator[str | int]:
-    """The keys and indexes that lead to a field, as far as it exists. Items are `[0]` or `[name="web"]`."""
+    """The keys and indexes that lead to a field. They stop at the first part that `value` lacks.
+
+    In `field`, a list item is written as `[0]` or `[name="web"]`.
+    """
     key = ""
     for bracketed, name in _STEP.findall(field):
         step: Any

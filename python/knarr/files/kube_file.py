@@ -127,7 +127,7 @@ def read(path: str, kind: str, api_versions: Sequence[str], shape: Mapping[str, 
         file = KubeFile(path, roots[0], ValueBuilder(on_duplicate=_reject_duplicate).build(roots[0]))
     except FileError as error:
         raise KubeFileError(f"{path}, {error}") from None
-    # Checked first: in a file of another kind, all other fields are unknown.
+    # Check kind and apiVersion first. Otherwise a file of the wrong kind would be reported as having unknown fields.
     for name, choices in (("kind", (kind,)), ("apiVersion", api_versions)):
         if file.value.get(name) not in choices:
             found = f", not {_format_value(file.value[name])}" if name in file.value else ""

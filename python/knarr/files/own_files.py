@@ -22,7 +22,7 @@ _NULLS: Final = ("", "~", "null", "Null", "NULL")
 
 
 class FileError(ValueError):
-    """A mistake in a file, whose name the caller adds."""
+    """A mistake in a file. The caller adds the file's name to the message."""
 
     def __init__(self, line: int, problem: str) -> None:
         super().__init__(line, problem)
@@ -67,9 +67,9 @@ class ValueBuilder:
     """Converts a syntax tree to Python values, whose mappings know the line of each key."""
 
     scalar: Callable[[YamlNode], Any] = YamlNode.value
-    # Called for a duplicate key. Unless it raises, the key's last value wins.
+    # Called for a duplicate key. Unless the callback raises, the key's last value wins.
     on_duplicate: Callable[[str, int], None] = lambda _key, _line: None
-    last_merge_wins: bool = False  # among several `<<` in one mapping
+    last_merge_wins: bool = False  # whether the last `<<` wins if a mapping has several
 
     def build(self, root: YamlNode) -> Any:
         """Convert a syntax tree to its value. Raises FileError."""

@@ -1,4 +1,4 @@
-"""The release of Kubernetes whose API knarr serves. The generators and the scripts of the tests read it here too."""
+"""The Kubernetes release whose API knarr serves. Generators and test scripts also read the release from this file."""
 
 KUBERNETES = "1.37.3"
 

@@ -18,7 +18,7 @@ class Build(NamedTuple):
     version: str
     commit: str = ""
     tree_state: str = ""  # "dirty" if the sources differ from the commit, else "clean".
-    date: str = ""  # The commit's date, which keeps builds reproducible.
+    date: str = ""  # The date of the commit rather than of the build, so that builds are reproducible.
 
     def __str__(self) -> str:
         return self.version + (f" (commit {self.commit[:12]}, {self.tree_state}, {self.date})" if self.commit else "")

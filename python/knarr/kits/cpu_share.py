@@ -27,9 +27,9 @@ class _Debt(NamedTuple):
 class TenantRate:
     """A thread-safe token bucket for each tenant, with the size `burst` and the refill rate `per_second`.
 
-    only_if_contended: a tenant waits only if another tenant has made a request recently. "Recently" begins
-    CONTENTION_SECONDS before the start of the tenant's last work, because long work keeps others from making requests.
-    delay_max: debt that would take longer to repay is forgiven.
+    only_if_contended: a tenant waits only if another tenant has made a request recently. That period begins
+    CONTENTION_SECONDS before the tenant's last work started, because long work keeps others from making requests.
+    delay_max: the longest wait, in seconds. Any debt beyond that is forgiven.
     """
 
     def __init__(
@@ -60,7 +60,7 @@ class TenantRate:
             self._last_request_at = self._clock()
 
     def is_contended(self, tenant: str, at: float) -> bool:
-        """Whether another tenant has made a request since CONTENTION_SECONDS before `at`."""
+        """Whether another tenant has made a request after the time `at - CONTENTION_SECONDS`."""
         with self._lock:
             rival_at = self._other_request_at if tenant == self._last_tenant else self._last_request_at
         return at - rival_at < CONTENTION_SECONDS

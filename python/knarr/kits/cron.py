@@ -39,7 +39,7 @@ class ZoneClock:
         return datetime.fromtimestamp(instant + time.localtime(instant).tm_gmtoff, UTC).replace(tzinfo=None)
 
     def start_of_day(self, day: date) -> int:
-        """The first instant of a day: midnight, or later if that is skipped."""
+        """The first instant of a day: midnight, or later if a clock change skips midnight."""
         midnight = int(datetime(day.year, day.month, day.day, tzinfo=UTC).timestamp())
         usual = midnight - int(self.local_time(midnight).replace(tzinfo=UTC).timestamp() - midnight)
         if self.local_time(usual - 1).date() < day <= self.local_time(usual).date():

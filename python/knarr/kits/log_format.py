@@ -43,7 +43,7 @@ class FieldFormatter(logging.Formatter):
     """A constant message followed by its fields: `watch expired resource=pods`.
 
     Messages, fields and exceptions may contain users' text. So control characters are escaped, and the lines of a
-    traceback are indented: only a record begins at the start of a line.
+    traceback are indented. As a result, an unindented line is always the start of a new record.
     """
 
     def formatMessage(self, record: logging.LogRecord) -> str:

@@ -34,7 +34,7 @@ def namespaced_name(item: _Readable) -> str:
 
 
 def resource_version_of(item: _Readable) -> int:
-    """The resourceVersion as a number; 0 if it is none."""
+    """The resourceVersion as a number; 0 if it is missing or not a number."""
     text = at(item, "metadata", "resourceVersion") or ""
     return int(text) if text.isdecimal() else 0
 

@@ -20,8 +20,10 @@ STEPS = 4
 
 @asynccontextmanager
 async def patient_timeout(seconds: float | None, what: str) -> AsyncIterator[None]:
-    """Like `asyncio.timeout`, but time counts less while the host is overloaded, and hardly at all while this process
-    does not run. `what` is the thing that is waited for, for the log. Raises TimeoutError."""
+    """Like `asyncio.timeout`, but the timer runs slower while the host is overloaded. Raises TimeoutError.
+
+    The timer almost stops while this process does not run. what: names the awaited thing in the log.
+    """
     if seconds is None:
         yield
         return

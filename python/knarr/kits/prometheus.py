@@ -69,7 +69,7 @@ class _Metric:
         self._series = {values: numbers for values, numbers in self._series.items() if values[0] in first_values}
 
     def start(self, *values: str) -> None:
-        """Create the series with these label values, at zero. Otherwise `rate` and `increase` miss its first value."""
+        """Start the series for these label values at zero, so that `rate` and `increase` count its first increment."""
         self._series_for(values)
 
 

@@ -30,7 +30,7 @@ class ResticError(Exception):
 
 @dataclass(frozen=True, slots=True)
 class Restic:
-    """Runs restic against the repository of a REST server on loopback, which requires `token`."""
+    """Runs restic against the repository of a REST server on loopback. The server requires `token`."""
 
     port: int
     token: str
@@ -65,7 +65,7 @@ class Restic:
 
 
 def remove_other_caches(directory: Path, names: Collection[str], now: float) -> None:
-    """Remove the caches in a directory, except the named ones and those in use. Blocks."""
+    """Remove the caches in a directory, except the named ones and those in use. This call blocks."""
     for cache in glob(directory, "*"):
         with suppress(OSError):  # The next call tries again.
             # When restic starts, it updates the mtime of the repository's directory in the cache.

@@ -89,8 +89,10 @@ class FairSlots:
 
 
 class FairThreads(ThreadPoolExecutor):
-    """`size` threads, started on demand, of which the caller's tenant uses at most `share`. A call counts until it
-    returns, even if its caller has left. A call that is cancelled while it waits never runs.
+    """A pool of `size` threads, started on demand. One tenant uses at most `share` of them.
+
+    A call counts towards the share until it returns, even if its caller has stopped waiting. A call never runs if it is
+    cancelled while queued.
     """
 
     def __init__(self, size: int, share: int, name: str) -> None:
@@ -125,7 +127,7 @@ class FairThreads(ThreadPoolExecutor):
 
 
 class FairRate(TenantRate):
-    """A `TenantRate` for one event loop, whose tasks can wait for it. The default tenant is the current task's."""
+    """A `TenantRate` that the tasks of one event loop can await. The tenant defaults to the current task's tenant."""
 
     @cached_property
     def _waiters(self) -> FairSlots:
@@ -146,7 +148,7 @@ class FairRate(TenantRate):
 
     @asynccontextmanager
     async def computing(self) -> AsyncIterator[None]:
-        """Wait until the tenant is out of debt, then charge it the block's CPU time. The block must not await."""
+        """Wait until the tenant is out of debt, then charge it for the block's CPU time. The block must not await."""
         await self.wait()
         with self.charging(TENANT.get()):
             yield
@@ -172,7 +174,7 @@ class FairBudget:
         return self._held.get((tenant, holder), 0)
 
     def request(self, tenant: str, holder: Hashable, amount: int) -> bool:
-        """Set a holder's amount if that fits."""
+        """Set a holder's amount if it fits in the budget. Returns whether the amount was set."""
         fits = self.fits(tenant, amount - self.held(tenant, holder))
         if fits:
             self.set(tenant, holder, amount)

@@ -58,7 +58,7 @@ class TaskSet:
 
 
 class Latch:
-    """An event that wakes one task once, however often it was set."""
+    """An event that wakes one task. Setting the event several times causes only one wake-up."""
 
     def __init__(self) -> None:
         self._event = asyncio.Event()
@@ -182,7 +182,8 @@ async def supervise(
             except KeyboardInterrupt, SystemExit, GeneratorExit:
                 raise
             except BaseException as error:  # a panic in the Rust core is not an Exception
-                # Awaiting a task that somebody else cancelled also raises CancelledError: that is a failure.
+                # Stop only if this task itself is being cancelled. A CancelledError can also come from awaiting another
+                # task that was cancelled, and then counts as a failure.
                 if is_cancelling():
                     raise
                 reason = describe_error(error)
@@ -217,7 +218,7 @@ def report_healthy() -> None:
 
 
 def report_member_health(name: str, member: object, reason: str | None) -> None:
-    """Report why one part of the calling supervised task fails, such as a watch. A reason of None clears it."""
+    """Report why a part of the calling supervised task, such as a watch, fails. A reason of None clears the failure."""
     if (task := _current.get()) is not None:
         task.health.set_member(name, member, None if reason is None else TaskFailure(reason, critical=False))
 

@@ -22,7 +22,7 @@ def until_tick(period: float) -> float:
 
 
 def ticks_with_changes(stop: threading.Event, period: float, state: Callable[[], object]) -> Iterator[None]:
-    """Yield now, and then at each tick at which `state()` has changed, but at least every RECHECK_SECONDS.
+    """Yield at once, and then at each tick if `state()` has changed. Yield at least every RECHECK_SECONDS.
     A state of None is unknown, and always counts as a change."""
     seen = None
     while not stop.is_set():

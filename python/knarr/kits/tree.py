@@ -49,7 +49,7 @@ def open_nofollow(name: str | Path, parent: int | None = None, flags: int = os.O
 
 
 def descriptor_path(descriptor: int) -> str:
-    """A path of exactly the opened file, for system calls that reject an O_PATH descriptor."""
+    """The path in /proc that refers to an open file, for system calls that reject an O_PATH descriptor."""
     return f"/proc/self/fd/{descriptor}"
 
 
@@ -166,7 +166,7 @@ def disk_usage(root: Path) -> int:
 
 
 def measure(root: Path, may_continue: Callable[[int], bool] = lambda _files: True) -> Usage | None:
-    """What a directory's contents use on its file system. None if `may_continue` has ended the scan early."""
+    """Count a directory's bytes and files, within its own file system. None if `may_continue` ends the scan early."""
     total, files, linked = 0, 0, set[int]()
     with suppress(*_REPLACED):
         device = root.lstat().st_dev
@@ -182,7 +182,7 @@ def measure(root: Path, may_continue: Callable[[int], bool] = lambda _files: Tru
 
 
 def remove(root: Path) -> None:
-    """Remove a tree, file or link, if it exists. A mount point below root raises OSError, and keeps its contents."""
+    """Remove a tree, file or link, if it exists. Raises OSError at a mount point below root, without emptying it."""
     with suppress(FileNotFoundError):
         if not stat.S_ISDIR(root.lstat().st_mode):
             root.unlink()
@@ -194,7 +194,10 @@ def remove(root: Path) -> None:
 
 
 def _remove_if_empty(entry: Entry) -> bool:
-    """Try rmdir. It raises EBUSY at every mount point, even a bind mount, which device numbers would not reveal."""
+    """Remove a directory if it is empty, and return whether it was removed.
+
+    Raises EBUSY at every mount point, even at a bind mount. Comparing device numbers would miss a bind mount.
+    """
     try:
         os.rmdir(entry.name, dir_fd=entry.parent)
     except OSError as error:

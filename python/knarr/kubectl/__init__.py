@@ -1,4 +1,4 @@
-"""kubectl's commands, for `knarr get pods` and its like. They work with any Kubernetes cluster.
+"""kubectl's commands, such as `knarr get pods`. They work with any Kubernetes cluster.
 
 Knows: kubectl's flags, outputs and messages. Does not know: any particular cluster, the store, knarr's own commands.
 Whoever calls `knarr` by the name `kubectl` (a link is enough) gets only these commands.

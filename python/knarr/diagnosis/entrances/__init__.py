@@ -1,4 +1,5 @@
-"""The table of entrances: each address that a user or a client in the cluster has, and where it leads.
+"""The table of entrances. An entrance is an address that users or in-cluster clients connect to, such as a URL or a
+Service's port. The table says where each entrance leads.
 
     table = Entrances(Objects(items))
     table.rows()        every entrance, by its key. Equal keys in two tables are the same address

@@ -1,4 +1,4 @@
-"""Where a port of a Service, or of a node, leads."""
+"""Traces a Service's port or a node's port to its backends."""
 
 from __future__ import annotations
 
@@ -141,8 +141,8 @@ class Backends:
     def ways_by_name(self, service: Object) -> Iterator[tuple[int, str, Way]]:
         """The ways through a Service without ports. Compose files produce such Services.
 
-        Returns the number, protocol and way of each port that the pods declare, or on which they accept TCP
-        connections.
+        Returns the number, protocol and way of each of the pods' ports. A port counts if the pods declare it, or if
+        they accept TCP connections on it.
         """
         namespace, selector = namespace_of(service), service["spec"].get("selector")
         selected = self._objects.selected(namespace, {"matchLabels": selector}) if selector else []

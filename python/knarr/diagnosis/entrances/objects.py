@@ -37,7 +37,7 @@ class Objects:
     items: objects of any kind, each with its apiVersion and kind.
     pods: more pods. A caller that builds many tables can keep these summaries.
     listeners: the sockets of a pod, or None if they are not known.
-    unread: the kinds whose objects are not known, so that their absence means nothing.
+    unread: the kinds that were not read. An object of such a kind may exist even if `items` lacks it.
     namespaces: the namespaces whose pods and policies are given; None for all.
     """
 

@@ -1,7 +1,7 @@
 """Who may connect to a port of a pod. A connection needs the consent of the policies at both of its ends.
 
 network/policy/ enforces the same rules, and a test compares the two. Traffic between a pod and its own node is always
-allowed, so it says nothing about an entrance, and is left out.
+allowed. That traffic says nothing about an entrance, so this module ignores it.
 """
 
 from __future__ import annotations
@@ -245,7 +245,7 @@ class Policies:
     # ---- who gets through ----
 
     def clients(self, target: Target) -> frozenset[Client]:
-        """The workloads that can look up a name and connect, and OUTSIDE if some address is let in."""
+        """The workloads that can reach both DNS and the target. Includes OUTSIDE if an ipBlock admits some address."""
         rules = [each for each in self._rules(target.replicas, "ingress") if each.covers(target)]
         if not self.selecting(target.replicas, "ingress") or any(not each.peers for each in rules):
             stopped = {
@@ -306,7 +306,7 @@ class Policies:
 
     @cached_property
     def _egress_rules_by_target(self) -> dict[Replicas, list[tuple[Replicas, Rule]]]:
-        """For each group of pods, the egress rules that select it by its labels, as (client, rule)."""
+        """For each group of pods, the egress rules that select the group by labels, as (client, rule)."""
         found = defaultdict(list)
         for namespace in self._objects.namespaces_with_pods:
             with suppress(TooMuchWork):  # Costly policies in one namespace must not affect other namespaces' rows.

@@ -125,8 +125,8 @@ class Routes:
         unknown = obstacle("controller", "UnknownClass", **{"class": name})
         if doubt := self._objects.doubt_if_unread("IngressClass"):
             return _Controller(Way(doubt=doubt))
-        # Some controllers need no IngressClass. Their address in the status shows that they serve the Ingress.
-        # An address from Traefik shows nothing, because Traefik never removes it.
+        # Some controllers need no IngressClass, so an address in the status counts as proof that the Ingress is served.
+        # An address from Traefik proves nothing, because Traefik never removes its address.
         is_served = name != BUILT_IN[1] and at(ingress, "status", "loadBalancer", "ingress")
         return _Controller(Way(end=unknown) if named and not is_served else Way(doubt=unknown))
 
@@ -205,7 +205,7 @@ class Routes:
         return self._is_allowed(at(listener, "allowedRoutes", "namespaces"), "Same", namespace, namespace_of(route))
 
     def _is_allowed(self, rule: Object | None, default: str, own: str, other: str) -> bool:
-        """Whether an object in the namespace `own` lets an object in the namespace `other` attach to it."""
+        """Whether an object in the namespace `own` accepts attachments from the namespace `other`."""
         origin = at(rule, "from") or default
         if origin == "Selector":
             item = self._objects.get("Namespace", "", other)

@@ -25,17 +25,17 @@ Code = Literal[
     "NoEndpoints",  # The Service selects no pod, or has no ready address in its EndpointSlices.
     "NoReadyPod",
     "NoIPv6Address",
-    "PortMismatch",  # port: a name that the pods lack. As a doubt: a number that they do not declare.
+    "PortMismatch",  # port: a name that the pods lack. In `Way.doubt`: a number that the pods do not declare.
     "NotListening",  # port
     "LoopbackOnly",  # port
     # The codes of policies have the fields `namespace`, `policies` and `port`.
     "Isolated",  # The policies have no rule at all.
-    # The policies allow only other ports. servicePort: the Service's port or nodePort, if they allow that instead.
+    # The policies allow only other ports. servicePort: set if they allow the Service's port or nodePort instead.
     "PortNotAllowed",
     "ClientNotAllowed",  # The rules for the port match no client of this entrance.
     "EgressNotAllowed",  # client. Egress policies stop every client that the pod would admit.
     "DnsNotAllowed",  # client. The client could connect, but its egress policies block DNS.
-    # The following codes are only doubts.
+    # The following codes appear only in `Way.doubt`: they mean that the outcome is uncertain.
     "NotRead",  # kind
     "NotJudged",  # kind: of a backend, a filter or a policy
     "ExternalName",  # name
@@ -48,7 +48,7 @@ Code = Literal[
 
 
 class Obstacle(NamedTuple):
-    """Where and why a way ends, or cannot be followed. `Code` lists the fields."""
+    """Where and why requests fail, or why their path cannot be traced further. `Code` lists the fields."""
 
     link: Link
     code: Code
@@ -60,7 +60,7 @@ def obstacle(link: Link, code: Code, **fields: object) -> Obstacle:
 
 
 class Client(NamedTuple):
-    """A client: a workload, which stays the same during a rollout, or a pod that has no workload."""
+    """A client, identified by its workload so that a rollout does not change it. A bare pod is its own client."""
 
     namespace: str
     kind: str
@@ -82,7 +82,7 @@ class Replicas:
 
 
 class Target(NamedTuple):
-    """A port of pods."""
+    """One port on a group of replicas."""
 
     replicas: Replicas
     protocol: str
@@ -90,9 +90,9 @@ class Target(NamedTuple):
 
 
 class Way(NamedTuple):
-    """Where requests lead.
+    """The path that requests take, and its outcome.
 
-    ready: the ready pods, or other endpoints, that have the port and that a client may reach.
+    ready: the number of ready pods, or other endpoints, that have the port and are reachable by a client.
     end: why requests fail. If `ready` is not 0, only some requests fail.
     doubt: the part of the way that could not be judged. `ready` assumes that this part works.
     targets: the ports of ready pods, whatever the policies say.
@@ -112,7 +112,7 @@ class Way(NamedTuple):
         return "unknown" if self.doubt else "open"
 
     def behind(self, earlier: Way) -> Way:
-        """This way, for requests that must pass the way `earlier` first."""
+        """The combined way for requests that pass through `earlier` first, and then through `self`."""
         if earlier.state == "closed":
             return Way(end=earlier.end, targets=self.targets)
         return self._replace(end=self.end or earlier.end, doubt=earlier.doubt or self.doubt)

@@ -17,12 +17,12 @@ from knarr.diagnosis.entrances.routes import Routes
 from knarr.diagnosis.entrances.rows import Backend, Client, Entrance, Key, Target, Way, obstacle, port_text
 from knarr.kits.objects import Object, at, name_of, namespace_of
 
-#: The errors that an object of an unexpected shape causes. With other CRDs, a route can have any shape.
+#: The errors raised for an object of an unexpected shape. A route can have any shape if its CRD is not the usual one.
 _SHAPE_ERRORS = (AttributeError, KeyError, TypeError, ValueError, RuntimeError)
 
 
 class Entrances:
-    """The table for one state of the objects. It computes only what is asked for."""
+    """The table of entrances for a fixed set of objects. Rows are computed on demand."""
 
     def __init__(self, objects: Objects) -> None:
         self._objects = objects
@@ -33,8 +33,8 @@ class Entrances:
     def rows(self) -> dict[Key, Entrance]:
         """The rows of all entrances.
 
-        If several objects offer the same entrance, the oldest wins. An object that cannot be judged has one row with
-        a doubt, named after the object.
+        If several objects offer the same entrance, the oldest wins. An object that cannot be judged gets a single row.
+        That row is named after the object, and has `way.doubt` set.
         """
         items = (item for kind in ("Ingress", *ROUTE_KINDS, "Service") for item in self._objects.of_kind(kind))
         return self.rows_among(items, has_host_ports=True)
@@ -61,8 +61,8 @@ class Entrances:
     def clients(self, row: Entrance) -> frozenset[Client]:
         """The clients that the policies let through to all pods of a row. Raises TooMuchWork.
 
-        The search costs a step for each workload that has an egress policy or that a rule admits. So call it only if
-        policies or labels have changed.
+        Call this only if policies or labels have changed, because the search is costly. Each workload costs a step if
+        it has an egress policy, or if a rule admits it.
         """
         first, *others = [self.policies.clients(each) for each in row.way.targets] or [frozenset()]
         return first.intersection(*others) if others else first
@@ -147,8 +147,8 @@ def _seniority(item: Object) -> tuple[str, str, str]:
 def _winner(older: Entrance, newer: Entrance) -> Entrance:
     """The row that counts, if two routes have the same key.
 
-    A route loses if no controller serves it. If both routes are served, the older row gets a doubt, because controllers
-    resolve the conflict in different ways.
+    A route loses if no controller serves it. If both routes are served, the older row is marked as uncertain, because
+    controllers resolve the conflict in different ways.
     """
     if _is_unserved(older) or _is_unserved(newer):
         return older if _is_unserved(newer) else newer

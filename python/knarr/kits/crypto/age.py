@@ -1,7 +1,7 @@
 """Files in the format of age (age-encryption.org/v1) with X25519 keys, which the program `age` also reads and writes.
 
-A random file key encrypts the content in chunks. The header has that key once for each recipient (a public key), and a
-MAC. The format does not say who wrote a file: anybody who knows a recipient can encrypt to it.
+A random file key encrypts the content in chunks. The header holds a MAC, and a copy of the file key for each recipient
+(a public key). The format does not say who wrote a file: anybody who knows a recipient can encrypt to it.
 """
 
 from __future__ import annotations
@@ -50,8 +50,8 @@ def recipient_of(identity: bytes) -> bytes:
 
 
 class Writer(io.RawIOBase):
-    """Encrypts what is written to it. The file is complete only after `finish`. Raises ValueError for a recipient that
-    is no usable key."""
+    """Encrypts what is written to it. The file is complete only after `finish`. Raises ValueError if a recipient is
+    not a usable key."""
 
     def __init__(self, file: IO[bytes], recipients: Sequence[bytes]) -> None:
         file_key, nonce = os.urandom(_FILE_KEY_BYTES), os.urandom(16)

@@ -29,7 +29,7 @@ def parse_recipient(text: str) -> bytes:
 
 
 def parse_identities(text: str) -> list[bytes]:
-    """The private keys in a file of `age-keygen`. Raises ValueError with the line, but never its content."""
+    """The private keys in a file from `age-keygen`. Raises ValueError with a line number, never the line's content."""
     keys = []
     for number, line in enumerate(map(str.strip, text.splitlines()), 1):
         try:

@@ -178,7 +178,7 @@ def pem_of_public_key(key: ec.EllipticCurvePrivateKey) -> str:
 
 def key_hash(certificate: bytes) -> str:
     """`sha256:HEX` of a certificate's public key, like kubeadm's --discovery-token-ca-cert-hash. certificate: PEM.
-    Raises ValueError for an invalid one."""
+    Raises ValueError for an invalid certificate."""
     key = x509.load_pem_x509_certificate(certificate).public_key()
     spki = key.public_bytes(serialization.Encoding.DER, serialization.PublicFormat.SubjectPublicKeyInfo)
     return f"sha256:{hashlib.sha256(spki).hexdigest()}"

@@ -1,13 +1,14 @@
 """Finds out whether directories are writable. Each file system is probed once: free space, inodes and a test write.
 
-A mount can hang for ever, so each directory is touched only by a thread that nobody has to wait for. The write goes to
+A mount can hang for ever, so each directory is accessed only from a thread that can be abandoned. The write goes to
 a file without a name (O_TMPFILE), so it leaves nothing behind, not even in a mount point whose disk is absent. The
 write costs a journal commit, so it is made only on request or when a fault is suspected. After an I/O error in the
 kernel's log, the write is made and also synced.
 
 A frozen file system (fsfreeze(8)) responds to everything but writes. rmdir(2) waits for the thaw before it looks at the
-name (`mnt_want_write` in Linux's fs/namei.c), so a name that cannot exist reveals a freeze without any I/O. No signal
-ends that wait, and a waiting thread would keep its process from exiting. So a child process makes the call.
+name (`mnt_want_write` in Linux's fs/namei.c). So calling rmdir with an impossible name detects a freeze without any
+I/O. A child process makes the call, because no signal ends the wait, and a waiting thread would keep this process from
+exiting.
 """
 
 from __future__ import annotations
@@ -68,7 +69,7 @@ class Trouble(NamedTuple):
     error: str = ""
 
     def fields(self) -> dict[str, str]:
-        """The facts for a report. They have no amounts, so that they stay the same while the trouble lasts."""
+        """The facts for a report. Amounts are left out, so that the report stays the same while the trouble lasts."""
         purposes = list(dict.fromkeys(each.purpose for each in self.directories))
         fields = {"path": self.directories[0].path, "holds": ", ".join(purposes[:PURPOSES_MAX])}
         return fields | {"error": self.error} if self.error else fields
@@ -170,7 +171,7 @@ class DirectoryProbe:
         return None
 
     def _judge_io_errors(self, device: int, directories: list[Directory]) -> Trouble | None:
-        """The trouble that logged I/O errors show.
+        """Decide from the I/O errors in the kernel's log whether a file system is in trouble.
 
         A file system that has shut down after errors logs no further errors. So only a successful write shows that the
         trouble is over.
@@ -223,7 +224,8 @@ class DirectoryProbe:
     def _call[T](self, function: Callable[[str], T], path: str) -> T:
         """Call the function in a thread.
 
-        Raises the function's OSError. Raises _HangError if this call hangs, or an earlier call for the path still does.
+        Raises the function's OSError. Raises _HangError if this call hangs, or if an earlier call for the same path is
+        still hanging.
         """
         if path in self._hanging:
             raise _HangError

@@ -1,6 +1,6 @@
 """The I/O errors that the kernel has logged, by block device.
 
-A write goes to the page cache, so a failing disk shows neither in statvfs nor to a program that does not sync.
+Writes go to the page cache, so a program notices a failing disk only if it syncs. statvfs shows no failure either.
 """
 
 from __future__ import annotations

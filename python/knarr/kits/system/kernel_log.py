@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 PATH: Final = "/dev/kmsg"
 _RECORD_BYTES_MAX: Final = 8192
-_RECORDS_MAX: Final = 100_000  # the most records per call, because the kernel may write faster than we read
+_RECORDS_MAX: Final = 100_000  # Each call is limited, because the kernel may write faster than we read.
 _KERNEL_DEBUG: Final = 7  # Higher values are messages from programs, which may write anything.
 _USER_DEBUG: Final = 15
 
@@ -31,13 +31,13 @@ class KernelLog:
             weakref.finalize(self, os.close, self._descriptor)
 
     def read(self) -> Iterator[Message]:
-        """The messages since the last call; at first, all that the kernel still has."""
+        """The messages since the last call. The first call returns all messages that the kernel still has."""
         if self._descriptor is None:
             return
         for _ in range(_RECORDS_MAX):
             try:
                 record = os.read(self._descriptor, _RECORD_BYTES_MAX)
-            except BrokenPipeError:  # Some messages were overwritten. The next read returns the oldest.
+            except BrokenPipeError:  # Some messages were overwritten. The next read returns the oldest remaining one.
                 continue
             except BlockingIOError:
                 return

@@ -20,5 +20,5 @@ def slowdown() -> float:
 
 
 def stretch(seconds: float) -> float:
-    """Extend a timeout by the current load. For code that cannot use `patient_timeout`."""
+    """Multiply a timeout by the current `slowdown`. For code that cannot use `patient_timeout`."""
     return seconds * slowdown()

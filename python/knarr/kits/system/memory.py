@@ -31,7 +31,7 @@ def use_one_arena() -> None:
 def allowing_huge_pages() -> Iterator[None]:
     """Let the programs that start in this block use transparent huge pages. Needs Linux.
 
-    The core's allocator disables them for the whole process, and all its descendants inherit that: prctl(2).
+    The core's allocator disables huge pages for this process, and all descendants inherit the setting. See prctl(2).
     """
     _set_huge_pages_disabled(False)
     try:

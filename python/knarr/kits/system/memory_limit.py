@@ -52,5 +52,5 @@ def _unescape(path: str) -> str:
 
 def _read_limits(files: list[Path]) -> Iterator[int]:
     for file in files:
-        with suppress(OSError, ValueError):  # the root has no such file, and `max` is no limit
+        with suppress(OSError, ValueError):  # the root cgroup has no such file, and `max` means unlimited
             yield int(file.read_text())

@@ -52,7 +52,7 @@ def candidate_paths(inode: int) -> Iterator[str]:
 
 
 def mount_table() -> list[list[str]]:
-    """The fields of each line of mountinfo. Pods choose some of the names, so they may have any bytes."""
+    """The fields of each line of mountinfo. A name may contain any bytes, because pods choose some names."""
     return [os.fsdecode(line).split(" ") for line in Path("/proc/self/mountinfo").read_bytes().split(b"\n")[:-1]]
 
 
@@ -63,7 +63,7 @@ def mount_points(inode: int) -> list[str]:
 
 @contextmanager
 def inside_namespace(descriptor: int) -> Iterator[None]:
-    """Move this thread to that namespace; threads and processes that it starts inherit it. Raises OSError."""
+    """Move this thread to the given namespace. Its new threads and processes inherit the namespace. Raises OSError."""
     with restore_on_exit():
         _call_libc("setns", descriptor, CLONE_NEWNET)
         yield

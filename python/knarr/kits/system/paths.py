@@ -59,7 +59,7 @@ def read_small(path: Path) -> bytes:
 
 
 def read_if_present(path: Path) -> bytes:
-    """Read a polled file that is usually missing; b"" if it is. Raises OSError."""
+    """Read a file, or return b"" if it is missing. For polling a file that is usually missing. Raises OSError."""
     return path.read_bytes() if os.access(path, os.F_OK) else b""
 
 
@@ -94,7 +94,7 @@ def make_directory(path: Path, mode: int = 0o777) -> None:
 
 
 def sync_directory(path: Path) -> None:
-    """Write the directory's entries to disk: fsync of a new or renamed file does not cover its name."""
+    """Write the directory's entries to disk: fsync of a new or renamed file does not persist the file's name."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)

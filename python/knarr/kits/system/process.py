@@ -1,5 +1,5 @@
-"""Processes of this machine. They are identified by pid and start time, and waited for through pidfds, even if they
-are not our children.
+"""Processes of this machine, identified by pid and start time. We wait for a process through a pidfd, which works even
+if the process is not our child.
 
 A pid alone does not identify a process, because pids are reused. The pid and the start time (clock ticks since boot,
 /proc/PID/stat field 22) together are unique until the next boot, so state files hold the boot's id too. This ensures
@@ -124,7 +124,7 @@ class Process:
             os.waitpid(self.pid, os.WNOHANG)
 
     async def stop(self, grace_seconds: float) -> None:
-        """Send SIGTERM, and SIGKILL after the grace period; returns when it has ended."""
+        """Send SIGTERM, and SIGKILL after the grace period; returns when the process has ended."""
         import asyncio
 
         self.signal(signal.SIGTERM)
@@ -174,7 +174,7 @@ def boot_id() -> str:
 
 
 def is_in_container(pid: int | str) -> bool:
-    """Whether a process is in a PID namespace below ours. The paths in its command line then name other files."""
+    """Whether a process is in a PID namespace below ours. If so, its arguments name files in its container."""
     return _pid_namespace_depth(pid) > _pid_namespace_depth("self")
 
 

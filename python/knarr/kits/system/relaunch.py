@@ -100,7 +100,7 @@ def relaunch(program: Sequence[str], arguments: Sequence[str]) -> NoReturn:
     except BaseException as error:  # noqa: BLE001 - handled as the interpreter would
         sys.excepthook(type(error), error, error.__traceback__)
         status = 1
-    # Join threads and run exit handlers as usual. Unlike `sys.exit`, this skips the parent's `finally` blocks.
+    # Py_Exit joins threads and runs exit handlers. Unlike `sys.exit`, it skips the parent's `finally` blocks.
     ctypes.pythonapi.Py_Exit(status)
     raise AssertionError("Py_Exit returned")
 

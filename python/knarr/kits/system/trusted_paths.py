@@ -1,8 +1,8 @@
 """Finds the local users who could replace a file that controls knarr's behavior.
 
 If a setting names a path, the path's owners are trusted, and so are the groups that may write to its directories.
-That trust does not extend to files that anybody may have created, as in /tmp, or to `nobody` and ids without an
-account.
+But a file is not trusted if anybody could have created it, as in /tmp. The user `nobody` and ids
+without an account are not trusted either.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class _Walk:
     def __init__(self) -> None:
         self._path = Path("/")
         self._status = self._path.stat()
-        # In a user namespace, root's files have the id of the owner of `/`.
+        # Trust the owner of `/` too, because in a user namespace root's files appear under that owner's id.
         self._trusted = {0, os.geteuid(), self._status.st_uid}
         self._links = 0
 
@@ -68,7 +68,7 @@ class _Walk:
             self.follow(entry.readlink(), is_configured)
 
     def require_closed(self) -> None:
-        # The null device must be open to all, and nobody can put anything into it.
+        # The null device is exempt: it must be world-writable, and it stores nothing.
         if self._status.st_mode & stat.S_IWOTH and self._path != Path(os.devnull):
             raise _Exposed(f"every user may write to {self._path}; run `chmod o-w` on it")
 

@@ -1,4 +1,4 @@
-"""Serves on a Unix socket that was bound by its `short_socket_path`."""
+"""Serves on a Unix socket that was bound using a path from `short_socket_path`."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Amounts of bytes for people."""
+"""Formats byte counts as human-readable sizes."""
 
 from __future__ import annotations
 

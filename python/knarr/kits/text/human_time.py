@@ -39,6 +39,6 @@ def duration(seconds: float) -> str:
 
 
 def days_as_hours(text: str) -> str:
-    """Rewrite the days of a duration such as `1d12h`, because Go's durations have no such unit."""
+    """Convert the days in a duration such as `1d12h` to hours, because Go's durations have no unit for days."""
     # A match begins only at a number's first digit. Trying each digit would take quadratic time.
     return re.sub(r"(?<![\d.])\d+(?:\.\d+)?d", lambda days: f"{float(days[0][:-1]) * 24:f}h", text)

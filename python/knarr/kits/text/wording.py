@@ -22,7 +22,7 @@ def printable(text: str, length_max: int = _TEXT_MAX) -> str:
 
 
 def shorten(text: str, length_max: int) -> str:
-    """Shorten a text by cutting out the middle, because an error's cause is at its end."""
+    """Shorten a text by cutting out the middle. The end is kept, because an error message ends with the cause."""
     return text if len(text) <= length_max else f"{text[: length_max // 2]} ... {text[-length_max // 2 :]}"
 
 

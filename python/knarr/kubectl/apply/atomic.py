@@ -75,7 +75,7 @@ def _printable(text: str) -> str:
 def _ignoring_closed_output() -> Iterator[None]:
     """Ignore a closed output.
 
-    A reader that has gone, as in `| head`, must neither fail the release nor stop its rollback.
+    The reading process may exit early, as with `| head`. That must neither fail the release nor stop its rollback.
     """
     try:
         yield

@@ -16,12 +16,12 @@ from typing import Any
 
 from knarr.kubectl.errors import CommandError
 
-# The table is found by its path, because importing knarr.api would add a quarter to the time of `apply`.
+# The table is found by its path, because importing knarr.api would make `apply` take 25% longer.
 _TABLE = Path(__file__).parents[2] / "api" / "_tables" / "types.json.zz"
 
 
 class UnknownField(CommandError):
-    """The table does not have a field: the server is newer, or the field has no schema."""
+    """A field is missing from the type table: the server is newer, or the field has no schema."""
 
 
 @dataclass(frozen=True, slots=True)

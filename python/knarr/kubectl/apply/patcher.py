@@ -98,7 +98,7 @@ def two_way_patch(place: Place, old: Object, new: Object) -> tuple[str, Object]:
 def _strategic_or_merge_patch(
     place: Place, by_schema: Callable[[Schema], Object], without_schema: Callable[[], Object]
 ) -> tuple[str, Object]:
-    """Prefer a strategic patch. Fall back to a merge patch for custom kinds, and for fields of a newer server."""
+    """Prefer a strategic patch. Fall back to a merge patch for custom kinds, and for fields that the schema lacks."""
     resource = place.served.resource
     known = find_schema(resource.api_version, resource.kind)
     if known is not None:

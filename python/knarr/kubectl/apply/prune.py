@@ -1,4 +1,4 @@
-"""Finds the objects that were applied once, but are not in the files any more, for `--prune`.
+"""Finds the objects that were applied earlier, but are no longer in the files, for `--prune`.
 
 Source: kubectl `pkg/util/prune/prune.go`.
 """

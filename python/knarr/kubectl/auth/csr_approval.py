@@ -1,4 +1,4 @@
-"""`certificate approve` and `certificate deny`, which differ in a condition only.
+"""`certificate approve` and `certificate deny`, which differ only in the condition that they add.
 
 Source: kubectl `pkg/cmd/certificates/certificates.go`.
 """
@@ -23,7 +23,7 @@ _OPPOSITE: Final = {"Approved": "Denied", "Denied": "Approved"}
 
 
 def decision_command(verb: str, condition: str) -> Command:
-    """The command for a verb, such as `approve`, that adds a condition, such as `Approved`."""
+    """Build the command for a verb, such as `approve`. The command adds `condition`, such as `Approved`."""
     return Command(
         usage="NAME... | -f FILE",
         help=f"{verb.capitalize()} certificate signing requests.",
@@ -57,7 +57,7 @@ def _find_requests(session: Session, line: Line) -> Iterator[Place]:
 
 
 def _add_condition(session: Session, place: Place, verb: str, condition: str) -> None:
-    """Add the condition to the signing request. If it is already there, only --force sends the request again."""
+    """Add the condition to the signing request. If the condition exists, the update is sent only with --force."""
     for attempt in range(_ATTEMPTS + 1):
         request = session.get(place.path())
         status = request.setdefault("status", {})

@@ -1,4 +1,4 @@
-"""Computes the changes of `auth reconcile`: a role must have at least the given rules, a binding the given subjects.
+"""Computes the changes of `auth reconcile`, which adds the missing rules to a role, or subjects to a binding.
 
 Source: component-helpers `auth/rbac/reconciliation`."""
 
@@ -27,7 +27,7 @@ class RbacChange:
 
 
 def plan_change(existing: Object | None, expected: Object, *, remove_extra: bool) -> RbacChange:
-    """The change that makes `existing` cover `expected`. With `remove_extra`, everything else is removed."""
+    """The change that makes `existing` cover `expected`. `remove_extra` also removes other rules or subjects."""
     is_role = "roleRef" not in expected
     name = "rules" if is_role else "subjects"
     wanted = expected.get(name) or []
