@@ -48,7 +48,7 @@ _KIND_BY_COMMAND: Final = {
     **dict.fromkeys(("certificate approve", "certificate deny"), "certificatesigningrequests"),
     "create token": "serviceaccounts",
 }
-#: The section of the kubeconfig whose entries each `config` command takes.
+#: Maps each `config` command to a section of the kubeconfig. The command's arguments name entries of that section.
 _SECTION_BY_COMMAND: Final = {
     **dict.fromkeys(("delete-context", "get-contexts", "rename-context", "set-context", "use-context"), "contexts"),
     **dict.fromkeys(("delete-cluster", "set-cluster"), "clusters"),
@@ -102,7 +102,7 @@ def complete_objects(session: Session, kind: str, words: Sequence[str], current:
 
 
 def _pending_flag(flags: Sequence[Flag], before: Sequence[str], current: str) -> tuple[Flag | None, str]:
-    """The flag whose value is being typed, and what stands before the value in the same word."""
+    """The flag whose value is being typed, and the value's prefix in the current word: `--flag=` or ""."""
     name, equals, _ = current.partition("=")
     if equals and name.startswith("--"):
         return next((flag for flag in flags if f"--{flag.name}" == name), None), f"{name}="

@@ -52,7 +52,8 @@ def find_wrong_name(session: Session, query: LogQuery, resource: Resource | None
             return ""
     else:
         return ""
-    if replace(query, limit=1) != whole:  # A deleted object may have lines that the filters left out.
+    # Search again without the filters, because a deleted object may still have stored logs that the filters excluded.
+    if replace(query, limit=1) != whole:
         results = list(iterate_blocking(search(session.http, whole)))
         if any(isinstance(each, list) for each in results):
             return ""

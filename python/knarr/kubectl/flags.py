@@ -29,7 +29,7 @@ class Flag:
     default: str | bool | int | float | tuple[str, ...] = ""
     short: str = ""
     commas: bool = False  # whether each value of a repeatable flag is split at commas
-    bare: str | bool | None = None  # the value of `--flag` alone; other values then need a `=`
+    bare: str | bool | None = None  # the value that a bare `--flag` gets; if set, other values need `--flag=VALUE`
     required: bool = False
     unsupported: str = ""  # if set, the reason for rejecting any value but the default
     days: bool = False  # whether a duration may have the unit `d`
@@ -92,7 +92,7 @@ class Flags:
         return copy
 
     def value_of(self, flag: Flag) -> Any:
-        """The value of `flag`. If the command declares its own flag with the same name, this is `flag.default`."""
+        """The value of `flag`. Returns `flag.default` if the command declares a different flag with the same name."""
         return self._values[flag.name] if self._declared.get(flag.name) is flag else flag.default
 
     def is_given(self, name: str) -> bool:

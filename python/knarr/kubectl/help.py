@@ -150,7 +150,7 @@ def _format_flag(flag: Flag) -> str:
 
 
 def similar_commands(word: str, names: Iterable[str]) -> list[str]:
-    """The commands that a word may have meant, the nearest first. The rule is that of spf13/cobra."""
+    """Suggest commands for a mistyped word, the closest match first. The rule is the same as in spf13/cobra."""
     word = word.lower()
     distances = {
         name: 0 if name.startswith(word) or _SYNONYMS.get(word) == name else _edit_distance(word, name)

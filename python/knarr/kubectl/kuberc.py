@@ -1,4 +1,4 @@
-"""The user's preferences in ~/.kube/kuberc: aliases, other defaults for flags, and allowed credential plugins.
+"""The user's preferences in ~/.kube/kuberc: aliases, custom flag defaults, and allowed credential plugins.
 
 Source: kubectl `pkg/kuberc`.
 """
@@ -25,7 +25,7 @@ Options = Sequence[tuple[str, str]]
 """Names of flags, with their values."""
 
 _VERSION: Final = "kubectl.config.k8s.io/v1beta1"
-#: Two fields are named differently in each version of the file: the list of defaults, and an entry's list of options.
+#: For each apiVersion of a kuberc, the names of two fields: the list of defaults, and an entry's list of options.
 _FIELDS: Final = {
     _VERSION: ("defaults", "options"),
     "kubectl.config.k8s.io/v1alpha1": ("overrides", "flags"),
@@ -54,7 +54,7 @@ class Preferences(NamedTuple):
         return self.credential_policy.mistake()
 
     def document(self) -> Object:
-        """The preferences in the newest version of the file."""
+        """The preferences as a kuberc document with the newest apiVersion."""
 
         def listed(options: Options) -> list[Object] | None:
             return [{"name": name, "default": value} for name, value in options] or None
@@ -226,7 +226,7 @@ def _is_preference(document: Any) -> bool:
 
 
 def set_defaults(line: Line, flags: Sequence[Flag], options: Options) -> None:
-    """Set the flags that the user has not typed. Raises CommandError."""
+    """Apply the default values in `options` to the flags that the user has not typed. Raises CommandError."""
     command = line.command.partition(" ")[2]
     for name, value in [option for option in options if not line.flags.is_given(option[0])]:
         flag = next((flag for flag in flags if flag.name == name), None)

@@ -43,7 +43,7 @@ _KUBECTL_ONLY: Final = (
     "previous",
 )
 _COLOR: Final = re.compile(rb"\x1b\[[0-9;]*m")
-_CONTROL: Final = re.compile("[\x00-\x08\x0a-\x1f\x7f-\x9f]")  # all but the tab
+_CONTROL: Final = re.compile("[\x00-\x08\x0a-\x1f\x7f-\x9f]")  # all control characters except the tab
 
 
 def is_search(flags: Flags) -> bool:

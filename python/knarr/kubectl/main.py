@@ -216,7 +216,7 @@ def _command_summary(package: ModuleType, name: str) -> str:
 def _command_index(arguments: Sequence[str], package: ModuleType | None, flags: Sequence[Flag] = ()) -> int | None:
     """The index of the first word that is neither a flag nor a flag's value, or None.
 
-    `flags` are the parent command's, so that `deployment` in `create -f deployment` counts as a value. An unknown flag
+    With the parent command's `flags`, the word `deployment` in `create -f deployment` is a flag value. An unknown flag
     takes the next word as its value, unless that word is a command: `-o wide get`, `-A get`."""
     known = {name: flag for flag in (_HELP, *GLOBAL, *flags) for name in (f"--{flag.name}", f"-{flag.short}")}
     previous = ""

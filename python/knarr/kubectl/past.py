@@ -36,7 +36,7 @@ def obeying_at(run: Run) -> Run:
         time = parse_past_moment("--at", line.flags.at)
         namespace = None if line.flags.all_namespaces else session.namespace
         denial = session.finish(check_past(session.http, time, namespace))
-        # A denial for this namespace only adds a hint, because the objects in a file may be in other namespaces.
+        # If access to this namespace is denied, add a hint and continue: a file's objects may be in other namespaces.
         if denial and (hint := permission_hint(denial)):
             session.hints.append(hint)
         session.http = client_at(session.http, time)

@@ -16,7 +16,7 @@ PREFIX: Final = "kubectl-"
 
 
 def find(arguments: Sequence[str]) -> list[str] | None:
-    """The plugin with the longest matching name, followed by its arguments."""
+    """Find the plugin with the longest matching name. Returns its path and its arguments, or None."""
     import shutil
 
     words = [word.replace("-", "_") for word in takewhile(lambda word: not word.startswith("-"), arguments)]

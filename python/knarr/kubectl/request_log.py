@@ -11,7 +11,7 @@ from knarr.client.wire import Wire
 
 
 class RequestLog:
-    """A `Wire` that logs the requests that pass through another one."""
+    """A `Wire` that wraps another `Wire` and logs each request."""
 
     def __init__(self, wire: Wire, server: str, log: Callable[[str], None]) -> None:
         self._wire, self._server, self._log = wire, server, log

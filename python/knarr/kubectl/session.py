@@ -73,7 +73,7 @@ GLOBAL: Final = (
 _GLOBAL_BY_NAME: Final = {flag.name: flag for flag in GLOBAL}
 
 
-#: Returns the path of a kubeconfig for users who have none. The file may not exist.
+#: Returns the path of a fallback kubeconfig, for a user who has no kubeconfig. The file might not exist.
 Fallback = Callable[[], Path] | None
 
 
@@ -182,7 +182,7 @@ class Session:
             raise UnprefixedError(f"Error in configuration: context was not found for specified context: {context}")
 
     def _global_flag(self, name: str) -> Any:
-        """The value of a global flag. A command's own flag may hide it, as in `create rolebinding --user`."""
+        """The value of a global flag. A command's own flag may shadow a global flag: `create rolebinding --user`."""
         return self.flags.value_of(_GLOBAL_BY_NAME[name])
 
     def _with_credentials(self, connection: Connection) -> Connection:

@@ -24,7 +24,10 @@ WORKLOADS: Final = (*workload_resources((*ROLLOUT_KINDS, *BATCH_KINDS)), resourc
 
 
 def similar_workload(session: Session, name: str) -> str:
-    """Suggest a workload or pod for a bare name, such as `deployment/web`. Returns "" without a match or a server."""
+    """Given a bare name, suggest a workload or pod, such as `deployment/web`.
+
+    Returns "" if nothing matches or the server is unavailable.
+    """
     try:
         return similar_object(session.http, WORKLOADS, session.namespace, name)
     except ApiError, CommandError, ConfigError, OSError:
@@ -32,7 +35,7 @@ def similar_workload(session: Session, name: str) -> str:
 
 
 def similar_object(http: HttpClient, resources: Iterable[Resource], namespace: str, name: str) -> str:
-    """The `kind/name` with the most similar name, or "". It reads one page of each kind that the user may list."""
+    """The `kind/name` with the most similar name, or "". Reads one page of each kind that the user may list."""
     found: dict[str, str] = {}
     for resource in resources:
         with suppress(ApiError):

@@ -13,7 +13,7 @@ from knarr.client.http import HttpClient
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import DEVICE_CLASSES, RESOURCE_SLICES
 
-#: What each node has, by driver: a number of plain devices, or the `devices` of a ResourceSlice.
+#: Each node's devices, keyed by driver. A value is a count of plain devices, or the `devices` list of a ResourceSlice.
 Devices = Mapping[str, int | Sequence[Mapping[str, Any]]]
 
 _SLICE_DEVICES_MAX: Final = 128

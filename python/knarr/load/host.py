@@ -21,12 +21,12 @@ PORT_RANGE: Final = Path("/proc/sys/net/ipv4/ip_local_port_range")
 # for one server, each connect() scans all of them before it takes an odd port.
 _PORT_SHARE: Final = 0.45
 _PROCESSES_MAX: Final = 16
-_CPU_SATURATION: Final = 0.95  # of all cores
+_CPU_SATURATION: Final = 0.95  # the share of all cores' time above which the machine counts as saturated
 
 
 class ConnectionBudget(NamedTuple):
     nodes: int
-    per_node: int  # the connections in a set
+    per_node: int  # the number of connections that one node uses; they form a set
     sets: int  # Each node has a set. If there are fewer sets than nodes, the sets are assigned round-robin.
     processes: int
 
@@ -43,10 +43,10 @@ class ConnectionBudget(NamedTuple):
 def connection_budget(
     nodes: int, watches: int, others: int, *, per_node: int = 1, servers: int = 1, server_files: int | None = None
 ) -> ConnectionBudget:
-    """Give each node its own connections, up to the servers' capacity. Of several servers, one is assumed to be down.
+    """Give each node its own connections, up to the servers' capacity. With several servers, assume that one is down.
 
     Each node holds `watches` watches, and the run holds `others` more. server_files: a server's limit of open
-    files; by default, this process's limit. Increases this process's limit, and raises Refusal if it is too low.
+    files; by default, this process's limit. Increases this process's limit, and raises Refusal if it stays too low.
     """
     least = -(-nodes * (watches + 1) // _STREAMS_PER_CONNECTION)
     reserved = _RESERVED_FILES + others // _STREAMS_PER_CONNECTION
@@ -98,7 +98,7 @@ class CpuUsage:
         return {
             "cores": round(own / wall, 2),  # used by the harness
             "of": os.cpu_count(),
-            "share": round(min(1.0, own / max(machine, own, 0.01)), 2),  # of all CPU time used on this machine
+            "share": round(min(1.0, own / max(machine, own, 0.01)), 2),  # the harness's part of all used CPU time
             "tired": machine / wall > _CPU_SATURATION * (os.cpu_count() or 1),  # no core was free
             "stalled_seconds": round(stalled, 2),  # the longest delay of the harness's timers
         }

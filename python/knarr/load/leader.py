@@ -18,7 +18,7 @@ _MEMBERS: Final = "/knarr/v1/members"
 
 
 async def list_members(client: HttpClient) -> list[dict[str, Any]]:
-    """The masters of a knarr cluster; empty for any other."""
+    """The masters of a knarr cluster; empty if the cluster does not run knarr."""
     try:
         found: list[dict[str, Any]] = json.loads(await client.request("GET", _MEMBERS, timeout_seconds=5))["members"]
     except ApiError, ValueError, KeyError:
@@ -27,7 +27,7 @@ async def list_members(client: HttpClient) -> list[dict[str, Any]]:
 
 
 async def control_plane_addresses(client: HttpClient) -> list[tuple[str, int]]:
-    """The control plane's addresses: those of its servers, and those for replication between masters."""
+    """The addresses of the API servers, and the addresses that the masters use for replication."""
     found = [resolve_url(server) for server in client.connection.servers]
     for member in await list_members(client):
         host, _, port = member["address"].rpartition(":")

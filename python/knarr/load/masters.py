@@ -18,9 +18,10 @@ _PROBE_SECONDS: Final = 5.0
 
 
 async def with_all_masters(client: HttpClient, connection: Connection) -> Connection:
-    """Point the connection at all masters that accept its credentials directly, if there are several.
+    """Return a connection that goes directly to all masters that accept the credentials of `connection`.
 
-    Behind a load balancer there may be none. The connection is then returned unchanged.
+    If fewer than two masters qualify, return `connection` unchanged. That can happen if the masters are behind a load
+    balancer.
     """
     listed = await _list_masters(client)
     each = [replace(connection, servers=(f"https://{address}",)) for address in listed if len(listed) > 1]

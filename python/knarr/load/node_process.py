@@ -1,7 +1,7 @@
-"""Some of a run's hollow nodes in a process of their own, which has its own limit of open files.
+"""Runs a group of hollow nodes in a child process, because each process has its own limit of open files.
 
 The run sends the child a `NodeGroup`, and then commands. The child sends a report five times a second, so the run
-never waits for it. The child ends when its input is closed, also if the run is killed.
+never waits for the child. The child exits when its standard input closes, which also happens if the run is killed.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class NodeGroup:
     devices: Devices
 
     def create(self, client: HttpClient) -> HollowNodes:
-        """The nodes, before they are started. `add` then gives them this group's numbers."""
+        """Create the group's HollowNodes without starting them. A later `add` gives them this group's node numbers."""
         nodes = HollowNodes(client, **self.options)
         nodes.count = self.numbers.start - 1
         return nodes
@@ -51,7 +51,7 @@ class NodeGroup:
 
 @dataclass(frozen=True)
 class _Report:
-    """The child's state. Ages count from `at`, on the monotonic clock that all processes share."""
+    """The child's state. Ages are relative to `at`, a time on the monotonic clock that all processes share."""
 
     at: float = field(default_factory=time.monotonic)
     registered: int = 0
@@ -83,7 +83,7 @@ class NodeProcess:
         self.pid = process.pid
         self._process = process
         self._report = _Report()
-        self._reports: list[_Report] = []  # the reports whose samples have not been taken
+        self._reports: list[_Report] = []  # the reports whose samples the run has not collected yet
         self._failed = 0
         self._stalled_seconds = 0.0
         self._reader = asyncio.create_task(self._read_reports())

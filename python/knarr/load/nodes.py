@@ -32,7 +32,7 @@ _KUBELET_WATCHES: Final = (
     ("services", ""),
     ("endpointslices", ""),
     ("nodes", _OWN_NAME_SELECTOR),
-    ("services", ""),  # kubelet and kube-proxy each have their own
+    ("services", ""),  # repeated, because kubelet and kube-proxy each open their own watch
     ("nodes", _OWN_NAME_SELECTOR),
     ("csidrivers", ""),
     ("runtimeclasses", ""),
@@ -72,7 +72,7 @@ _PLATFORM: Final = {
 class Addresses(NamedTuple):
     """The IPv4 addresses that hollow nodes report, as numbers."""
 
-    pods: tuple[int, int]  # the first, and the one after the last
+    pods: tuple[int, int]  # the half-open range of pod addresses
     node_base: int  # a node's address is this value plus the node's number
 
     @staticmethod
@@ -94,7 +94,7 @@ def node_prefix(run: str) -> str:
 
 
 class HollowNodes:
-    """A set of simulated nodes, which connect to the server of `client`, as its user."""
+    """A set of simulated nodes. They connect to the same server as `client`, and as the same user."""
 
     def __init__(
         self,
@@ -102,7 +102,8 @@ class HollowNodes:
         *,
         prefix: str = "node-",  # node names are this prefix and a number
         pod_start: float = 0.0,  # seconds from a pod's binding until it is Ready
-        # Seconds between two renewals of a Lease. None means 10 or, with `agent`, what the masters announce.
+        # Seconds between two renewals of a Lease. None means 10. With `agent`, None means the interval that the masters
+        # announce.
         renewal: float | None = None,
         watches: int = 1,  # per node, including the watch of its pods
         connections: int = 8,  # in total; nodes share them
@@ -178,8 +179,10 @@ class HollowNodes:
     async def add(
         self, count: int, node: Mapping[str, Any] | None = None, *, devices: Devices | None = None
     ) -> list[str]:
-        """Register more nodes and return their names. node: changes to a default Node; `$N` in its texts is the node's
-        number. Raises ApiError."""
+        """Register more nodes and return their names. Raises ApiError.
+
+        node: overrides for the default Node. In its strings, `$N` stands for the node's number.
+        """
         first = self.count + 1
         self.count += count
         names = [f"{self.prefix}{number}" for number in range(first, first + count)]

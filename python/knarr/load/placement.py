@@ -1,7 +1,7 @@
 """Sends the pods of a run's namespaces to its hollow nodes, and protects other workloads from these nodes.
 
-The scenario's own templates get a node selector and a toleration here. A MutatingAdmissionPolicy adds the same to the
-pods that others create, such as an operator.
+The scenario's own templates get a node selector and a toleration here. A MutatingAdmissionPolicy adds both to the
+pods that an operator or another client creates.
 
 Another workload's pod can still land on a hollow node if it tolerates all taints. If that happens, the run stops. A
 ValidatingAdmissionPolicy also keeps such a pod's claims from being bound to a hollow node.
@@ -156,7 +156,7 @@ async def _create_bound_policy(
 
 
 async def wait_for_policy(client: HttpClient, namespace: str) -> None:
-    """Wait until the policy is active, which shows when it mutates a test pod in a dry run.
+    """Wait until the policy is active: create a test pod in dry-run mode until the policy mutates that pod.
 
     A webhook may reject the test pod, so this gives up after some seconds. If the policy is not active then, and one of
     the run's pods lands on a real node, the run stops.

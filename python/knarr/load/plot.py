@@ -41,7 +41,7 @@ def plot(
     logarithmic: bool = False,
     among: Sequence[Series] = (),
 ) -> str:
-    """Draw the series as SVG. among: the series of all plots that have the same axes and colors as this one."""
+    """Draw the series as SVG. among: the series of all plots that share their axes and colors with this plot."""
     among, right = among or series, width - _RIGHT_MARGIN
     names = list(dict.fromkeys(each.name for each in among))
     limits = sorted({each.limit for each in series if each.limit})

@@ -13,7 +13,7 @@ RESULTS: Final = ("started", "failed", "undecided")
 
 
 class _Ending(NamedTuple):
-    """How a start has ended. All times here are from time.monotonic()."""
+    """The outcome of a pod's startup. All times here are from time.monotonic()."""
 
     shown: float
     at: float
@@ -24,13 +24,13 @@ class StartupTracker:
     """Measures the time until pods are Ready, minus the hollow nodes' `start_delay`. For a pod that a step creates, the
     time starts when the create request is due. For any other pod, it starts when the watch first shows the pod.
 
-    A pod has failed if it ends without having been Ready, or waits for longer than the limit and never starts. A pod is
-    undecided if its deletion or the end of the run comes before that limit.
+    A pod has failed if it ends without having been Ready, or waits for longer than the limit and never starts. A
+    waiting pod is undecided if it is deleted, or the run ends, before that limit is reached.
     """
 
     def __init__(self, track: _core.Track, recorder: LatencyRecorder, start_delay: float) -> None:
         self.counts: Counter[str] = Counter(dict.fromkeys(RESULTS, 0))
-        self.patience = start_delay + (recorder.limit(POD_START) or 0.0)  # seconds until a waiting pod has failed
+        self.patience = start_delay + (recorder.limit(POD_START) or 0.0)  # seconds until a waiting pod counts as failed
         self._track = track
         self._recorder = recorder
         self._start_delay = start_delay

@@ -45,7 +45,7 @@ class _Socket(NamedTuple):
 
     local: Endpoint
     remote: Endpoint
-    link: str  # what a file descriptor for it links to
+    link: str  # the target of the socket's symlink in /proc/PID/fd
 
 
 def _command_line(pid: int) -> list[str]:
@@ -120,10 +120,10 @@ def _pids_by_netns() -> dict[str, list[int]]:
 
 
 def _pids_in_target_netns(address: str, port: int) -> list[int]:
-    """The processes of the network namespace that receives our connections to an address.
+    """Find which network namespace receives our connections to an address, and return that namespace's processes.
 
     The same address may exist in several namespaces, and on another machine. So this opens a connection, and looks for
-    the namespace that holds its far end.
+    the namespace that holds the server's end of the connection.
     """
     namespaces = _pids_by_netns()
     if ip_address(address).is_loopback or ip_address(address).is_unspecified:

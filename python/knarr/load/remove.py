@@ -67,7 +67,8 @@ async def clean(connection: Connection, say: Reporter) -> None:
 async def _find_ended_runs(client: HttpClient, say: Reporter) -> list[str]:
     runs = await find_runs(client)
     now = clock.now().timestamp()
-    # Wait for renewals, because a live run's Lease looks expired if the clocks differ, or the server was just down.
+    # Wait to see whether each Lease is renewed. A live run's Lease can look expired because of clock skew or a recent
+    # server outage.
     end = time.monotonic() + max([2 * RENEWAL_SECONDS, *(seconds_until_expiry(lease, now) for lease in runs.values())])
     if any(runs.values()):
         say("waiting to see whether a load test is still running")
@@ -179,7 +180,7 @@ class Removal:
         return f"{', '.join(left)} are still there{reason}" if left else ""
 
     async def _list_labelled(self, resource: Resource, namespace: str) -> list[Object]:
-        """The run's objects of a kind. To save memory, only namespaces keep more than their metadata."""
+        """The run's objects of a kind. To save memory, all objects except Namespaces are reduced to their metadata."""
         items = list_objects(self._client, resource, namespace, label_selector=f"{LABEL}={self._run}")
         try:
             return [

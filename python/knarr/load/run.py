@@ -44,7 +44,7 @@ from knarr.sdk.objects import InputError
 from knarr.values import merged
 
 _NODE: Final = {"status": {"capacity": {"cpu": "256", "memory": "2Ti", "pods": "1000"}}}
-_READY_MAX: Final = 60.0  # maximum seconds without progress, for nodes and for the ServiceAccounts of namespaces
+_READY_MAX: Final = 60.0  # maximum seconds without progress while waiting for nodes or default ServiceAccounts
 _POLL_SECONDS: Final = 0.1
 _PROGRESS_SECONDS: Final = 2.0
 _ADMINISTRATOR_HINT: Final = "load needs an administrator's kubeconfig"

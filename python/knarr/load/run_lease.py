@@ -1,4 +1,4 @@
-"""The Lease with which a run shows that it is alive, and the search for other runs."""
+"""Creates and renews the Lease that shows that a run is alive. Also finds other runs."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ async def keep_renewing(client: HttpClient, run: str) -> None:
     path = LEASES.path(RUN_LEASE_NAMESPACE, run_lease_name(run))
     while True:
         await asyncio.sleep(RENEWAL_SECONDS)
-        with suppress(ApiError):  # The steps report a server that fails.
+        with suppress(ApiError):  # If the server fails, the scenario's steps report the failure.
             await client.call("PATCH", path, None, {"spec": _renewal()}, "application/merge-patch+json")
 
 

@@ -154,7 +154,8 @@ class Scenario:
     script: Callable[[Any], Awaitable[None]] | None = None  # the steps of a Python scenario
     nodes: int = 10  # the number of hollow nodes; 0: use the cluster's own
     pod_start: float = 0.5  # seconds that a hollow node takes to start a pod
-    # Seconds between two renewals of a Lease. None means 10 or, with the profile `agent`, what the masters announce.
+    # Seconds between two renewals of a Lease. None means 10. With the profile `agent`, None means the interval that the
+    # masters announce.
     renewal: float | None = None
     watches: int = 18  # per node
     profile: str = "kubelet"  # which watches the nodes open: those of a `kubelet`, or of knarr's `agent`
@@ -162,13 +163,13 @@ class Scenario:
     namespace: str | Object = ""  # a namespace's name, or its metadata
     namespaces: int = 1
     node_devices: Devices = dataclasses.field(default_factory=dict)
-    # Whether pods that others create, such as an operator, also go to the hollow nodes. This needs an admission
+    # Whether the hollow nodes also get the pods that an operator or another client creates. This needs an admission
     # policy, which slows down pod writes.
     place_all_pods: bool = True
     latency_limits: Mapping[str, float] = dataclasses.field(default_factory=dict)  # seconds, by the name of a row
 
     def all_steps(self) -> list[SingleStep]:
-        """All steps, including the individual ones of `together`."""
+        """All steps, including the steps inside a `together` step."""
         return [each for step in self.steps for each in (step.steps if isinstance(step, Together) else (step,))]  # type: ignore[misc]
 
 

@@ -38,7 +38,10 @@ class Load:
         await self._steps.run_step(self._reader.step({word: fields if steps is None else steps}, "the script"))
 
     def own(self, item: Object) -> Object:
-        """The object with the run's label, so that it is removed at the end, and its pods run on the run's nodes."""
+        """Return the object with the run's label added.
+
+        The run removes a labeled object at the end, and the object's pods go to the run's nodes.
+        """
         check_mapping("item", item)
         if "items" in item and str(item.get("kind")).endswith("List"):
             raise TypeError("item must be one object, not a List: call `own` for each of its items")

@@ -1,6 +1,7 @@
 """The server's own metrics from /metrics, under the names that clusterloader2 uses.
 
-The service levels are checked against the growth of the histograms during a run, like `histogram_quantile` does.
+The service levels are checked on the samples that the histograms gain during a run. Quantiles are estimated as in
+`histogram_quantile`.
 Source: perf-tests `clusterloader2/pkg/measurement/common/slos/api_responsiveness_prometheus.go`.
 """
 

@@ -49,13 +49,15 @@ def latency_limit(call: CallKind) -> float | None:
 
 
 def percentile(ordered: Sequence[float], percent: float) -> float:
-    """The smallest value that is at least as large as this percentage of values (nearest rank)."""
+    """The nearest-rank percentile of sorted values."""
     return ordered[max(0, math.ceil(len(ordered) * percent / 100) - 1)]
 
 
 class LatencyRecorder:
-    """All latencies of a run, with the second in which each request was due. `own_limits` are the scenario's, in
-    seconds and by the name of the call."""
+    """Records all latencies of a run, each with the second in which its request was due.
+
+    own_limits: the scenario's latency limits in seconds, keyed by the name of the call.
+    """
 
     def __init__(self, own_limits: Mapping[str, float] | None = None) -> None:
         self.own_limits = dict(own_limits or {})
@@ -81,7 +83,7 @@ class LatencyRecorder:
         latencies.append(seconds)
 
     def gap(self, at: float) -> float | None:
-        """Seconds from a fault at the time `at` until a request sent after the fault succeeds; None if none did.
+        """Seconds from a fault at time `at` until the first success of a later request; None if there was no success.
 
         If the run has sent writes, only writes count, because reads may work without a leader.
         """

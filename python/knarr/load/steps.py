@@ -242,7 +242,8 @@ class StepRunner:
     def _may_need_journal(self, objects: ObjectSet) -> bool:
         """Whether a `wait` step may need a journal of these objects.
 
-        A script's later steps are unknown, so all its objects get a journal. Pods do not, because they may be too many.
+        A script's later steps are unknown, so all its objects get a journal. Pods are the exception, because there may
+        be too many of them.
         """
         if self._plan.script is not None:
             return objects.resource != PODS
@@ -279,8 +280,11 @@ class StepRunner:
         objects: ObjectSet | None = None,
         **options: Any,
     ) -> Progress:
-        """Send one request for each number, `rate` per second. `calls` labels the measurements of the request and of an
-        optional deletion. The revisions in the responses are stored in `objects`."""
+        """Send one request for each object number, at `rate` requests per second.
+
+        `calls` has the labels for the measurements: one for the request, and one for an optional deletion. The
+        revisions in the responses are stored in `objects`.
+        """
         volley = _core.Volley(self._transport, method, paths, numbers, rate, **options)
         try:
             with self.board.showing(Progress(what, len(numbers), rate=rate)) as progress:

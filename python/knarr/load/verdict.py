@@ -1,7 +1,7 @@
 """Judges a result by comparing what the scenario asked for with what was seen.
 
-A limit that was exceeded is a miss. Anything that was asked for and not seen is a gap. Only a run with neither has
-met its limits.
+A miss is a limit that the run exceeded. A gap is anything that the scenario asked for but the run did not observe. A
+run has met its limits only if it has no misses and no gaps.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from knarr.load.slo import POD_START
 
 _LAG_SECONDS: Final = 0.5  # A step has reached its rate if its last request is at most this late,
 _LAG_SHARE: Final = 0.05  # or late by this share of its duration.
-_STALL_SECONDS: Final = 1.0  # Shorter delays of the harness only count as latency.
+_STALL_SECONDS: Final = 1.0  # A shorter delay of the harness counts as latency, not as a stall.
 _UNDECIDED_SHARE: Final = 0.01  # the share of pods that may be late without affecting the 99th percentile
 
 
@@ -57,7 +57,7 @@ def _rate_gaps(result: Result) -> Iterator[str]:
 
 
 def _pod_gaps(result: Result) -> Iterator[str]:
-    """Yield a gap for pods with an unknown outcome, but only if the limit would be missed had they all failed."""
+    """Yield a gap for pods with an unknown outcome, but only if counting them as failed would break the limit."""
     pods = result["pods"]
     total = sum(pods.values())
     row: dict[str, Any] = next((each for each in result["calls"] if _is_pod_start(each)), {})

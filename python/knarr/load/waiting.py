@@ -1,7 +1,7 @@
 """Follows a run's objects, and tells how many have reached a condition, and when.
 
-The core tracks pods and nodes itself, because there may be hundreds of thousands. For other kinds and conditions it
-keeps a journal of the objects' latest versions, which are tested here.
+The core tracks pods and nodes itself, because there may be hundreds of thousands. For other kinds and conditions,
+the core keeps a journal of the objects' latest versions, and this module tests each version against the condition.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class ObjectSet:
 
 
 class Observer:
-    """The watches with which a run follows its objects. Each starts at its first use."""
+    """Holds a run's watches of its own objects. Each watch starts when it is first used."""
 
     def __init__(
         self, client: HttpClient, selector: str, namespaces: list[str], node_prefix: str, board: ProgressBoard
@@ -131,7 +131,7 @@ class PodWait:
         self._track = track
         self._objects = objects
         self._until = until
-        # A pod counts as gone only once the watch has reached the last write. Until then, it may just not be seen yet.
+        # Count no pod as gone until the watch reaches the last write. Before that, the watch may not show the pod yet.
         self._revision_min = max(objects.revisions.values(), default=0) if until == "gone" else 0
         track.want([(objects.key(number), revision) for number, revision in objects.revisions.items()])
 

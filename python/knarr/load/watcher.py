@@ -1,4 +1,4 @@
-"""Observes the server during the run: CPU time and memory of its processes, and its own metrics before and after."""
+"""Samples the CPU time and memory of the server's processes during a run, and scrapes its metrics before and after."""
 
 from __future__ import annotations
 

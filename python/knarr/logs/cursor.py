@@ -1,7 +1,7 @@
-"""Where a followed search continues after its connection broke. No I/O.
+"""Tracks where a log search in follow mode resumes after its connection breaks. No I/O.
 
-A node sends live lines as it collects them, so only the lines of one container's stream are in the order of time. The
-search therefore continues a little before the newest line, and skips what each stream has already delivered.
+A node sends live lines as it collects them, so lines are in time order only within each container's stream. The
+search therefore resumes a little before the newest line, and skips what each stream has already delivered.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ STREAM_FIELDS: Final = ("node", "uid", "container", "attempt", "component", "str
 
 
 class Cursor:
-    """A followed search's position. `started` is the time of the request, in nanoseconds."""
+    """The position of a log search in follow mode. `started` is the time of the request, in nanoseconds."""
 
     def __init__(self, query: LogQuery, started: int) -> None:
         self._query = query

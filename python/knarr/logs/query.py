@@ -1,4 +1,4 @@
-"""A search in stored logs, as clients, masters and nodes pass it on."""
+"""The query for a search of stored logs. Clients, masters and nodes all use this format."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ _TEXT_PARAMS = {
 }
 _NUMBERS = ("since", "until", "tail", "limit")
 _FLAGS = ("system", "follow")
-# Clients add these parameters to any request, and the gateway applies the timeout.
+# The parser ignores these parameters, which clients may add to any request. The gateway applies the timeout.
 _IGNORED_PARAMS = ("timeout", "pretty")
 _PATTERN_CHARACTERS_MAX = 4096
 _FOLDED_CLASSES_MAX = 16  # Case folding is slow: the regex compiler visits every character of a class.

@@ -102,7 +102,7 @@ class CniResult(NamedTuple):
     """What any CNI plugin has reported for a pod."""
 
     attachment: Attachment | None  # None without a bridge
-    bypasses_host: bool  # none of the pod's links ends in the host, as with macvlan
+    bypasses_host: bool  # none of the pod's links has its other end on the host, as with macvlan
 
 
 def parse_result(sandbox_id: str, record: CniRecord) -> CniResult:

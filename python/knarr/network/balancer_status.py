@@ -37,7 +37,7 @@ Entries = Sequence[Object] | None
 
 
 def listed_in(condition: Mapping[str, Any] | None) -> list[str]:
-    """The values at the end of a condition's message, as in `Any words: a, b`; none if it is only a sentence."""
+    """The values at the end of a condition's message, as in `Any words: a, b`. Empty if the message has no list."""
     found = _VALUES.search((condition or {}).get("message", ""))
     return found[1].split(", ") if found else []
 
@@ -78,13 +78,13 @@ def is_foreign(
     if matches_record(ingress, conditions):
         return False
     own = own_addresses()
-    if any(each.get("ip") in own for each in ingress):  # An earlier release wrote these addresses.
+    if any(each.get("ip") in own for each in ingress):  # An earlier release of knarr wrote these addresses.
         return False
     if _record(conditions):
         return True
-    # There is no record, so only an earlier release has seen this Service. The nodes' addresses may have changed since
-    # then, as in a restore, so only the field managers can tell knarr's addresses from kube-vip's. A user can forge the
-    # managers, but would gain nothing that a new Service does not get anyway.
+    # There is no record, so only an earlier release of knarr has seen this Service. The nodes' addresses may have
+    # changed since then, for example in a restore. So only the field managers show whether knarr or kube-vip wrote the
+    # addresses. A user can forge the managers, but would gain no more than by creating a new Service.
     return _OWN_MANAGER not in status_managers(managed_fields)
 
 

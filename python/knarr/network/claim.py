@@ -1,5 +1,5 @@
-"""Records which node uses a network namespace. Bridge, service table and DNS link have fixed names, so only one node
-can use it.
+"""Records which node uses a network namespace. The bridge, the Service table and the DNS link have fixed names, so two
+nodes cannot share a namespace.
 
 There are two marks. Both are in the namespace itself and disappear with it:
 
@@ -51,7 +51,10 @@ class ClaimError(Exception):
 
 @dataclass(frozen=True)
 class OwnerMark:
-    """A node: its unique id, and the data directory of its cluster, for messages."""
+    """Identifies the node that owns a network namespace: the node's unique id, and its cluster's data directory.
+
+    Error messages show the directory.
+    """
 
     node: str
     directory: str

@@ -1,6 +1,6 @@
 """Shares the kernel's conntrack table among namespaces and remote clients.
 
-Each connection is charged to an `Account`, which may use most of the space that other accounts leave free. The kernel
+Each connection is charged to an `Account`. An account may use most of the space that the others leave free. The kernel
 cannot count by account cheaply, and a flood can fill the table between two checks. So the kernel limits each account's
 rate of new connections, and the agent lowers that rate as the account approaches its share:
 
@@ -11,7 +11,7 @@ rate of new connections, and the agent lowers that rate as the account approache
 
 A namespace has one account for both address families.
 
-The lowered rates apply only while the set `lease` has elements. These expire unless the agent renews them.
+The lowered rates apply only while the set `lease` has elements. The elements expire unless the agent renews them.
 """
 
 from __future__ import annotations
@@ -71,11 +71,13 @@ The timeout policies need a kernel with CONFIG_NF_CONNTRACK_TIMEOUT.
 
 
 class Account(NamedTuple):
-    """Connections that have a common limit."""
+    """A group of connections that share one limit."""
 
     kind: Literal["outbound", "inbound", "remote", "subnet"]
     name: str = ""  # a namespace, a remote client's address, or the first address of its IPv6 subnet
-    server: str = ""  # the address that the remote client connects to; a node's address stands for many clients
+    # The address that the remote client connects to. A client address has one account per server, because many clients
+    # can be behind one node's address.
+    server: str = ""
 
 
 UNKNOWN_SENDERS = Account("outbound")
@@ -152,7 +154,8 @@ class ConnectionTable(Table):
         inbound = "; ".join(map(_inbound_rules, self.families))
         # The hooks come after NetworkPolicies, so that denied clients cannot use up a pod's rate.
         # They test `ct status`, because `ct state new` would also match later packets of an unanswered UDP flow.
-        # From other hosts to the node, only TCP is limited, because a tunnel carries the packets of all namespaces.
+        # From other hosts to the node, only TCP is limited. The tunnel between nodes uses UDP, so a limit on UDP would
+        # throttle all namespaces together.
         return self.replacement(f"""{maps}
     map bridges {{ type ifname : verdict; }}
     map host {{ type nf_proto : verdict; }}
@@ -291,8 +294,10 @@ class ConnectionShares:
         self._report_throttled(pods, usage, size)
 
     def _limits(self, namespaces: Mapping[str, str], usage: ConnectionUsage) -> Iterator[tuple[str, str, str, Account]]:
-        """Yield the map, key and verdict that lead to each account. After `jump`, a packet goes on to its server's
-        limit. After `goto`, it does not."""
+        """Yield each account with the map, key and verdict that lead to it.
+
+        With the verdict `jump`, a packet must also pass its server's limit. With `goto`, no further limit applies.
+        """
         yield "bridges", f'"{self._bridge}"', "jump", UNKNOWN_SENDERS
         for family in self._table.families:
             yield "host", family.name.lower(), "goto", HOST
@@ -304,7 +309,7 @@ class ConnectionShares:
                 yield _map_name(f"{account.kind}s", family), f"{account.name} . {account.server}", "jump", account
 
     def _report_throttled(self, pods: Mapping[str, Object], usage: ConnectionUsage, size: int) -> None:
-        """Report each account that has just come close to its share: by an Event for a pod, or else in the log."""
+        """Report each account that has just come close to its share. Emit an Event if there is a pod, or else log."""
         margin = SHARE_MIN * size
         by_namespace = {pod["metadata"]["namespace"]: pod for pod in pods.values()}
         full = {a for a in usage.heavy_accounts() if usage.remaining_share(a) < 2 * margin < 2 * usage.entries(a)}

@@ -5,8 +5,10 @@ The Service kube-dns has the same cluster address on all nodes, and each node an
 assigned to an unconnected link of the node, so that queries from the node and its pods are delivered locally.
 
 The server does not bind port 53, because the host may run a DNS server that listens on all addresses, such as dnsmasq.
-The two would conflict, whichever starts first. So the table `ip knarr-dns` redirects the queries to another port. The
-table also redirects queries for the network address of the node's pod range, which nodes with kube-proxy use for DNS.
+The two would conflict, whichever starts first. So the table `ip knarr-dns` redirects the queries to another port.
+
+Nodes with kube-proxy use the network address of their pod range for DNS. The table also redirects the queries that are
+sent to that address.
 """
 
 from __future__ import annotations
@@ -40,12 +42,12 @@ StubDomains = Mapping[str, Sequence[tuple[str, int]]]
 
 
 class DnsTable(Table):
-    """Redirects queries to the server's port. It comes before other NAT rules, such as those of a hostPort 53."""
+    """Redirects queries to the DNS server's port. This table runs before other NAT rules, such as for hostPort 53."""
 
     name = "knarr-dns"
 
     def __init__(self, nft: Nft, address: str, port: int, others: Sequence[str] = ()) -> None:
-        """Redirect the queries for `address`, and for the addresses in `others`, to `port`."""
+        """Redirect a query to `port` if its destination is `address` or is in `others`."""
         super().__init__(nft)
         self._address = address
         self._port = port
@@ -111,8 +113,8 @@ class ClusterDns:
         return LISTEN_PORTS[-1]
 
     def withdraw(self) -> None:
-        """Stop answering at the DNS address, so that a Service's pods can. `configure` undoes this. Raises OSError,
-        NftError."""
+        """Stop answering at the DNS address, so that a Service's pods can answer instead. `configure` undoes this.
+        Raises OSError, NftError."""
 
         def remove_table() -> None:
             self._nft.remove(table)

@@ -1,8 +1,8 @@
 """Finds out whether the DNS servers that this node forwards to are dead.
 
-This module sends test queries only after the forwarder's own queries have failed. It asks for the root or the stub
-domain itself, which a working server answers at once, so one slow domain does not count as a fault. The test queries
-go on until a server answers, so the fault ends even if no pod asks any more.
+This module sends test queries only after the forwarder's own queries have failed. A test query asks for the root
+or for the stub domain itself. A working server answers this at once, so one slow domain does not count as a fault. The
+test queries go on until a server answers, so the fault clears even if pods have stopped sending queries.
 
 Servers that have never answered may be absent on purpose, so they are tested only while pods ask for public names.
 """
@@ -100,7 +100,7 @@ def answers(server: Server, domain: str) -> bool:
 class UpstreamWatch:
     """Watches the upstream DNS servers.
 
-    report: called with the details of one fault for each domain whose servers are dead.
+    report: called with a list of fault details. The list has one entry for each domain whose servers are dead.
     """
 
     def __init__(self, forwarder: Forwarder, report: Callable[[Sequence[Fields]], None]) -> None:

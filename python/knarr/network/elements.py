@@ -1,4 +1,4 @@
-"""Services as nftables elements: a few rules for all Services, and maps that contain the Services as elements.
+"""Translates Services into the elements of nftables maps. A few rules look up all Services in these maps.
 
 The rules do not depend on the Services. A packet to a Service finds its chain by (address, protocol, port) in the
 map `services`. The chain `of_N` writes a random number below N into the packet's priority, and `pick` finds the
@@ -8,8 +8,8 @@ map `services`. The chain `of_N` writes a random number below N into the packet'
     endpoints  10.96.0.5 . tcp . 80 . 0x6b0000      : 10.244.0.7 . 8080
                10.96.0.5 . tcp . 80 . 0x6b0001      : 10.244.0.9 . 8080
 
-Adding or removing an endpoint changes one element, and one more because N changes. Endpoints keep their numbers, except
-that the last endpoint takes over the number of a removed endpoint.
+Adding or removing an endpoint changes one element of `endpoints`. The element in `services` changes too, because N
+changes. Endpoints keep their numbers, except that the last endpoint takes over the number of a removed endpoint.
 
 Session affinity must survive renumbering. So the map `ids` turns the random number into an id that depends only
 on the endpoint, `endpoints` is keyed by these ids, and the map `affinity_NAMESPACE` stores each client's id.
@@ -17,8 +17,8 @@ on the endpoint, `endpoints` is keyed by these ids, and the map `affinity_NAMESP
 IPv6 has a table of its own with the same rules.
 
 Chains are created on demand: one for each N in use, and one for each (N, seconds, namespace) with session affinity.
-The map `guarded` sends new connections to a load balancer's address through a chain that drops those from outside the
-Service's loadBalancerSourceRanges.
+The map `guarded` enforces a Service's loadBalancerSourceRanges. It maps the load balancer's address to a chain that
+drops new connections from outside these ranges.
 
 With externalTrafficPolicy Local, external clients get only endpoints on this node, while other clients get any
 endpoint. The same holds for a LoadBalancer if it has an endpoint on this node.
@@ -64,8 +64,8 @@ def service_key(family: Family) -> str:
 def affinity_key(family: Family) -> str:
     """The key of the affinity map, which identifies one client of one Service port.
 
-    With IPv6 the key is a hash, because libnftables 1.0.6 aborts the process if a rule updates a map whose key has over
-    16 bytes. At worst, a hash collision makes two clients lose their affinity.
+    With IPv6 the key is hashed to fit in 16 bytes. libnftables 1.0.6 aborts the process if a rule updates a map with a
+    longer key. At worst, a hash collision makes two clients lose their affinity.
     """
     fields = f"{family.ip} saddr . {service_key(family)}"
     return fields if family is IPV4 else f"jhash {fields} mod 0xffffffff seed 0x1"
@@ -132,7 +132,7 @@ class BalancingChain:
             return [f"{no_pod} fib saddr type != local {outside}", f"goto {replace(self, here=None).name}"]
         pick = "pick_node" if self.node_port else "pick"
         flag = f"meta mark set meta mark | {MASQUERADE:#x}"
-        # The node's own packets are masqueraded too, because other nodes may not reach their source address.
+        # The node's own packets are masqueraded too, because other nodes may be unable to reach the source address.
         masquerade = {FIRST: [f"{no_pod} {flag}"], FIRST_EXTERNAL: [flag], FIRST_LOCAL: []}[self.first]
         number = f"numgen random mod {self.count} offset {self.first}" if self.count > 1 else self.first
         draw = f"{NUMBER} set {number}"
@@ -159,7 +159,7 @@ class BalancingChain:
 
 @dataclass(slots=True)
 class Elements:
-    """The elements of one Service by map, and the chains that they use."""
+    """One Service's elements, grouped by map, and the chains that these elements use."""
 
     maps: dict[str, dict[str, str]] = field(default_factory=dict)
     chains: set[Chain] = field(default_factory=set)
@@ -286,8 +286,11 @@ def _verdict_and_chains(chain: BalancingChain) -> tuple[str, frozenset[Chain]]:
 
 
 def affinity_ids(endpoints: Endpoints, first: int) -> dict[tuple[str, int], int]:
-    """Give each endpoint a distinct id that is stable as others come and go. Local-only traffic has a separate id
-    range, so that external clients cannot stick to an endpoint that the traffic policy now forbids."""
+    """Give each endpoint a distinct id that stays the same when other endpoints come and go.
+
+    Local-only traffic has a separate id range. Otherwise external clients could stick to an endpoint after the traffic
+    policy has forbidden that endpoint.
+    """
     owners: dict[int, tuple[str, int]] = {}
     for endpoint in sorted(endpoints):
         offset = crc32("{}:{}".format(*endpoint).encode()) % IDS

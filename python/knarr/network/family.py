@@ -25,9 +25,9 @@ class Family:
     socket_family: socket.AddressFamily  # netlink uses the same numbers
     ip: str  # nftables' word for the family of a table, and for the header: `ip6 saddr`
     address_type: str  # the type of an address in nftables
-    icmp: str  # after `meta l4proto`
+    icmp: str  # the name of the family's ICMP in nftables, as used after `meta l4proto`
     iptables: str
-    loopback: str  # a range
+    loopback: str  # the loopback address range
     unspecified: str  # the address that stands for all addresses of a host
 
     def __repr__(self) -> str:
@@ -76,7 +76,7 @@ def family_of(text: str) -> Family:
 
 
 def collapse_ranges(cidrs: Iterable[str]) -> list[str]:
-    """The same addresses as sorted ranges that do not overlap, which nftables requires. IPv4 is first."""
+    """Merge CIDRs into sorted, disjoint ranges, because nftables rejects overlaps. IPv4 ranges come first."""
     texts = list(cidrs)
     ipv4 = collapse_addresses(IPv4Network(each, strict=False) for each in IPV4.select(texts))
     ipv6 = collapse_addresses(IPv6Network(each, strict=False) for each in IPV6.select(texts))

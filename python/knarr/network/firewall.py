@@ -1,8 +1,8 @@
 """Lets the cluster's own traffic through an iptables firewall that denies by default, such as ufw.
 
 Accepting a packet in a table of our own does not help, because a drop in any table is final. So the rules go into the
-firewall's chains, after the operator's rules and before the default: an explicit deny still holds. On the host itself,
-pods may reach only cluster DNS and the API. Each `cluster_cidr` here has the ranges of one family.
+firewall's chains, before the default deny. They follow the operator's rules, so an explicit deny still holds. On the
+host itself, pods may reach only cluster DNS and the API. Each `cluster_cidr` here has the ranges of one family.
 """
 
 from __future__ import annotations

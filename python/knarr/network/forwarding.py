@@ -1,13 +1,13 @@
 """Finds out whether this host's firewalls let the packets of pods pass.
 
 A packet that the host itself sends or receives skips the hook `forward`. So the probe joins the pods' bridge from a
-network namespace of its own, and sends a datagram from one unused pod address to another, at the same port:
+network namespace of its own. It sends a datagram between two unused pod addresses, both on the probe's bridge port:
 
     probe's namespace --veth--> bridge --> prerouting, forward, postrouting --> bridge --veth--> probe's namespace
 
-No pod sees it, and no NetworkPolicy names these addresses. The namespace and its links vanish with its socket, even if
-the agent is killed. A probe costs four processes, so it is sent only if another program filters forwarded packets, and
-again when that program's rules change.
+No pod sees the datagram, and no NetworkPolicy names these addresses. The namespace and its links vanish when the
+probe's socket closes, even if the agent is killed. A probe starts four processes, so it is sent only if another program
+filters forwarded packets. It is sent again when that program's rules change.
 """
 
 from __future__ import annotations
@@ -94,7 +94,7 @@ def is_forwarded(bridge: str, source: IPv4Address, destination: IPv4Address) -> 
 def _probe_comes_back(connection: socket.socket, source: IPv4Address, destination: IPv4Address) -> bool:
     """Whether a probe frame comes back.
 
-    The frame is addressed to its sender, so the bridge returns it and floods no pod.
+    The frame is addressed to its sender, so the bridge returns the frame and does not flood it to the pods.
     """
     own_mac = connection.getsockname()[4]
     payload = os.urandom(32)

@@ -34,7 +34,10 @@ TEARDOWN_SECONDS = 1.0
 
 
 def intact_sandboxes(listed: str) -> set[str]:
-    """The ids of the sandboxes whose hostPort chain is reachable and has a DNAT rule, given `iptables -t nat -S`."""
+    """The ids of the sandboxes whose hostPort chain is reachable and has a DNAT rule.
+
+    listed: the output of `iptables -t nat -S`.
+    """
     jumps = set(re.findall(r"^-A (\S+) (?:.* )?-j (\S+)", listed, re.MULTILINE))
     entries = re.findall(r'id: \\"(\w+)\\".* -j (\S+)', listed) if jumps >= SHARED_JUMPS else []
     return {sandbox_id for sandbox_id, chain in entries if (chain, "DNAT") in jumps}
@@ -67,8 +70,11 @@ class HostPorts:
         self._restored: dict[str, Attachment] = {}
 
     def repair(self, attachments: Sequence[Attachment], is_replaced: bool = False) -> None:
-        """Restore the missing hostPort rules of these pods. is_replaced: the runtime now uses another network's
-        plugins, so it will not delete these rules. Raises OSError."""
+        """Restore the missing hostPort rules of these pods. Raises OSError.
+
+        is_replaced: the runtime has switched to another network's plugins, and will not delete these rules when a pod
+        ends. A later call deletes the rules instead.
+        """
         desired = {each.sandbox_id: each for each in attachments if each.port_mappings}
         # Delete the restored rules of pods that are gone: the runtime may have done its cleanup before the restore.
         for sandbox_id in self._restored.keys() - desired.keys():

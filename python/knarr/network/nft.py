@@ -54,7 +54,8 @@ MANY_OPEN_FILES = 512
 ELEMENTS_PER_COMMAND = 500
 # Transactions are limited in size, because libnftables needs two kilobytes for each element.
 ELEMENTS_PER_TRANSACTION = 5000
-# Unused chains and sets are deleted once this many chains and sets, or this many characters of rules, have been added.
+# Limits on the chains and sets, and on the characters of rules, that are added between two cleanups. A cleanup deletes
+# the unused chains and sets.
 SPARE_NAMES_MAX, SPARE_CHARACTERS_MAX = 1000, 200_000
 SPARE_NAMES_MIN, OWNERS_PER_SPARE_NAME = 50, 4
 """A small table keeps fewer unused names: each slows down every transaction, but finding them visits every owner."""
@@ -120,8 +121,10 @@ def _open_context() -> ctypes.c_void_p:
 
 
 class Nft:
-    """libnftables in this process, in the network namespace of the thread that first uses it. The tables of one
-    namespace share an instance, so that it can tell their changes from those of other programs."""
+    """Calls libnftables in this process. An instance stays in the network namespace of the first thread that uses it.
+
+    The tables of one namespace share an instance, so that the instance can tell knarr's changes from other programs'.
+    """
 
     def __init__(self) -> None:
         self._context = ctypes.c_void_p()
@@ -224,7 +227,7 @@ class Table(ABC):
         """The commands that create the table without elements, replacing the existing one."""
 
     def declaration(self, name: str) -> str:
-        """The definition of a set or map that exists only while it is used; "" if `base` contains it."""
+        """The definition of a set or map that is created on demand; "" if `base` already defines the name."""
         return ""
 
     def apply(self, wanted: Elements) -> int:
@@ -259,7 +262,7 @@ class Table(ABC):
             return count
 
     def _delete_unused(self, chains: set[Chain], maps: set[str]) -> None:
-        """Delete unused chains and sets. Reloading the table would be slow, and would end all session affinity."""
+        """Delete unused chains and sets in place, because a reload would be slow and would end all session affinity."""
         table = self.qualified_name
         names = [chain.name for chain in self.chains - chains]
         commands = [f"{verb} chain {table} {name}" for verb in ("flush", "delete") for name in names]
@@ -347,7 +350,7 @@ class Table(ABC):
             LOCK.release()
 
     def ensure_removed(self) -> None:
-        """Like `remove`, but cheap to repeat. A firewall reload can bring back a saved copy of the table."""
+        """Like `remove`, but cheap to repeat. Repeat it, because a firewall reload can restore a saved table."""
         if self._written:
             self.remove()
         self.nft.check_if_changed(self.qualified_name, self.remove)
@@ -430,10 +433,11 @@ class ServiceTable(FamilyTable):
 def base(cluster_cidr: str, family: Family = IPV4) -> list[str]:
     """The commands that replace the Service table with one that has no elements.
 
-    A pod's packet that conntrack finds invalid is dropped: it would skip NAT, and its receiver would reset the
-    connection. Ports in `host_owned` get a no-op DNAT, which shields them from hostPort rules, because only the
-    first NAT of a connection counts. A virtual address is shielded in the same way, so that it leads only to its
-    Service or the API.
+    The table drops a pod's packet if conntrack marks it as invalid. Such a packet would skip NAT, and its receiver
+    would reset the connection.
+
+    Ports in `host_owned` get a no-op DNAT. This shields them from hostPort rules, because only the first NAT of a
+    connection counts. A virtual address is shielded in the same way, so that it leads only to its Service or the API.
     """
     ip = family.ip
     address = family.address_type

@@ -88,7 +88,8 @@ class NodeNetwork:
         pods: Callable[[], Iterable[LocalPod]],  # returns the pods with a running sandbox
         own_node: Callable[[], Mapping[str, Any]] = dict,
         host_ports: Callable[[], Mapping[Socket, Object]] = dict,  # returns the Pod for each hostPort
-        # Called with each part of the network, and a message about its conflict or missing function ("" if none).
+        # Called with the name of each part of the network and a message. The message describes a conflict or a missing
+        # feature in that part; it is "" if there is no problem.
         report: Callable[[str, str], None] = lambda _part, _message: None,
         report_fault: Callable[[FaultType, Sequence[Fields]], None] = lambda _fault, _instances: None,
     ) -> None:
@@ -209,7 +210,7 @@ class NodeNetwork:
         self._set_cluster_cidr(self._usable_ranges())
 
     def _usable_ranges(self) -> str:
-        """The ranges of all pods. A host without IPv6 goes on with IPv4."""
+        """The ranges of all pods. On a host without IPv6, only the IPv4 ranges."""
         ranges = pod_ranges.combine_ranges(self._config.cluster_cidr, self._added_ranges)
         return IPV4.ranges(ranges) if IPV6.ranges(ranges) and ipv6.why_disabled() else ranges
 
@@ -282,7 +283,7 @@ class NodeNetwork:
                 start("host-ports", partial(reconcile, self._repair_host_ports, hint), critical=False)
 
     def _remove_former_addresses(self) -> None:
-        """Remove the virtual addresses that the previous process left behind and that are no longer configured.
+        """Remove the previous process's virtual addresses if they are no longer configured.
 
         This must happen before the rules that guard those addresses are removed.
         """
@@ -309,7 +310,7 @@ class NodeNetwork:
         if not self._uses_bridge() and not IPV6.ranges(self.cluster_cidr):
             return  # Another network has given the pod an address that the cluster knows nothing of.
         if ipv6.why_disabled():
-            return  # The host has lost IPv6, and its older pods go on with IPv4.
+            return  # IPv6 was disabled after the pod got its address, so the pod uses only IPv4.
         deadline = time.monotonic() + stretch(IPV6_RULES_SECONDS)
         while not self._has_ipv6_rules():
             if time.monotonic() > deadline:
@@ -395,7 +396,7 @@ class NodeNetwork:
         )
 
     def _is_replaced(self) -> bool:
-        """Whether new pods get another network than ours."""
+        """Whether new pods join a pod network other than knarr's."""
         config = self._config
         if not config.own_network or "pod-network" in config.disabled:
             return True

@@ -21,7 +21,7 @@ ELEMENT_CPU_SECONDS, RULE_CPU_SECONDS = 30e-6, 100e-6
 
 
 class Pacer:
-    """Accounts a task's CPU time by namespace. `charged_seconds` is the total."""
+    """Tracks a task's CPU time per namespace. `charged_seconds` is the total."""
 
     def __init__(
         self, clock: Callable[[], float] = time.monotonic, cpu_clock: Callable[[], float] = time.thread_time
@@ -47,7 +47,7 @@ class Pacer:
             self.charge(namespace, self._cpu_clock() - began)
 
     def charging_steps(self, namespace: str, steps: Iterable[None]) -> Iterator[None]:
-        """Charges the time of a generator, but not the time between its steps."""
+        """Charges the namespace for the CPU time of a generator's steps, but not for the time between the steps."""
         used = 0.0
         began = self._cpu_clock()
         for _ in steps:

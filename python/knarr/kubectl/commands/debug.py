@@ -1,4 +1,4 @@
-"""kubectl debug: starts a container with the tools that an image of the application lacks."""
+"""kubectl debug: starts a container with debugging tools that the application's image lacks."""
 
 from __future__ import annotations
 

@@ -77,7 +77,7 @@ def _point_to_undo(session: Session, deleted: list[Place]) -> None:
     with suppress(ApiError):
         history = session.finish(read_latest(session.http, limit=1, **filters))
         for entry in history.entries:
-            # A stale history might show an earlier deletion.
+            # Give no hint if the history is stale, because its latest entry might be an earlier deletion.
             if entry.changes[-1].verb == "delete" and not history.stale:
                 session.warn(f"hint: `knarr undo {entry.id}` takes this back")
 

@@ -67,7 +67,7 @@ def _describe_item(session: Session, item: Item, with_events: bool) -> str:
 
 
 def _describe_by_prefix(session: Session, place: Place, error: NotFound, with_events: bool) -> str:
-    """`describe pods web`: the pods whose names begin with `web`, if none has that name."""
+    """Describe the objects whose names begin with the given name. This is the fallback if no name matches exactly."""
     items = fetch_items(session, replace(place, name=""), session.flags)
     with_events &= session.flags.is_given("show-events")
     found = [_describe_item(session, item, with_events) for item in items if item.place.name.startswith(place.name)]

@@ -24,7 +24,8 @@ def _exec(session: Session, line: Line) -> None:
         raise CommandError("pod, type/name or --filename must be specified")
     if not line.after_dash:
         raise CommandError("you must specify at least one command for the container")
-    # With -f, report a missing pod as a failed upgrade, because kubectl connects without looking the pod up first.
+    # With -f, kubectl connects without looking up the pod first. So report a missing pod as kubectl does: as a failed
+    # connection upgrade.
     with as_command_error(NotFound, UPGRADE_FAILED) if flags.filename else nullcontext():
         items = list(fetch_targets(session, line.before_dash[:1]))
     if len(items) != 1:

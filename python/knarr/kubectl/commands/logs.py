@@ -167,7 +167,7 @@ def _default_container(session: Session, pod: Object) -> str:
 class _LinePrinter(AbstractContextManager["_LinePrinter"]):
     """Prints a log by whole lines, so that several logs can be mixed.
 
-    Each `with` block is one attempt to read the log, because --follow retries until the container has started.
+    Each `with` block is one attempt to read the log. With --follow, the caller retries until the container has started.
     """
 
     def __init__(self, session: Session, log: LogRequest) -> None:

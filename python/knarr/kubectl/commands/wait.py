@@ -1,4 +1,4 @@
-"""kubectl wait: waits until objects have a condition or a value, exist, or are gone.
+"""kubectl wait: waits for objects to reach a condition or a field value, to be created, or to be deleted.
 
 Source: kubectl `pkg/cmd/wait`.
 """

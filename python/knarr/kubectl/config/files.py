@@ -30,7 +30,7 @@ _REQUIRED_FIELDS: Final[dict[str, Object]] = {
     "users": {},
 }
 _EXEC: Final[Object] = {"command": "", "args": None, "env": None, "provideClusterInfo": False}
-#: Fields with names of files, which are written relative to the kubeconfig.
+#: Fields that hold file paths. The paths are written relative to the kubeconfig.
 PATH_FIELDS: Final = {
     "clusters": ("certificate-authority",),
     "contexts": (),
@@ -92,7 +92,7 @@ class Kubeconfigs:
         _rewrite(file, lambda document, sections: sections[section].update({new: sections[section].pop(old)}))
 
     def set_field(self, name: str, value: object) -> None:
-        """Set a top-level field. An empty value clears it in the file that has it."""
+        """Set a top-level field. An empty value clears the field in the first file that sets the field."""
         holders = (file for file in self.files if _read(file).get(name))
         file = self.default if value or self.explicit else next(holders, self.default)
         _rewrite(file, lambda document, sections: document.update({name: value}))
@@ -176,7 +176,7 @@ def check_embeddable(field: str, file: str) -> None:
 
 
 def certificate_fields(field: str, file: str, *, embed: bool) -> Object:
-    """The fields for a certificate or key. Either its path or its content is set, and the other is cleared."""
+    """The fields for a certificate or key. With `embed`, set the content and clear the path; otherwise the reverse."""
     data = base64.b64encode(Path(file).read_bytes()).decode() if embed else ""
     return {field: "" if data else str(Path(file).absolute()), f"{field}-data": data}
 

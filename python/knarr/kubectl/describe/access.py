@@ -56,7 +56,7 @@ def policy_rule_rows(rules: Sequence[Object]) -> list[Row]:
         for names in [[] if name is None else [name]]
     ]
     found += [([[verb], [], [], [], [url]], ("", [url], [], [verb])) for url, verb in urls]
-    # kubectl sorts rules by their Go string form. The first item of each pair holds that form's fields, in order.
+    # kubectl sorts rules by the string that Go prints for them. `pair[0]` has a rule's fields in the printed order.
     return [row for _, row in sorted(found, key=lambda pair: format_value(pair[0]))]
 
 

@@ -193,6 +193,6 @@ def _describe_mounts(text: Text, container: Object) -> None:
         flags += f",path={quoted(mount['subPath'])}" if mount.get("subPath") else ""
         text.inside().row(f"{mount['mountPath']} from {mount['name']} ({flags})")
     if container.get("volumeDevices"):
-        text.row("Devices:", *none)  # kubectl says <none> here, too, if there are no mounts
+        text.row("Devices:", *none)  # Without mounts, kubectl prints <none> after "Devices:" too.
         for device in sorted(container["volumeDevices"], key=lambda device: device["devicePath"]):
             text.inside().row(f"{device['devicePath']} from {device['name']}")

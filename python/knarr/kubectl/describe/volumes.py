@@ -11,7 +11,7 @@ from knarr.kubectl.describe.text import Text
 from knarr.kubectl.describe.values import annotation_lines, field_name, format_age, join_values, label_lines, shorten
 from knarr.kubectl.session import Object
 
-#: The fields whose names do not follow from their titles.
+#: Maps a title to its field name, where `field_name` cannot derive the name from the title.
 _FIELD_NAMES: Final = {
     "CephMonitors": "monitors",
     "DiscoveryCHAPAuth": "chapAuthDiscovery",
@@ -148,7 +148,7 @@ def describe_volumes(text: Text, found: Sequence[Object], step: int) -> None:
 
 
 def describe_volume_source(text: Text, volume: Object, *, persistent: bool = False) -> None:
-    """Describe the source of a pod's volume, or with `persistent` that of a PersistentVolume."""
+    """Describe the source of a pod's volume, or of a PersistentVolume if `persistent` is set."""
     for name, write in _CUSTOM_DESCRIBERS.items():
         if name in volume:
             return write(text, volume[name])
@@ -270,7 +270,7 @@ def storage_class(volume: Object) -> str:
 
 
 def write_claim_fields(text: Text, found: Object, *, template: bool = False) -> None:
-    """Describe a PersistentVolumeClaim or a claim template, which has neither a name nor a status."""
+    """Describe a PersistentVolumeClaim or a claim template. A template has neither a name nor a status."""
     meta, spec, status = found.get("metadata") or {}, found["spec"], found.get("status") or {}
     indent = "    " if template else ""  # kubectl indents a template's labels and annotations twice
     if not template:

@@ -98,7 +98,7 @@ def copy_pod(options: DebugOptions, pod: Object, name: str, container: str) -> O
 
 
 def may_lack_capabilities(pod: Object, container: Object) -> bool:
-    """Whether the profile's capabilities have no effect, because the pod runs as another user than root."""
+    """Whether the profile's capabilities have no effect, because the pod runs as a non-root user."""
     security = container.get("securityContext") or {}
     user = security.get("runAsUser", 1)
     granted = security.get("privileged") or (security.get("capabilities") or {}).get("add")

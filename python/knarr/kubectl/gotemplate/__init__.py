@@ -38,7 +38,8 @@ class TemplateError(ValueError):
 
 
 class Token(NamedTuple):
-    kind: str  # a group of _TOKEN, `text` outside of braces, or `end` for `}}` and the end of the template
+    # The name of a group in _TOKEN, or `text` for text outside braces, or `end` for `}}` and the end of the template.
+    kind: str
     text: str
     at: int
 

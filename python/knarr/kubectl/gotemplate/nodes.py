@@ -39,7 +39,7 @@ class ExecutionState:
         del self.variables[size:]
 
     def store(self, name: str, value: Any, *, assigns: bool) -> None:
-        """Declare a variable, or with `assigns` change an existing one."""
+        """Declare a variable. If `assigns` is set, change an existing variable instead."""
         if assigns:
             at = max(at for at, (known, _) in enumerate(self.variables) if known == name)
             self.variables[at] = (name, value)

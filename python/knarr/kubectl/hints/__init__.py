@@ -26,7 +26,7 @@ from knarr.kubectl.session import Session
 _HINTS_MAX: Final = 20
 _INDENTATION: Final = "check that this line and the next ones are indented like their neighbours"
 _STAR: Final = "put a value that begins with * or & in quotes"
-#: Words of the parser's error, and what usually helps.
+#: Maps a phrase in the YAML parser's error message to the usual fix.
 _SYNTAX_CURES: Final = {
     "mapping values are not allowed": "check the indentation, and put a value with `: ` in quotes",
     "could not find expected ':'": "a key needs a colon and a space after it",
@@ -61,7 +61,10 @@ def add_hints(session: Session, source: str, document: Any, error: Exception) ->
 
 
 def _syntax_hints(name: str, data: bytes) -> Iterator[str]:
-    """The hints for a syntax error. kubectl's error counts lines from the last `---`, so the file is read again."""
+    """The hints for a syntax error.
+
+    kubectl's error counts lines from the last `---`, so this parses the file again to get the real line number.
+    """
     try:
         list(documents(data))
     except YamlError as error:

@@ -70,7 +70,7 @@ _CURES: Final = (
     ("", "between 0 and 0777", "write the mode with a leading zero, such as 0644; in JSON that is 420"),
     ("", "^Duplicate", "this value is used twice; make each one unique"),
 )
-#: Mutually exclusive fields, by a phrase in the server's message about them.
+#: Groups of mutually exclusive fields. The key is a phrase from the server's error message for that group.
 _RIVALS: Final = {
     "more than 1 handler type": ("exec", "httpGet", "tcpSocket", "grpc", "sleep"),
     "when `value` is not empty": ("value", "valueFrom"),

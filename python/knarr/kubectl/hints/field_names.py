@@ -1,4 +1,4 @@
-"""Guesses what an unknown field was meant to be: a key of Compose, a field of another level, or a misspelled one."""
+"""Guesses why a field is unknown: it is a Compose key, it is at the wrong nesting level, or it is misspelled."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from knarr.kubectl.explain.openapi_v3 import find_kind_schema
 from knarr.kubectl.hints.mistake import Mistake
 from knarr.kubectl.session import Object, Session
 
-#: The objects that lead to a field, from the outermost on, each with its path and its type.
+#: The objects that enclose a field, outermost first. Each entry has the object's path and type.
 Ancestry = tuple[tuple[FieldPath, Schema], ...]
 
 _DEPTH_MAX: Final = 3  # how many levels deeper to search for a misplaced field
@@ -70,7 +70,7 @@ _COMPOSE_KEYS_BY_TYPE: Final = {
     "VolumeMount": {"source": "use name", "target": "use mountPath"},
     "ResourceRequirements": {"reservations": "use requests"},
 }
-#: Fields that have a different name in a similar type.
+#: Maps (type, wrong field name) to the correct name. Each wrong name comes from a similar type.
 _CONFUSED: Final = {
     ("ContainerPort", "port"): "containerPort",
     ("ContainerPort", "targetPort"): "containerPort",

@@ -77,7 +77,7 @@ class _Walk:
     def value(self, value: Any, schema: Schema, path: FieldPath, above: Ancestry, example: str) -> Iterator[Mistake]:
         """Check one value.
 
-        example: how to write the innermost field of the path.
+        example: advice for the user on how to write the last field in `path`.
         """
         shape = schema.shape
         if value is None:

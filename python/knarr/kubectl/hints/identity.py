@@ -14,7 +14,7 @@ from knarr.kubectl.session import Object, Session
 
 
 def title(document: Any) -> str:
-    """A document's title, such as `Deployment web`, as far as the document has a kind and a name."""
+    """A document's title, such as `Deployment web`. A missing kind or name is left out."""
     if not isinstance(document, dict):
         return ""
     metadata = document.get("metadata")
@@ -32,7 +32,8 @@ def mistakes_of(session: Session, document: Object, error: Exception) -> Iterato
     metadata = document.get("metadata") or {}
     if not isinstance(metadata, dict):
         return
-    if "served" in vars(session):  # Otherwise the error came before any request.
+    # Check the kind only if the session has cached discovery. Otherwise the error came before any request.
+    if "served" in vars(session):
         yield from _unserved_kind(session, document["apiVersion"], document["kind"])
     if not metadata.get("name") and not metadata.get("generateName"):
         yield Mistake(("metadata",), "is missing; indent it below metadata", "metadata.name")

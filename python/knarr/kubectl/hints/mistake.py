@@ -8,6 +8,6 @@ from knarr.files.documents import FieldPath
 
 
 class Mistake(NamedTuple):
-    path: FieldPath  # leads to the mistake, or to its nearest parent that is in the file
+    path: FieldPath  # the path of the wrong field, or of its nearest ancestor if the field is not in the file
     cure: str
     field: str = ""  # the name to show, if it differs from the path

@@ -1,4 +1,4 @@
-"""KYAML, the subset of YAML in which indentation has no meaning: all collections have brackets, and all strings quotes.
+"""Writes KYAML, a subset of YAML in which indentation has no meaning. Collections are bracketed and strings are quoted.
 
 Source: KEP-5295, and `sigs.k8s.io/yaml/kyaml` for the layout.
 """

@@ -1,4 +1,4 @@
-"""Sorts so that equal items end in the order that kubectl prints. Ties are common: event times are whole seconds.
+"""A sort that orders equal items exactly as kubectl does. Ties are common, because event times are whole seconds.
 
 kubectl uses Go's sort.Sort, which is pattern-defeating quicksort (Orson Peters, 2021) and not stable. The thresholds
 and the order of comparisons here are Go's, because each of them decides where equal items go.
@@ -11,7 +11,7 @@ from functools import cmp_to_key
 from typing import Final
 
 _INSERTION_MAX: Final = 12
-#: From this length on, a range gets a better pivot, and a nearly sorted range is finished by moving a few items.
+#: A range of at least this length gets a better pivot. If it is nearly sorted, the sort only moves the misplaced items.
 _LONG_MIN: Final = 50
 _MISPLACED_MAX: Final = 5
 _DESCENDING: Final = 12  # the inversion count of `_choose_pivot` if all samples of a long range are descending
@@ -34,7 +34,7 @@ class _Sorter[T]:
         items, less = self._items, self._less
         balanced = untouched = True
         while (length := end - start) > _INSERTION_MAX:
-            if not bad_splits_left:  # rare. Go uses heapsort here, so equal items may end in another order
+            if not bad_splits_left:  # rare. Go uses heapsort here, so the order of equal items may differ
                 items[start:end] = sorted(items[start:end], key=cmp_to_key(self._compare))
                 return
             if not balanced:
@@ -70,7 +70,7 @@ class _Sorter[T]:
         self._items[one], self._items[other] = self._items[other], self._items[one]
 
     def _shift_into_place(self, positions: range) -> None:
-        """Swap the item at each position with the one before it, until two are in order."""
+        """Swap the item at each position with its left neighbor. Stop at the first pair that is already in order."""
         for at in positions:
             if not self._less(self._items[at], self._items[at - 1]):
                 return
@@ -127,7 +127,7 @@ class _Sorter[T]:
         return False
 
     def _break_patterns(self, start: int, length: int) -> None:
-        """After a bad split, swap the three middle items with ones that xorshift chooses, seeded with the length."""
+        """After a bad split, swap the three middle items with random items. The length seeds the xorshift generator."""
         state, middle = length, start + length // 4 * 2
         for at in (middle - 1, middle, middle + 1):
             state ^= state << 13 & _MASK

@@ -1,7 +1,7 @@
 """Aligns text whose cells end with tabs, like Go's text/tabwriter.
 
-The cells of a column are as wide as the widest among adjacent lines that have that column. The last cell of a line ends
-with the line, so it does not count:
+Adjacent lines that all have a certain column form a block. Within the block, the column is as wide as its widest cell.
+The last cell of a line has no tab after it, so it does not count:
 
     "a\\tbb\\tc\\nccc\\td\\te"  ->  "a    bb  c"
                                  "ccc  d   e"

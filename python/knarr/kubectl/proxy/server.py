@@ -3,8 +3,8 @@
 Each request gets a connection of its own, which ends with the response. So the proxy parses only the heads of requests
 and responses, and copies watches and upgraded connections (port-forward, exec) like any other traffic.
 
-Because everyone who reaches the server has the user's rights, a request must pass the filter first. Browsers are kept
-out by their Host header: a page cannot pretend to be from localhost.
+Everyone who reaches the proxy has the user's rights, so a request must pass the filter first. The filter checks the
+Host header to keep browsers out: a web page cannot pretend to be from localhost.
 
 Source: kubectl `pkg/proxy/proxy_server.go`.
 """
@@ -31,7 +31,7 @@ from knarr.kubectl.errors import CommandError
 
 Patterns = tuple[re.Pattern[str], ...]
 
-_HEAD_BYTES_MAX: Final = 1 << 20  # as much as Go's server reads
+_HEAD_BYTES_MAX: Final = 1 << 20  # the same limit as in Go's HTTP server
 _CHUNK_BYTES: Final = 1 << 16
 _CLIENT_SILENCE_SECONDS: Final = 300
 """How long a client may be silent while it reads the last output of an upgraded connection."""
@@ -135,7 +135,7 @@ class ProxyServer:
                 await sending
                 if switched:
                     await _copy_stream(reader, to_server)
-                # Returning would end the connection, but a server that has stopped reading may still be sending output.
+                # The server may still send output after it has stopped reading, and returning would end the connection.
                 # So wait for the client's EOF.
                 await _copy_stream(reader, None)
 

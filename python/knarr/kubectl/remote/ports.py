@@ -30,8 +30,8 @@ def parse_ports(words: Sequence[str], item: Object, pod: Object) -> list[PortMap
 
 
 def parse_listen_addresses(words: Iterable[str]) -> dict[str, bool]:
-    """Map each address to listen on to True if the user gave it, or False if `localhost` implies it. Raises
-    CommandError."""
+    """Return the listen addresses as keys. A value is True if the user gave the address explicitly, or False if
+    `localhost` implies the address. Raises CommandError."""
     found: dict[str, bool] = {}
     for word in words:
         if word == "localhost":

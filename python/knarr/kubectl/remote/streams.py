@@ -1,4 +1,4 @@
-"""Sessions with a command in a container, with the user's own streams and terminal.
+"""Connects the user's standard streams and terminal to a command in a container.
 
     main thread     what the command prints  -->  standard output, standard error; finally its exit code
     second thread   standard input, the size of the window  -->  the command
@@ -49,7 +49,7 @@ def exec_in_container(session: Session, place: Place, container: str, command: S
 
 
 def attach(session: Session, place: Place, container: str) -> None:
-    """Attach to a container of a pod, or with "" to its default container. Raises CommandError, ApiError."""
+    """Attach to a container of a pod. "" means the pod's default container. Raises CommandError, ApiError."""
     stdin, tty, quiet = session.flags.stdin, session.flags.tty, session.flags.quiet
     pod = session.get(place.path())
     if pod["status"].get("phase") in ("Succeeded", "Failed"):
@@ -124,14 +124,14 @@ def write_unbuffered(data: bytes, stream: TextIO | None = None) -> None:
 def connect_to_container(
     session: Session, place: Place, container: str, command: Sequence[str] | None, *, stdin: bool, tty: bool = False
 ) -> Remote:
-    """Start a command, or with None connect to the running process."""
+    """Start a command in the container. If the command is None, attach to the running process instead."""
     path = place.path("attach" if command is None else "exec")
     with as_command_error(ApiError, UPGRADE_FAILED):
         return session.finish(open_session(session.http, path, container, command or (), stdin=stdin, tty=tty))
 
 
 def _print_remote_output(remote: Remote) -> None:
-    """Copy the command's output to the same local streams. Raises CommandError if it could not be started."""
+    """Copy the command's stdout and stderr to the local ones. Raises CommandError if the command could not start."""
     streams = {STDOUT: sys.stdout, STDERR: sys.stderr}
     with as_command_error(CommandFailed):
         while (message := finish(remote.read())) is not None:

@@ -131,7 +131,7 @@ def require_only_files(line: Line) -> None:
 
 
 def use_kustomization(flags: Flags) -> None:
-    """Treat the directory of -k like one of -f, so that only `read_raw_objects` has to tell them apart."""
+    """Store the -k directory as the value of -f, so that only `read_raw_objects` has to tell the two flags apart."""
     if flags.filename:
         raise CommandError("only one of -f or -k can be specified")
     if flags.recursive and flags.is_given("recursive"):
@@ -355,7 +355,7 @@ def find_places(
 
 
 def for_each_object(session: Session, line: Line, work: Callable[[Item], None], *, lists: bool = False) -> int:
-    """Fetch each object that the command line names, and call `work` with it. An error does not stop the others.
+    """Fetch each object that the command line names, and call `work` with it. Continue after an error.
     Returns the number of objects, or raises all errors at the end."""
     errors: list[Exception] = []
     count = 0

@@ -136,7 +136,7 @@ def _submit_all(
 
 
 def _identity(item: Object) -> tuple[Any, ...]:
-    """An object's uid, or else its kind, namespace and name, because a last-applied configuration has no uid."""
+    """Identify an object by its uid, or else by kind, namespace and name. A last-applied configuration has no uid."""
     meta = item.get("metadata") or {}
     uid = meta.get("uid")
     return (uid,) if uid else (item.get("kind"), meta.get("namespace"), meta.get("name"))
@@ -164,7 +164,7 @@ def _equal_ignoring_comments(left: str, right: str) -> bool:
 
 
 def _without_header(text: str) -> str:
-    """Remove the comments at the top. A later line that begins with '#' may be part of a string, such as a script."""
+    """Remove only the comments at the top, because a later '#' line may be part of a string, such as a script."""
     return "".join(dropwhile(lambda line: line.lstrip()[:1] in ("", "#"), text.splitlines(keepends=True)))
 
 

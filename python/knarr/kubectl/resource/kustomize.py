@@ -1,4 +1,4 @@
-"""Builds a kustomization with the program kustomize, which kubectl has built in."""
+"""Builds a kustomization by running the external program kustomize. In kubectl, kustomize is built in."""
 
 from __future__ import annotations
 

@@ -1,5 +1,5 @@
-"""What the commands that change objects have in common: flags, the query of their requests, and messages that name the
-file of an object."""
+"""Shared code for the commands that change objects: flags, query parameters, and messages that name an object's
+file."""
 
 from __future__ import annotations
 

@@ -135,8 +135,10 @@ def _set_local(session: Session, flags: Flags, resources: list[str], change: Mut
 
 
 def _as_typed(item: Object) -> Object:
-    """The object as Go's types write it, with their empty fields, such as `status: {}`. Raises ProtobufError for
-    a field of the wrong type, or a kind that is not built in."""
+    """The object as Kubernetes' Go types serialize it, including empty fields such as `status: {}`.
+
+    Raises ProtobufError for a field of the wrong type, or a kind that is not built in.
+    """
     typed: Object = protobuf_decode(protobuf_encode(item))
     return typed
 

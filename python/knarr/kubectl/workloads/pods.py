@@ -63,7 +63,7 @@ def fetch_by_name(session: Session, word: str) -> Item:
 
 
 def fetch_targets(session: Session, words: Sequence[str]) -> Iterator[Item]:
-    """The objects that the words name, or those of -f. Raises CommandError, ApiError."""
+    """Fetch the objects named in `words`, or in the files of -f. Raises CommandError, ApiError."""
     if words and session.flags.filename:
         raise CommandError(
             "when paths, URLs, or stdin is provided as input, you may not specify resource arguments as well"

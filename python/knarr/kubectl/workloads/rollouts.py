@@ -1,7 +1,7 @@
 """What a rollout has done so far, and the earlier revisions of a workload.
 
-Deployments keep their revisions as ReplicaSets, DaemonSets and StatefulSets as ControllerRevisions. Source: kubectl
-`pkg/polymorphichelpers/history.go`.
+A Deployment keeps its revisions as ReplicaSets. A DaemonSet or StatefulSet keeps them as ControllerRevisions. Source:
+kubectl `pkg/polymorphichelpers/history.go`.
 """
 
 from __future__ import annotations

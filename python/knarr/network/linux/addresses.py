@@ -71,7 +71,7 @@ def virtual_addresses() -> set[str]:
 
 
 def is_refresh(kind: int, body: bytes) -> bool:
-    """Whether a notification only adds a virtual address, or extends its lifetime."""
+    """Whether a notification just reports that a virtual address was added or had its lifetime extended."""
     return kind == NEW_ADDRESS and _parse(body).is_virtual
 
 

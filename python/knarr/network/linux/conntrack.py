@@ -58,7 +58,9 @@ class Connection(NamedTuple):
 
     client: str
     server: str  # after DNAT
-    is_evictable: bool  # not "assured": half-open TCP or short-lived UDP, which a full table drops for a new entry
+    # Whether a full table may drop this entry to make room. True unless the kernel marks the entry as "assured".
+    # Half-open TCP connections and short-lived UDP flows are evictable.
+    is_evictable: bool
 
 
 class Attempt(NamedTuple):
@@ -86,7 +88,7 @@ def unanswered_attempts(count: int) -> list[Attempt]:
 
 
 def sample(count: int) -> list[Connection]:
-    """Read up to `count` connections. They are random, because the kernel lists them by a keyed hash."""
+    """Read up to `count` connections. The sample is random, because the kernel orders its entries by a keyed hash."""
     connections = []
     with connect() as kernel:
         for entry in islice(netfilter_request(kernel, GET, DUMP, family=socket.AF_UNSPEC), count):
@@ -159,7 +161,7 @@ def delete_flows(is_stale: Callable[[Flow], bool], family: Family = IPV4) -> int
 
 
 def parse_flows(entries: Iterable[bytes]) -> Iterator[Flow]:
-    """The UDP flows among the kernel's entries, which are given as attributes."""
+    """Yield the UDP flows among the kernel's conntrack entries. Each entry is a sequence of netlink attributes."""
     for entry in entries:
         tuples = dict(parse_attributes(entry))
         original = _tuple_address(tuples[ORIGINAL], DESTINATION)

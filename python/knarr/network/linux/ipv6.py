@@ -64,14 +64,14 @@ def why_disabled() -> str:
 
 
 def why_unsupported(node_ip: str, has_own_runtime_network: bool = False) -> str:
-    """Why this host's pods cannot have IPv6 addresses; "" if they can. The host itself needs none."""
+    """Why this host's pods cannot have IPv6 addresses; "" if they can. The host needs no IPv6 address of its own."""
     if has_own_runtime_network:
         return "with --cri, the runtime gives pods their addresses"
     if why := why_disabled():
         return why
     if shutil.which(IPV6.iptables) is None:
         return f"{IPV6.iptables} is not installed"
-    with suppress(OSError):  # A missing link, as while a VPN restarts, has no MTU to check.
+    with suppress(OSError):  # Skip the MTU check if the link is missing, for example while a VPN restarts.
         name = socket.if_indextoname(_link_with(node_ip))
         if (mtu := _read_mtu(name)) < MTU_MIN:
             return f"the MTU of {name} is {mtu}, and IPv6 needs {MTU_MIN}"
@@ -89,7 +89,7 @@ def _read_mtu(name: str) -> int:
 
 
 def choose_address(addresses: Iterable[LinkAddress], current: str = "") -> LinkAddress | None:
-    """The stable address that stands for a host: the current address, else a global one, else a unique local one."""
+    """Choose a stable address for the host. Prefer `current`, then a global address, then a unique local address."""
 
     def rank(each: LinkAddress) -> tuple[bool, bool, IPv6Address]:
         address = IPv6Address(each.address)

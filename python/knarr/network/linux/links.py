@@ -19,7 +19,7 @@ COMMAND_SECONDS_MAX = 60
 
 
 class CannotStart(OSError):
-    """A program could not be started, for another reason than its absence."""
+    """A program could not be started. A missing program raises FileNotFoundError instead."""
 
 
 def run(

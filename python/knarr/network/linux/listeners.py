@@ -61,8 +61,8 @@ def listeners() -> set[Socket]:
 def _query_tcp_listeners(family: int) -> set[Socket] | None:
     """Ask tcp_diag for the listeners.
 
-    Unlike /proc, this skips the kernel's table of connections, which takes milliseconds even when it is empty. None if
-    the kernel lacks tcp_diag.
+    Unlike /proc, tcp_diag does not scan the kernel's connection table. That scan takes milliseconds even if the table
+    is empty. Returns None if the kernel lacks tcp_diag.
     """
     request = DIAG_REQUEST.pack(family, socket.IPPROTO_TCP, 1 << int(LISTENING["tcp"], 16))
     try:

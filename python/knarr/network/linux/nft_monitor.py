@@ -1,4 +1,4 @@
-"""Notices when another program changes one of our nftables tables, without listing them.
+"""Notices when another program changes one of our nftables tables. This module never lists the tables.
 
 The kernel announces each changed table, chain, rule and element, and ends each transaction with a new generation
 number. So a check costs one system call while nothing changes, however large the tables are. Source:

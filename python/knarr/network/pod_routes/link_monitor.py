@@ -1,4 +1,4 @@
-"""Notices changes of links, addresses and routes, so that a periodic check need not start `ip` while there are none."""
+"""Notices changes of links, addresses and routes, so that a periodic check runs `ip` only after a change."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class LinkMonitor:
         return rtnetlink.subscribe(self, self._groups, QUEUE_BYTES)
 
     def check_if_changed(self, check: Callable[[], None], desired: object = None) -> None:
-        """Call `check`, unless it has succeeded for the same `desired`, and the kernel has announced nothing since."""
+        """Call `check`. Skip it if it has passed for the same `desired` and the kernel has reported no change since."""
         announced = netlink.read_notifications(self._announcements)
         if announced is None or not all(is_refresh(*each) for each in announced) or self._checked != (desired,):
             self._checked = None

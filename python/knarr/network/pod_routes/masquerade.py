@@ -1,6 +1,8 @@
-"""Masquerades traffic that leaves the pod network: it gets the node's address, because nobody outside knows the
-pods' addresses. Traffic from outside that goes through a tunnel to another node gets this node's address too, so
-that the replies return through the tunnel. Pods of a routed range keep their addresses.
+"""Masquerades traffic that leaves the pod network.
+
+This traffic gets the node's address, because nobody outside knows the pods' addresses. Outside traffic gets this node's
+address too if it is tunneled to another node, so that the replies return through the tunnel. Pods keep their addresses
+if their range is routed, which means that the hosts' network can reach the range.
 
 There is one table per bridge, with the bridge's name. The bridge plugin's own option (ipMasq) would run iptables
 several times whenever a pod starts or stops, which delays the start by some 75 ms.
@@ -28,8 +30,8 @@ def render_table(bridge: str, cidrs: Sequence[str], cluster_cidr: str, routed: S
     may be missing until the agent has read it from the cluster. routed: the ranges that the hosts' network can reach.
 
     Pods may send larger packets than the tunnel allows, so the rules set the maximum segment size when a TCP connection
-    starts. This table repeats the LOOPBACK_GUARD of the table of Services, because that table may be loaded only after
-    the first pod has started.
+    starts. This table repeats the Service table's LOOPBACK_GUARD, because the first pod may start before the Service
+    table is loaded.
     """
     lines = []
     reachable = [ipaddress.ip_network(each, strict=False) for each in routed]

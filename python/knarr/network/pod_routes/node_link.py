@@ -26,7 +26,7 @@ class _StoredLink(TypedDict):
     mtu: int
     tunnel: bool
     probes: bool
-    ipv6: NotRequired[str]  # only if the node routes IPv6; "" if the link has no such address
+    ipv6: NotRequired[str]  # present only if the node routes IPv6; "" if the link has no IPv6 address
 
 
 class NodeLink(NamedTuple):

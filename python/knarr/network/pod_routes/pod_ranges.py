@@ -1,7 +1,7 @@
 """The address ranges of all pods: the configured one, and those that were added to the running cluster.
 
-Added ranges are in an annotation of the namespace kube-system, which cannot be deleted. The API server reads it there
-when it assigns a range to a Node (`knarr-kinds/src/node/ranges.rs`). Like kube-proxy's `--cluster-cidr`, a
+Added ranges are in an annotation of the namespace kube-system, which cannot be deleted. The API server reads the
+annotation when it assigns a range to a Node (`knarr-kinds/src/node/ranges.rs`). Like kube-proxy's `--cluster-cidr`, a
 `cluster_cidr` in this package may be several ranges, separated by commas. The IPv6 ranges come last; they have an
 annotation of their own (`knarr.conventions.ipv6`).
 """

@@ -71,7 +71,7 @@ def _run(session: Session, line: Line) -> None:
     flags = line.flags
     require_only_files(line)
     _validate_flags(flags)
-    # `knarr plan` skips this check, because it has its own --accept flag, and --atomic does not affect the plan.
+    # Skip this check for `knarr plan`. That command has its own --accept flag, and --atomic does not affect the plan.
     if not session.is_rehearsal:
         _validate_atomic_flags(flags)
     kinds = prunable_kinds(session, flags.prune_allowlist) if flags.prune else []
@@ -236,7 +236,10 @@ def _apply_client_side(session: Session, item: Item, params: Mapping[str, str]) 
 
 
 def _with_configuration(item: Object) -> Object:
-    """Add the last-applied annotation. Its value omits the GATE annotation, which a release adds, not the user."""
+    """Add the last-applied annotation.
+
+    Its value omits the GATE annotation, because GATE comes from a release and not from the user.
+    """
     annotations = dict(annotations_of(item))
     if (gate := annotations.pop(GATE, None)) is None:
         return with_last_applied(item)

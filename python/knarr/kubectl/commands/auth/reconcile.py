@@ -14,7 +14,7 @@ from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode, result_p
 from knarr.kubectl.resource.builder import FILES, Item, read_manifests
 from knarr.kubectl.session import Object, Place, Session
 
-_ATTEMPTS: Final = 3  # somebody may create, change or delete the object at the same time
+_ATTEMPTS: Final = 3  # Retry, because another client may create, change or delete the object at the same time.
 _RULE: Final = ("verbs", "apiGroups", "resources", "resourceNames", "nonResourceURLs")
 _SUBJECT: Final = ("kind", "apiGroup", "name", "namespace")
 

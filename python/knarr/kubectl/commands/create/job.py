@@ -32,7 +32,7 @@ def _create_job(session: Session, line: Line) -> None:
 
 
 def _job_from_cronjob(session: Session, name: str, source: str) -> tuple[Object, Object]:
-    """The metadata and spec of the job that a CronJob (`cronjob/tick`) would start now. The CronJob owns it."""
+    """The metadata and spec of the Job that a CronJob (`cronjob/tick`) would start now. The CronJob owns the Job."""
     word, slash, cronjob = source.partition("/")
     if not slash:
         raise CommandError("from must be an existing cronjob")

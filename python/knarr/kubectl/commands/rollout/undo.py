@@ -40,7 +40,7 @@ def _undo(session: Session, line: Line) -> None:
 
 
 def _roll_back(session: Session, place: Place, item: Object, number: int, how: str) -> str:
-    """Roll back to revision `number`, or with 0 to the previous one. Returns the message. Raises CommandError."""
+    """Roll back to revision `number`; 0 means the previous revision. Returns the message. Raises CommandError."""
     kind = item["kind"]
     check_kind(place, "rollbacker", "rollbacker")
     revision = _find_revision(list_revisions(session, place, item), number, item)

@@ -94,7 +94,7 @@ def _read_stdin_variables() -> Iterator[Object]:
 
 
 def _import_variables(session: Session, flags: Flags) -> list[Object]:
-    """Variables that refer to the keys of the ConfigMap or Secret of --from."""
+    """Build variables that refer to the keys of a ConfigMap or Secret. --from names that object."""
     items, errors = fetch_all(session, Line(flags.without("filename", "all", "selector"), [flags.from_]))
     raise_all(errors)
     found = []
