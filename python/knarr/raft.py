@@ -115,8 +115,8 @@ class Member:
         return revision
 
     def read(self, key: str) -> tuple[bytes, int] | None:
-        """The value of a key and the revision of its last change, or None. Includes everything that any member has
-        acknowledged before. Raises NoLeader."""
+        """The value of a key and the revision of its last change, or None. The read sees every write that any member
+        acknowledged before the call. Raises NoLeader."""
         start = _encode_key(key)
         with translate_errors():
             rows, _ = self.records.read(start, start + b"\0")

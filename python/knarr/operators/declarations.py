@@ -52,7 +52,8 @@ def _check_trigger(trigger: Any) -> None:
     name = type(trigger).__name__
     if trigger.fields is not None:
         check_items(f"{name}.fields", trigger.fields, str)
-    if trigger.only_if is not None:  # An exception in `only_if` would lose the keys of other controllers.
+    # Users may not set `only_if`, because an exception in it would make other controllers miss their keys.
+    if trigger.only_if is not None:
         raise UsageError(f"{name}.only_if is reserved for knarr's own controllers; return an empty Plan instead")
     for field in ("containing", "with_field"):
         pair = getattr(trigger, field, None)

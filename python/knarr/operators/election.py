@@ -4,7 +4,8 @@ Without `lease=`, `roles()` cannot know which Lease name `run` will get, and RBA
 the control plane's. So the requested Lease may be forbidden. The operator then uses a substitute: a Lease that is named
 after its account, and annotated with the requested name.
 
-Once a substitute exists, a candidate must hold both Leases if it has access to both, or else the one that it can use.
+Once a substitute exists, a candidate with access to both Leases must hold both. A candidate with access to only one
+Lease must hold that Lease.
 """
 
 from __future__ import annotations

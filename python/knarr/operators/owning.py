@@ -74,7 +74,7 @@ def controller[R: Row](
     all_watches = [Watch(resource, row, (Itself(),)), Watch(resource, Deletion), *watches]
     all_watches += [Watch(kind, each, wakes_owner) for kind, each in owned.items()]
     all_writes = [Writes(resource, ("patch",), "status"), *(Writes(kind, ("apply",)) for kind in owned), *writes]
-    if owned:  # Some servers require this for an owner reference with blockOwnerDeletion.
+    if owned:  # Some servers require `update` on `finalizers` to set blockOwnerDeletion in an owner reference.
         all_writes.append(Writes(resource, ("update",), "finalizers"))
 
     def decorate(function: Callable[[R, Views], Plan | Awaitable[Plan]]) -> Controller:

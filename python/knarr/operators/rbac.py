@@ -25,8 +25,8 @@ def roles(
     `watch_namespace`, or else to `default`.
 
     Pass the same `watch_namespace` and `lease` as to `run`. With `watch_namespace`, only cluster-scoped kinds get a
-    ClusterRole. `lease` allows exactly that Lease, by a Role, and `""` allows none. By default, the operator's role
-    allows Leases with the name of one of the controllers or of their accounts.
+    ClusterRole. If `lease` is a name, a Role allows only that Lease. `lease=""` allows no Lease. By default, the
+    operator's role allows the Leases that are named after a controller or a controller's account.
     """
     check_operator(controllers, watch_namespace)
     account, namespace = controllers[0].account, namespace or watch_namespace or "default"
@@ -41,10 +41,10 @@ def roles(
     identity = {"name": account, "namespace": namespace}
     made: list[Object] = [{"apiVersion": "v1", "kind": "ServiceAccount", "metadata": identity}]
     for scope, listed in rules.items():
-        # Roles outside the watched scope get a suffix, because the operator's installations for other namespaces need
-        # roles of their own there.
+        # A role outside the watched scope gets a namespace as its suffix. The operator may also be installed for other
+        # namespaces, and each installation needs its own role.
         name = account if scope == watch_namespace else f"{account}:{watch_namespace or namespace}"
-        # Callers may change the result, so it shares no list with the declarations.
+        # Copy the lists, so that a caller who changes the result does not change the declarations.
         copies = [{field: list(values) for field, values in rule.items()} for rule in listed]
         unique = [rule for at, rule in enumerate(copies) if rule not in copies[:at]]
         metadata = {"name": name, "namespace": scope} if scope else {"name": name}

@@ -3,11 +3,11 @@
 An example is a reconcile that generates a new password each time. The consecutive reconciles of such a loop are called
 a "series". A reconcile continues a series if all of this holds:
 
-- It writes something other than last time, and a change to an object of the written kind has woken the key. So a
-  repair of what others keep changing does not count, and neither does a heartbeat by `requeue_after`.
-- Nobody else has changed what it reads.
-- It writes the same object again, or what it reads has not changed at all. So creating objects one by one until there
-  are enough does not count.
+- Its writes differ from the previous reconcile's, and a change to an object of the written kind has woken the key.
+  This excludes repairing an object that others keep changing, and a heartbeat that uses `requeue_after`.
+- Nobody else has changed the objects that the reconcile reads.
+- The reconcile writes the same object again, or reads exactly the same data as before. This excludes creating objects
+  one by one until there are enough.
 
 Any other reconcile ends the series. So does a plan with `requeue_after=0`, because such a plan deliberately works in
 many steps. Nothing here reads a clock.

@@ -36,7 +36,9 @@ _WARNINGS_KEPT: Final = 1000  # A warning is not repeated while it is among this
 _WARNING_LENGTH_MAX: Final = 1000
 _RECHECK_SECONDS_MIN, _RECHECK_SECONDS_MAX = 0.25, 60.0  # the back-off while a declared kind is not served
 _FIRST_CHECK_SECONDS_MAX: Final = 10.0
-_STATUS_STEP_SECONDS: Final = 0.025  # The runner postpones frequent writes of a status; a key must not spin meanwhile.
+#: Replaces `requeue_after=0` in a plan that writes a status. The runner postpones frequent status writes, and without
+#: this delay the key would be reconciled in a busy loop meanwhile.
+_STATUS_STEP_SECONDS: Final = 0.025
 
 
 class Operator(Hooks):
@@ -51,7 +53,7 @@ class Operator(Hooks):
         self.required = {watch.resource for each in controllers for watch in each.watches if not watch.deferred}
         self.rewrites = {each.name: Rewrites() for each in controllers}
         self._client = HttpClient(connection, user_agent="knarr-controllers")
-        # For each kind, the failure count of its watch at the time when a list of the kind last succeeded.
+        # For each kind: how often its watch had failed when the kind was last listed successfully.
         self._listable_at: dict[Resource, int] = {}
         self._warn_once = lru_cache(_WARNINGS_KEPT)(lambda message, text: _log.warning(message, extra={"cause": text}))
 

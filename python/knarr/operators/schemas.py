@@ -140,8 +140,8 @@ def _check_resource_names(resource: Resource) -> None:
     if "/" in resource.plural:
         return
     similar = [each for each in _built_in_shapes() if resembles(resource, each)]
-    # Accept an unknown version, because other servers may have it. A group with a dot may be a custom group, so there
-    # also accept a name that resembles a built-in kind of another group.
+    # Accept an unknown version, because other servers may have it. A group with a dot may be a custom group, so its
+    # resources are not compared with the built-in kinds of other groups.
     same_group = [each for each in similar if each.group == resource.group]
     meant = [each for each in same_group if each.version == resource.version]
     if not same_group and "." not in resource.group:

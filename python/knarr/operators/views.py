@@ -125,7 +125,8 @@ class CheckedViews(Views):
             return
         if "/" in name:
             self._report(f"{name!r} is a key, not a name; write get(*key.split('/'))")
-        if self._key or len(self._lenses[watch.row]):  # In `given`, the name may be the key of a deleted object.
+        # Views from `given` have no current key. There, a miss in an empty view may be a test of a deleted object.
+        if self._key or len(self._lenses[watch.row]):
             self.explain_empty(resource, namespace)
         self.check_order(watch, namespace, name)
 
@@ -160,7 +161,7 @@ class _CheckedCounts:
 
 
 class _CheckedLens:
-    """Implements `Lens`. The core checks which arguments are strings."""
+    """Implements `Lens`. The types of the string arguments are checked by the core."""
 
     def __init__(self, views: CheckedViews, watch: Watch, lens: Lens[Any]) -> None:
         self._views, self._watch, self._lens = views, watch, lens

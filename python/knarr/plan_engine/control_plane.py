@@ -143,8 +143,8 @@ class ControlPlane:
             started.set_result(None)
             return Plan()
 
-        # The controller `witness` watches each copied kind, so that each has a view that `Steps` can wait for. It
-        # starts at the same time as the garbage collector.
+        # `Steps` can wait only for kinds that have a view, so the controller `witness` watches every copied kind.
+        # `witness` starts at the same time as the garbage collector.
         watches = tuple(Watch(each, Identity) for each in copied)
         witness = Controller("witness", "witness", watches, (), report_start, workers=1, catalog=True, initial=("/",))
         controllers = map(self._creation.wrap, load(controller_names(is_knarr=is_knarr)))

@@ -31,7 +31,7 @@ _NAMES: Final = (
 )
 _KNARRS_OWN: Final = ("restart_on_change", "rollback")
 _KIND_BY_CONTROLLER: Final = {name.lower(): name for name, kind in WORKLOAD_KINDS.items() if kind.creates == "Pod"}
-#: Once a workload has created about this multiple of its desired pod count, it is assumed to replace pods for ever.
+#: A workload is assumed to replace its pods for ever once it has created about this many pods per desired replica.
 _REPLACEMENTS_MAX: Final = 5
 _SPARE_PODS: Final = 10
 
@@ -116,8 +116,8 @@ def _owner_for(controller: str, key: str) -> Ref | None:
 def _sample(pod: Object, owner: Ref) -> Object:
     """A copy of a pod for a dry run.
 
-    The copy gets a generated name, because its name must be unused. It turns off blockOwnerDeletion, which would need
-    more rights.
+    The copy uses generateName, because the dry run needs an unused name. blockOwnerDeletion is turned off, because
+    setting it would need more permissions.
     """
     metadata = {key: value for key, value in pod["metadata"].items() if key != "name"}
     owners = [each | {"blockOwnerDeletion": False} for each in metadata["ownerReferences"]]
@@ -136,7 +136,7 @@ def with_changes(pod: Object, sample: Object, admitted: Object) -> Object:
     for name, value in admitted["spec"].items():
         if spec.get(name) == sample["spec"].get(name):
             spec[name] = value
-        elif name == "volumes":  # Each pod of a StatefulSet has its own claims.
+        elif name == "volumes":  # Only append the added volumes, because each pod of a StatefulSet has its own claims.
             known = {each["name"] for each in sample["spec"].get(name, ())}
             spec[name] = [*spec.get(name, ()), *(each for each in value if each["name"] not in known)]
     return pod | {"metadata": metadata, "spec": spec}

@@ -95,7 +95,7 @@ def _object_ref(view: WorkloadState, ref: Ref) -> ObjectRef:
 def _has_kept_claim(before: State, after: State, key: Key) -> bool:
     """Whether a claim existed before the change, and stays.
 
-    An unknown claim may just be unreadable, so it counts if a ready pod used it before the change.
+    A claim that the copy lacks may just be unreadable, so the result is True if a ready pod used the claim before.
     """
     old, new = before.claims.get(key), after.claims.get(key)
     if old is None:

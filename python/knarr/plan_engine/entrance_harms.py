@@ -175,7 +175,7 @@ class _Replay:
 
 
 def _served_services(rows: Iterable[Entrance]) -> set[Ref]:
-    """The Services that have a ready endpoint, whoever may reach it."""
+    """The Services that have a ready endpoint, regardless of which clients may reach it."""
     return {
         source_of(row)
         for row in rows

@@ -23,8 +23,8 @@ from knarr.plan_engine.records import Ref, State
 CLOSED: Final = "entrance-closed"
 DOUBTED: Final = "entrance"
 _MISLED: Final = "entrance-misled"
-#: These codes depend on which clients are running. So for an in-cluster port, they count only if a client has lost
-#: its access.
+#: These obstacle codes depend on which clients are running. So for an in-cluster port, they are reported only if a
+#: client has lost its access.
 _CLIENT_DEPENDENT_CODES: Final = ("ClientNotAllowed", "EgressNotAllowed", "DnsNotAllowed", "UnknownClient")
 #: Clients in these namespaces are ignored. They reach an application's Service only to serve a route, and the route has
 #: its own row.
@@ -131,7 +131,9 @@ class Comparison:
         elif source.kind != "Service":
             cause = "it no longer has this host and path"
         elif not (item["spec"].get("ports") or self._before.state.routing[source]["spec"].get("ports")):
-            return []  # A portless Service's port rows come and go with its pods. Its name has a separate row.
+            # Not a failure: if a Service declares no ports, its rows for ports come and go with its pods. The
+            # Service's name has a separate row.
+            return []
         else:
             cause = "it no longer has this port"
         return [Failure(CLOSED, source, cause, "Removed")]
@@ -139,8 +141,8 @@ class Comparison:
     def _new_obstacle(self, old: Entrance, new: Entrance) -> Obstacle | None:
         doubt = new.way.doubt
         if doubt and doubt.code == "UnknownClass" and not (old.way.doubt and old.way.doubt.code == doubt.code):
-            # The class has just become unknown. Count that as an obstacle, because the address in the object's status
-            # is left over from the former controller.
+            # No controller serves the route's class any more. That is an obstacle even if the route's status has an
+            # address, because the address is left over from the former controller.
             return doubt
         return None if old.way.end and new.way.ready else new.way.end
 
@@ -228,8 +230,8 @@ class Comparison:
     def _lost_nodes_failure(self, old: Entrance, new: Entrance) -> Failure | None:
         """Return a failure if some nodes no longer answer on an entrance.
 
-        If a load balancer has its own address, that address moves with the pods. But clients that use one node's
-        address keep connecting to that node.
+        Clients that use a node's address keep connecting to that node, so their requests fail. A load balancer with its
+        own address is not affected, because that address moves with the pods.
         """
         has_own_address = old.key.kind == "published" and not old.key.name.endswith("of the nodes")
         if not new.is_local or not new.way.nodes or has_own_address:
@@ -300,7 +302,7 @@ def _ports_behind(row: Entrance) -> set[tuple[Client, str, int]]:
 
 
 def _named_ports(target: Target) -> tuple[Set[int], Set[int]]:
-    """The ports that the pods declare, and those that they must open to be ready."""
+    """The pods' declared ports, and the ports that the pods must open to become ready."""
     pod = target.replicas.sample
     return {number for _, number, _ in pod.ports}, pod.probed_ports
 

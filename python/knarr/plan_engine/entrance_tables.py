@@ -81,7 +81,7 @@ class Scopes:
     def of(self, moment: Moment, earlier: State) -> Scope:
         """The scope of one moment.
 
-        earlier: the state to which the moment applies.
+        earlier: the state just before the moment's changes.
         """
         scope = Scope()
         for key, new in moment.pods.items():

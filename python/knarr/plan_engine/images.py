@@ -38,7 +38,7 @@ def local_images(spec: Object) -> Iterator[tuple[str, str]]:
 
 
 def full_image_name(image: str) -> str:
-    from knarr.containerd import full_name  # Few plans need this package.
+    from knarr.containerd import full_name  # Imported late, because few plans need this package.
 
     return full_name(image)
 

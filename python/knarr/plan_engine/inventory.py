@@ -98,7 +98,7 @@ class Inventory:
         self._revision = revision
 
     def written_since(self, revision: int, resource: Resource) -> set[Ref]:
-        """The objects that were written since a revision. All objects count as written if the store no longer knows."""
+        """The objects that were written since a revision; all objects if the store no longer has that history."""
         changed = self.server.machinery.changed_keys(*group_version_plural(resource), revision)
         if changed is None:
             changed = [f"{namespace_of(each)}/{name_of(each)}" for each in self.objects(resource)]

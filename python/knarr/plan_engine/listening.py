@@ -1,4 +1,4 @@
-"""The ports on which the pods of a copy listen, and the probes that go to other ports."""
+"""Finds the ports on which a copy's pods listen, and reports probes that go to a port on which nothing listens."""
 
 from __future__ import annotations
 
@@ -76,7 +76,7 @@ class Sockets:
 
 
 def judge_probes(course: Course, after: State, sockets: Sockets) -> Iterator[Harm | Unknown]:
-    """Check the new pods' probes that go to ports that were not probed before the change.
+    """Check each probe of the new pods, unless its port was already probed before the change.
 
     This check is needed because every probe succeeds in the copy.
     """
@@ -117,6 +117,7 @@ def _judge_probe(
         message = f"{goal}, and it is not known whether the program listens there. If not, {_EFFECTS[probe.kind]}"
         return Unknown(type="probe-port", message=message, **workload._asdict())
     message = f"{goal}, {fault}"
-    if isinstance(probe.port, int) or probe.kind != "liveness":  # An unknown port name causes no restart.
+    # A liveness probe with an unknown port name is harmless, because it causes no restart.
+    if isinstance(probe.port, int) or probe.kind != "liveness":
         return Harm(type="probe", message=f"{message}, so {_EFFECTS[probe.kind]}", **workload._asdict())
     return None

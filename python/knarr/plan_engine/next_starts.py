@@ -69,7 +69,7 @@ class NextStarts:
             workload = self._before.workload(ref)
             if ref not in self._unmet:
                 self._unmet[ref] = _unmet_needs(needs, ref, workload)
-            # Check a CronJob before any kind of write, because any new pod may use up the quota that it needs.
+            # Check a CronJob before a write to any kind, because any new pod may use up the CronJob's quota.
             if ref not in self._refusals and (is_admitting or ref.kind == "CronJob"):
                 self._refusals[ref] = self._refusal(ref, workload)
 

@@ -1,4 +1,4 @@
-"""A copy's workloads, claims, volumes and nodes at one moment, for the checks that need more than their records."""
+"""A copy's workloads, claims, volumes and nodes at one moment, for checks that need more than records.py keeps."""
 
 from __future__ import annotations
 
@@ -93,7 +93,7 @@ def _list_workloads(inventory: Inventory) -> Iterator[Object]:
     owners = {ref: each.owner for ref, each in state.workloads.items() if ref.kind in _NUMEROUS_KINDS}
     owners |= {Ref("Pod", *key): pod.owner for key, pod in state.pods.items() if pod.owner not in state.workloads}
     for ref, owner in owners.items():
-        if owner is None or owner.kind not in (*WORKLOAD_KINDS, "Node"):  # A Node owns its static pods.
+        if owner is None or owner.kind not in (*WORKLOAD_KINDS, "Node"):  # "Node" is the owner kind of static pods.
             resource = _RESOURCES[ref.kind]
             if item := inventory.get(resource, (ref.namespace, ref.name)):
                 yield item

@@ -39,7 +39,7 @@ class Program(NamedTuple):
 
     @property
     def gated_ports(self) -> frozenset[int]:
-        """The ports of the startup and readiness probes. The pod becomes ready only once they accept connections."""
+        """The ports of the startup and readiness probes. The pod is unready until these ports accept connections."""
         return frozenset(port for kind, port in self.probes if kind != "liveness" and isinstance(port, int))
 
 

@@ -69,7 +69,7 @@ def run_round(inventory: Inventory, names: list[str]) -> None:
     waiting = [key for key, pod in waiting_pods(inventory).items() if pod["spec"].get("schedulerName") in names]
     if not waiting:
         return
-    # Remove the old PodScheduled conditions, so that a new one shows that the scheduler's last write has arrived.
+    # Remove the old PodScheduled conditions. A new condition then proves that the scheduler's last write has arrived.
     for key in waiting:
         if _has_verdict(inventory.get(resources.PODS, key)):
             patch = {"status": {"conditions": [{"type": "PodScheduled", "$patch": "delete"}]}}

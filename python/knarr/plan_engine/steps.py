@@ -32,8 +32,8 @@ _POLL_SECONDS_MAX: Final = 0.02
 _SHORT_TIMER_SECONDS: Final = 0.3  # Controllers delay status writes and first retries by less than this.
 _JUMP_SECONDS_MIN: Final = 1.0
 _HORIZON_SECONDS: Final = 7 * 86400.0
-#: A key counts as polling once its timer has fired this often without any effect. The clock's jumps then no longer stop
-#: at that timer.
+#: If a controller key's timer fires this many times without any effect, the key is assumed to be polling. Later jumps
+#: of the clock do not stop at that timer.
 _FIRINGS_MAX: Final = 3
 #: When only polling keys have timers left, the clock makes these final jumps, so that those keys reach their own
 #: deadlines. If still nothing changes, the copy is at rest.

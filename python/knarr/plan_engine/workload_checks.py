@@ -31,7 +31,7 @@ Selectors = dict[Key, dict[str, str]]
 
 
 class Result(NamedTuple):
-    """The result of the checks. ended_pods: the pods whose real nodes must be asked about their data."""
+    """The result of the checks. ended_pods: the pods that end; the real nodes must be asked if these pods hold data."""
 
     harms: list[Harm]
     unknowns: list[Unknown]

@@ -151,7 +151,7 @@ def _outages(ref: Ref, change: WorkloadChange, pods: _Pods, after: State, *, is_
     if ref.kind == "Pod" and pods.evicted and change.stop:
         yield harm("pod-lost", ref, "it is stopped, and no controller replaces it")
         return
-    if ref.kind in (*BATCH_KINDS, "Node") or not change.ready_before:  # A Node owns its static pods.
+    if ref.kind in (*BATCH_KINDS, "Node") or not change.ready_before:  # "Node" is the owner kind of static pods.
         return
     workload = after.workloads.get(ref)
     # A stop counts as deliberate only if no pod was evicted. Wanting zero pods is no proof, because a DaemonSet also

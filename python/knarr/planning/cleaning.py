@@ -42,7 +42,7 @@ _DISCARDED_RANGE: Final = ipaddress.IPv6Network("100::/64")  # RFC 6666
 
 
 def unreachable_addresses(number: int, has_ipv6: bool) -> Object:
-    """The fields with the addresses in the status of a copy's pod."""
+    """The address fields for the status of a pod in the copy. The addresses are unreachable."""
     networks = (_RESERVED_RANGE, _DISCARDED_RANGE) if has_ipv6 else (_RESERVED_RANGE,)
     addresses = [{"ip": str(each[number + 1])} for each in networks]
     return {"podIP": addresses[0]["ip"], "podIPs": addresses}
@@ -78,7 +78,7 @@ class Cleaner:
                 each | {"addresses": list(map(self._mask_address, each.get("addresses") or ()))}
                 for each in item["endpoints"]
             ]
-        elif resource == resources.JOBS and item.get("spec"):  # The copy's clock jumps, which must not end a Job.
+        elif resource == resources.JOBS and item.get("spec"):  # Otherwise a jump of the copy's clock could end the Job.
             item["spec"] = _without(item["spec"], "activeDeadlineSeconds")
         elif resource == resources.RESOURCE_SLICES and (item.get("spec") or {}).get("devices"):
             item["spec"] = item["spec"] | {"devices": _without_binding_conditions(item["spec"]["devices"])}
@@ -165,7 +165,7 @@ def _encode(text: str) -> str:
 
 
 def _convert_values(values: Any, convert: Callable[[str], str]) -> Any:
-    """Convert the values of a map. In a patch, None deletes a key."""
+    """Convert the values of a map. None values stay, because in a patch None deletes a key."""
     if not isinstance(values, dict):
         return None
     return {key: None if value is None else convert(str(value)) for key, value in values.items()}

@@ -1,7 +1,7 @@
 """Uses dry runs to learn how the real server's webhooks and policies treat a write. Decides whether a refusal counts.
 
 A dry run sees the cluster without the earlier writes of the same change. For example, the server may refuse a pod
-because of a quota that the change has already raised. The copy has those earlier writes, so it decides such cases.
+because of a quota that the change has already raised. In such cases the copy decides, because it has those writes.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _NO_RIGHT: Final = re.compile(r'forbidden: User ".*" cannot \w+ resource')
 _NO_DRY_RUN: Final = re.compile(r'admission webhook ".*" does not support dry run')
 _BY_EXTENSION: Final = re.compile(r"admission webhook|failed calling webhook|AdmissionPolicy")
 _BY_QUOTA: Final = re.compile(r"(exceeded|failed|status unknown for) quota|insufficient quota")
-#: Built-in admission reads the kinds in `_ADMITTING`, and changes pods according to those in `_DEFAULTING`.
+#: Built-in admission reads the kinds in `_ADMITTING`. It uses the kinds in `_DEFAULTING` to change pods.
 _DEFAULTING: Final = ("limitranges", "priorityclasses", "runtimeclasses")
 _ADMITTING: Final = (*_DEFAULTING, "namespaces", "resourcequotas", "serviceaccounts", "storageclasses")
 

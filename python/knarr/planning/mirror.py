@@ -68,8 +68,8 @@ class Mirror:
         self._written: dict[Key, Object | None] = {}  # Each object after its last write, or None if it was deleted.
         self.idle_sleeps = 0
         self.blocked_pods: set[tuple[str, str]] = set()  # Pods whose last eviction was refused.
-        #: Whether the command waits until a deleted object of this kind is gone, without calling this wire's `sleep`.
-        #: If so, the deletion itself advances the copy until the object is gone.
+        #: Whether the command waits for deletions of this kind without calling this wire's `sleep`. If so, the delete
+        #: request itself advances the copy until the object is gone.
         self.awaits_deletion: Callable[[Resource], bool] = lambda resource: False
         self.to_object: Callable[[Object], Object] = lambda item: item
 
@@ -203,7 +203,8 @@ class Mirror:
         except Invalid:
             if result is None:
                 raise
-        # Store the object without validation. The real server, which may have other ranges or features, accepted it.
+        # The real server accepted the object that the copy rejects, so store it without validation. The two servers
+        # may have different ranges or features.
         cleaned = clean(resource, result)
         if not write.is_dry_run:
             self._child.call("load", resource=resource_fields(resource), objects=[cleaned])
@@ -260,7 +261,8 @@ class Mirror:
         after = self._current(target) if held and target.subresource else item
         self._writes[key] = Write(resource, target.namespace, name, first, after, is_copied=held is not None)
         is_whole = not is_guess and bool(held or not target.subresource)
-        has_masks = held == resources.ENDPOINT_SLICES  # Masked addresses would look real in the report.
+        # List no fields for an EndpointSlice, because its masked addresses would look real in the report.
+        has_masks = held == resources.ENDPOINT_SLICES
         fields = changed_fields(resource.kind, first, after) if is_whole and not has_masks else ()
         self._changes[key] = ObjectChange(
             kind=resource.kind, namespace=target.namespace, name=name, action=action, fields=fields
@@ -279,7 +281,8 @@ def _request_for_copy(
 ) -> _Write:
     """The write to send to the copy.
 
-    It stores the dry run's result, which includes the webhooks' changes. Without a result, the command's write is used.
+    Its body is the dry run's result, so that the copy gets the webhooks' changes. Without a result, the command's own
+    write is returned.
     """
     # For a Service, use the command's own write, because a dry run gives all Services the same address and port.
     if result is None or resource == resources.SERVICES or target.subresource:

@@ -19,7 +19,7 @@ _FAILURES_MAX: Final = 3  # Stop asking after this many failed requests, because
 class EndedPod(NamedTuple):
     """A pod that a change ends.
 
-    paths: the paths of its own volumes, and whether each may hold data.
+    paths: the mount paths of the volumes that are deleted with the pod, and whether each path may hold data.
     is_replaced: False if the pod only restarts.
     """
 
@@ -38,9 +38,8 @@ def judge_ended_pods(
 ) -> tuple[list[Harm], list[Unknown]]:
     """Check the ended pods for lost data. Reports at most one `Harm` or `Unknown` for each workload and path.
 
-    Only knarr's nodes can be asked.
-
-    kept: pairs of a pod's uid and a path whose files the command saves.
+    is_knarr: whether to ask the nodes which files the pods hold. Only knarr's nodes can report that.
+    kept: the (pod uid, path) pairs to skip, because the command saves the files at those paths.
     """
     reports: dict[tuple[str, str], dict[str, Facts]] = {}
     failures = 0

@@ -40,7 +40,7 @@ class Rehearsal:
         self.real = real  # a read-only client
         self.harms: list[Harm] = []  # the harms that only the command can see
         self.unknowns: list[Unknown] = []  # the unknowns that only the command can see
-        self.kept_paths: set[tuple[str, str]] = set()  # a pod's uid and a path whose files the command saves
+        self.kept_paths: set[tuple[str, str]] = set()  # (pod uid, path) pairs; the command saves the files there
         self._child = child
         self._snapshot = snapshot = Snapshot(real, namespaces)
         self._dry_runs = DryRuns(real)

@@ -44,7 +44,7 @@ Batch = tuple[Resource, list[Object]]
 class Snapshot:
     """A snapshot of the real cluster.
 
-    The constructor finds out what the user may read, and how large the cluster is. `batches` then lists it.
+    The constructor finds out what the user may read, and how large the cluster is. `batches` then lists the objects.
 
     `real` must be read-only. `namespaces` are tried for each kind that cannot be listed in the whole cluster.
     `for_tests` adds the kinds that a plan does not need. Raises PlanError, ApiError.
@@ -165,7 +165,7 @@ class Snapshot:
     def _is_wanted(self, resource: Resource, item: Object) -> bool:
         """Whether to copy an object.
 
-        A volume whose claim was not read is left out, because the copy would release it.
+        A volume is left out if its claim was not read, because the copy would release a volume whose claim is missing.
         """
         if resource != resources.PERSISTENT_VOLUMES or not (claim := item["spec"].get("claimRef")):
             return True

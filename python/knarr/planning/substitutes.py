@@ -91,7 +91,7 @@ def namespace(name: str) -> Object:
 
 
 def definition_of(served: ServedResource) -> Object:
-    """A CRD for a kind whose objects own others. It is built from discovery alone, which every user may read."""
+    """Build a CRD for an owner's custom kind. Only API discovery is used, because every user may read discovery."""
     resource = served.resource
     schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
     version: Object = {"name": resource.version, "served": True, "storage": True, "schema": schema}

@@ -83,7 +83,10 @@ def _forwarded(http: HttpClient, path: str, port: int, errors: list[str]) -> Ite
 
 
 def _send_request(connection: socket.socket, check: Check) -> Answer:
-    """Send a check's request. Any certificate is accepted: a new site has none yet, and the request has no secret."""
+    """Send a check's request.
+
+    The certificate is not verified, because a new site has no valid certificate yet, and the request holds no secret.
+    """
     connection.settimeout(RESPONSE_SECONDS)
     try:
         if not check.is_tls:
@@ -117,7 +120,7 @@ def _exchange(connection: socket.socket, check: Check) -> Answer:
 def _read_location(connection: socket.socket, head: bytes) -> str:
     """Read a response's Location header.
 
-    head: what has been read of the response.
+    head: the part of the response that has already been read.
     """
     while not _HEADERS_END.search(head) and len(head) < _HEADERS_BYTES_MAX:
         if not (data := connection.recv(_HEAD_BYTES_MAX)):

@@ -153,7 +153,7 @@ class Change(ABC):
         return False
 
     def restart_warning(self, client: Object) -> str:
-        """The warning for one of `clients` that has stopped answering."""
+        """The warning to show when `client`, a workload from `clients`, has stopped answering."""
         return f"{self.title(ref_of(client))} is restarted, because it may have kept the address of a replaced pod"
 
     def must_stay(self, workload: Object) -> bool:

@@ -54,8 +54,8 @@ class CrashWatch:
     def seconds_until_kill(self, refs: Collection[ObjectRef]) -> float:
         """How long a failing liveness probe may take to kill a container of these workloads.
 
-        Returns 0 unless a liveness probe has failed since its pod became ready. With a probe's default settings, the
-        kill would come only after the release's final watch has ended.
+        Returns 0 unless a liveness probe has failed since its pod became ready. The release uses the result to extend
+        its final watch, because a probe with default settings would kill the container only after that watch ends.
         """
         probed = [pod for workload, pod in self._pods() if ref_of(workload) in refs and _liveness_seconds(pod)]
         ready = {uid_of(each): each for each in probed if is_ready(each)}
@@ -76,7 +76,7 @@ class CrashWatch:
 
     def _crash_of(self, pod: Object, *, is_server: bool) -> str:
         uid = uid_of(pod)
-        if uid in self._earlier and uid not in self._ready:  # The pod is left over, such as an evicted pod.
+        if uid in self._earlier and uid not in self._ready:  # Ignore old unready pods, such as evicted pods.
             return ""
         for status in _statuses(pod):
             has_restarted = status.get("restartCount", 0) > self._restarts.get((uid, status["name"]), 0)

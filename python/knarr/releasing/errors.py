@@ -55,7 +55,7 @@ class ReleaseFailed(Exception):
 
 
 class ReleaseUnverified(Exception):
-    """A release is in place and nothing has failed, but the outcome of a part could not be seen.
+    """A release is in place and nothing has failed, but a part of the release could not be verified.
 
     unknowns: the parts that could not be verified. Each has a `message`, and a `type` that `accept` takes.
     entry: the release's id in the history, for `undo`; empty if it has changed nothing.

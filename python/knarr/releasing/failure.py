@@ -331,7 +331,7 @@ def _bad_entrances(probes: Probes, stale_addresses: StaleAddresses, switching: S
 
 
 def _has_deleted_itself(job: Write, seen: Collection[ObjectRef]) -> bool:
-    """Whether a Job that does not exist has ended and deleted itself."""
+    """Whether a missing Job is missing because it has ended and deleted itself."""
     return deletes_itself(job.after or {}) and ref_of_write(job) in seen
 
 

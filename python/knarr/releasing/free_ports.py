@@ -86,7 +86,7 @@ class _Ports:
     def _will_use_node_addresses(self, service: Object) -> bool:
         """Whether a Service will use the nodes' ports.
 
-        It will not if the cluster has an address pool or another load balancer, because it then gets its own address.
+        If the cluster has an address pool or another load balancer, the Service gets its own address instead.
         """
         if not _load_balancer_ports(service) or service["spec"].get("loadBalancerClass"):
             return False

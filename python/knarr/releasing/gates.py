@@ -120,7 +120,8 @@ def _is_published(service: Object) -> bool:
 def _check_at(trial: Trial, port: int) -> Check:
     """The check for a new pod's port.
 
-    A proxy may change a request, so the new pod only has to match what the old pod answered directly.
+    The expected status comes from the old pod's direct response. A response through a proxy is not used, because the
+    proxy may have changed the request.
     """
     status = trial.inside.status or (trial.outside.status if trial.key.kind == "published" else 0)
     if not (trial.check and 0 < status < 500):

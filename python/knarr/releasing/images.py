@@ -1,4 +1,4 @@
-"""Gets a release's images onto the nodes that will run them, and learns what they are.
+"""Gets a release's images onto the nodes that will run them, and reads each image's digest and configuration.
 
 The API server asks the nodes (apiserver/routes/images.py). No object is created, so nothing is left after a kill.
 All functions need a blocking client, and raise ApiError.
@@ -81,7 +81,7 @@ class NodeImage:
 
     @property
     def doubts(self) -> list[str]:
-        """Warnings about what could not be checked, and about nodes that lack the image but do not cause `failure`."""
+        """Warnings about what could not be checked. If `failure` is empty, they also name nodes that lack the image."""
         if self.obstacle:
             return [f"the image {self.name} was not checked: {self.obstacle}"]
         silent = (each for each in self.reports if each.state == "unknown")
@@ -203,7 +203,7 @@ class ImageFinder:
             is_tagging = any(each.is_loaded and _has_state(each, "absent") for each in images.values())
             if not (pulling or (is_tagging and time.monotonic() < tagged_by)) or time.monotonic() > waiting.deadline:
                 return images
-            if is_tagging:  # Start a new attempt, because a node gives the same answer for the same attempt.
+            if is_tagging:  # Use a new attempt id, because a node repeats its answer for the same id.
                 request["attempt"] = os.urandom(8).hex()
             for name in sorted(pulling - announced):
                 waiting.on_pull(name)

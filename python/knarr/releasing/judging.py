@@ -19,8 +19,8 @@ UNUSED_PORT_SECONDS: Final = 10.0
 #: The minimum number of failed tries before a failure counts, because one try may outlast all the times above.
 TRIES_MIN: Final = 3
 _GATEWAY_STATUSES: Final = (502, 503, 504)
-#: The codes for missing pods. They do not fail an entrance that was already closed before the release, because the wait
-#: for the rollouts has already judged the pods, and their node may just be down.
+#: The obstacle codes for missing pods. These codes do not fail an entrance that was already closed before the release.
+#: The pods were checked during their rollout, and their node may just be down.
 _WITHOUT_PODS: Final = ("NoReadyPod", "NoEndpoints")
 _ENDS: Final = {
     "UnknownClass": "no ingress controller has the class {class}",
@@ -82,10 +82,10 @@ def highest_good_status(earlier: int) -> int:
 def judge_new_entrances(
     trials: Sequence[Trial], before: Mapping[Key, Trial], is_strict: bool, start_seconds: float
 ) -> list[Complaint]:
-    """Judge the entrances of one Service or route that have no earlier answer to compare with.
+    """Judge the entrances of one Service or route, except those that answered before the release.
 
-    Many programs use only some of their ports, so this fails only if no port answers. If an entrance was already dead
-    before the release, it fails only with `is_strict`.
+    Many programs use only some of their ports, so a closed port is a failure only if no port answers. An entrance that
+    was already dead before the release is a failure only with `is_strict`.
     """
     complaints = []
     is_dead = not any(each.is_open for each in trials)
@@ -126,7 +126,7 @@ def is_unintended_error(trial: Trial) -> bool:
 
 
 def why_untried(trial: Trial) -> str:
-    """In which way an open entrance was not tried, such as `over HTTP (...)`.
+    """The words that complete "could not be tried" for an open entrance, such as `over HTTP (...)`.
 
     Returns "" if the entrance was tried as thoroughly as its protocol allows.
     """

@@ -171,9 +171,9 @@ class ManifestChange(Change):
         return is_unseen and write.resource != resources.JOBS
 
     def _follow_new_pods(self, switch: Switch) -> None:
-        """Switch a Service as soon as one of its new pods is ready.
+        """Write a changed Service as soon as one of the new pods that it selects is ready.
 
-        The switch cannot wait until the rollout ends, because the old pods are stopping.
+        The write cannot wait until the rollout ends, because the old pods stop during the rollout.
         """
         serving = [
             each

@@ -36,9 +36,9 @@ class MissingData(NamedTuple):
 
 
 def find_missing_data(http: HttpClient, workloads: Iterable[Object]) -> list[MissingData]:
-    """The missing directories of those workloads that run pods. The client must be a blocking one. Raises ApiError.
+    """The missing volume directories of these workloads. Only workloads that run pods are checked.
 
-    The result is empty if the user may not read volumes and nodes.
+    The result is empty if the user may not read volumes and nodes. The client must be a blocking one. Raises ApiError.
     """
     rows = data_table(workloads).items()
     uses = {(path.workload, claim_ref(f"{path.workload.namespace}/{row.claim}")) for path, row in rows if row.claim}

@@ -51,7 +51,7 @@ class MovedData:
 
 
 def hidden_paths(before: Object, after: Object, earlier: Declared, later: Declared) -> Iterator[str]:
-    """A sentence for each path with data that a new VOLUME replaces or covers. Pure."""
+    """A message for each data path that is replaced or hidden by a new VOLUME in the image. Pure."""
     present = _lasting_paths(after)
     former = _lasting_paths(before)
     for (container, path), row in former.items():

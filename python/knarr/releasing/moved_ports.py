@@ -24,7 +24,9 @@ _PROBES: Final = ("startup", "readiness", "liveness")
 
 
 def unexplained_port(write: Write, writes: Sequence[Write], probes: Probes) -> str:
-    """A clause that describes a workload's unexplained port, to follow the workload's name; "" if it has no such port.
+    """Describe a port that the new pods must open, but that no changed setting names; "" if there is no such port.
+
+    The result is a clause that follows the workload's name in a message.
 
     probes: must already have tried the entrances before the release.
     """

@@ -26,7 +26,7 @@ _UNFINISHED: Final = (
 _DEAD_ENTRANCES: Final = ("address-lost", "entrance-closed", "no-endpoints")
 #: These harms get no warning, because the user has asked for them explicitly.
 _INTENDED: Final = ("pod-lost", "stopped", *_DEAD_ENTRANCES)
-#: The types of unknown that get a warning. The release's own checks settle the other types.
+#: The types of `Unknown` that get a warning. The other types need none, because the release's own checks cover them.
 _LASTING_DOUBTS: Final = ("data-at-risk", "finalizer", "not-read", "operator")
 
 
@@ -55,7 +55,7 @@ def cautions(report: PlanReport) -> list[Harm | Unknown]:
 
 
 def unpublished_services(writes: Sequence[Write]) -> set[ObjectRef]:
-    """The Services that keep a port number, but stop exposing it outside the cluster, or change its protocol."""
+    """The Services that keep a port number but either stop exposing the port externally or change its protocol."""
     services = (each for each in writes if each.resource.kind == "Service" and each.before and each.after)
     return {ref_of_write(each) for each in services if _narrows_a_port(each)}
 

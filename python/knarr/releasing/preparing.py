@@ -97,7 +97,7 @@ class Preparation:
         return unchecked
 
     def check_moved_ports(self, probes: Probes) -> None:
-        """Refuse the release if a workload will probably not open its new port, and would not be rolled back.
+        """Refuse the release if a workload will probably not open its new port and could not then be rolled back.
 
         Call this after `run`. Raises ReleaseFailed.
         """

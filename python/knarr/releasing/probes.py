@@ -115,7 +115,7 @@ class Probes:
         return is_selected or any(self._gates.ports_of(trial, workload))
 
     def trials_before(self, workload: Object) -> list[Trial]:
-        """The trials before the release that reached a port of the workload's pods."""
+        """The pre-release trials that reached a port of the workload's pods."""
         return [each for each in self._before.values() if each.check and each.is_open and self.reaches(each, workload)]
 
     def forget_faults(self) -> None:
@@ -159,7 +159,7 @@ class Probes:
         seconds_max: float = judging.START_SECONDS,
         say: Callable[[str], object] = lambda text: None,
     ) -> Verification:
-        """Try all entrances, and repeat the faulty ones until the fault has gone or has lasted too long.
+        """Try all entrances, and retry each faulty one until its fault has gone or has lasted too long.
 
         is_strict: whether an entrance that did not answer before can fail the release.
         seconds_max: how long a new program may take to open its first port. say: gets a message if the wait is long.
@@ -247,7 +247,10 @@ class Probes:
                 yield from filter(None, [judging.regression(trial, now)])
 
     def _result(self, survey: Survey, complaints: Sequence[Complaint], after: dict[Key, Trial]) -> Verification:
-        """Sum up the complaints. Of several entrances that lead to one port, the most public one is reported."""
+        """Summarize the complaints.
+
+        If several entrances lead to one port, only one is reported. A public entrance is preferred to an internal one.
+        """
         result = Verification()
         first: dict[object, Complaint] = {}
         for each in sorted(complaints, key=lambda each: (not each.is_failure, each.trial.key.kind == "service")):

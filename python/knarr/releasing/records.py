@@ -1,8 +1,8 @@
 """The record of a release that has not succeeded yet: a Lease in each of its namespaces.
 
-The running command renews the Lease, so releases that share an object run one at a time. The Lease stays if the
-command is killed or leaves a failed release in place. It then tells the next release of those objects what
-worked before.
+The running command holds the Lease as a lock, so releases that share an object run one at a time. The Lease stays if
+the command is killed or leaves a failed release in place. The next release of the same objects then learns from the
+Lease what worked before.
 Leases are used because the history does not record them, and a namespace's `admin` may write them.
 """
 

@@ -137,9 +137,9 @@ def read_rollout(http: HttpClient, ref: ObjectRef) -> Rollout | None:
 
 
 def read_deleted_job(http: HttpClient, job: Object) -> Rollout | None:
-    """A deleted Job's last state; None if the server no longer knows that.
+    """A deleted Job's last state; None if the server no longer has that state.
 
-    job: as it was seen earlier. Raises ApiError.
+    job: the Job as it was seen earlier. Raises ApiError.
     """
 
     async def read() -> Rollout | None:

@@ -110,7 +110,7 @@ class Survey:
         return not pod.is_hollow and pod.node not in self._nodes_down
 
     def listeners(self, pod: Pod) -> list[Listener] | None:
-        """A pod's listeners; None if its node does not tell, or if a proxy in the pod takes its connections."""
+        """A pod's listeners; None if the node does not report them, or if a proxy in the pod intercepts connections."""
         if not self.is_reachable(pod):
             return None
         key = (pod.node, pod.namespace)

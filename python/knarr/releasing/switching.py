@@ -43,7 +43,7 @@ class Switching:
         """guard: a function that raises if this command must not go on."""
         self.followed: set[ObjectRef] = set()
         self.newcomers: set[ObjectRef] = set()  # Nothing that worked before depends on these workloads.
-        # For each workload: its template as the server stores it, and the checks.
+        # For each workload: its template as the server stores it, and the checks of its gate.
         self.gates: dict[ObjectRef, tuple[Object, list[Check]]] = {}
         self.earlier_pods: set[str] = set()  # the uids of the pods that stay when a workload is only scaled
         self.rollouts: dict[ObjectRef, Rollout] = {}  # as last seen

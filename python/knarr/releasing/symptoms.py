@@ -27,13 +27,14 @@ class Symptom(NamedTuple):
     key: str
     text: str
     seconds: float = 0.0
-    is_answer: bool = False  # The gate holds the pod because of an answer that may be intended.
+    is_answer: bool = False  # Whether the gate holds the pod back for a response that may be intentional.
 
 
 def symptoms(rollout: Rollout, restarts_max: int, old_ports: Collection[int]) -> Iterator[Symptom]:
     """The symptoms of a rollout's new pods.
 
-    restarts_max: after this many restarts, the next exit counts. old_ports: the ports on which old pods listened.
+    restarts_max: after this many restarts, a container's next exit is a symptom.
+    old_ports: the ports on which old pods listened.
     """
     workload = rollout.workload
     yield from _workload_symptoms(workload)

@@ -252,8 +252,8 @@ class _Transaction:
             record.claims = self._list_claims()
         refs = list(map(ref_of_write, starting))
         record.started = sorted({*record.started, *map(str, refs)})
-        # Follow a changed workload without new pods only if it worked before, so that an old fault does not stop the
-        # release.
+        # Some workloads change but get no new pods. Follow them only if they worked before, so that an old fault does
+        # not stop the release.
         others = (
             ref_of_write(each) for each in self._writes if each.after and runs_now(each.after) and is_changed(each)
         )
@@ -331,7 +331,10 @@ class _Transaction:
             yield unknown("operator", ref, f"what an operator does with {title(ref)}")
 
     def _unknowns_of_data(self) -> Iterator[Unknown]:
-        """The unknowns for workloads that keep their pods while their data is missing. Such pods may still answer."""
+        """An `Unknown` for each workload whose data is missing and whose pods the release does not replace.
+
+        These pods may still answer without their data.
+        """
         staying = [each.before for each in self._writes if each.before and not stops_pods(each)]
         for ref, finding in find_missing_data(self._http, filter(runs_now, staying)):
             question = f"whether {self._change.title(ref)} keeps its data: {finding.message}\n  {finding.hint}"

@@ -35,7 +35,10 @@ _CONTAINER_FIELDS: Final = ("name", "image", "imagePullPolicy", "securityContext
 
 
 def try_commands(http: HttpClient, writes: Sequence[Write], stop: Event) -> tuple[list[Problem], list[ObjectRef]]:
-    """The workloads that lack their command, and those that could not be checked. Raises ConnectionFailed."""
+    """The workloads whose image lacks their command, and the workloads that could not be checked.
+
+    Raises ConnectionFailed.
+    """
     with ThreadPoolExecutor(AT_ONCE) as pool:
         results = list(pool.map(lambda each: _try_workload(http, each, stop), writes))
     untried = [
@@ -55,7 +58,7 @@ def _try_workload(http: HttpClient, write: Write, stop: Event) -> list[Problem] 
         if running is None or any(
             each.get("containerID", "").startswith("hollow") for each in container_statuses(running)
         ):
-            return []  # Nothing that works would be stopped.
+            return []  # No check is needed, because the release would stop no working pod.
         ends = _run(http, _trial_pod(workload, programs, running["spec"]["nodeName"]), stop)
     except ConnectionFailed:
         raise

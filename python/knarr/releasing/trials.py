@@ -112,8 +112,8 @@ class Trials:
         # The protocols of the entrances that answered over HTTP before the release.
         self._protocols: dict[Key, Protocol] = {}
         self._unreachable: set[Key] = set()
-        # The entrances without HTTP that have accepted a connection since the release. Later trials only read their
-        # sockets.
+        # The non-HTTP entrances that have accepted a connection since the release. Later trials do not connect again,
+        # and only read the pods' sockets.
         self._connected: set[Key] = set()
 
     def remember(self, trials: Sequence[Trial]) -> None:
@@ -258,7 +258,7 @@ def _final_obstacle(row: Entrance) -> Obstacle | None:
 
 
 def _newest_pod(survey: Survey, row: Entrance) -> tuple[Target, Pod] | None:
-    """The ready pod that started last, which is therefore a new pod."""
+    """The most recently started ready pod. The latest is chosen so that the trial reaches a new pod."""
     pods = [
         (target, pod)
         for target in row.way.targets

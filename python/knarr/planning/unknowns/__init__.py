@@ -1,4 +1,4 @@
-"""Finds the consequences of a change that its copy cannot show. Each one makes the verdict "cannot tell".
+"""Finds the "unknowns": a change's consequences that the copy cannot show. Each one makes the verdict "cannot tell".
 
 operators.py   the outcome depends on a program that does not run in the copy
 unjudged.py    the copy ignores what is written; for RBAC, see permissions.py

@@ -1,4 +1,4 @@
-"""Who owns what, and what the running pods use. This is recorded while the cluster is copied, in little memory."""
+"""A compact record of who owns what, and of what the running pods use. It is built while the cluster is copied."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ class Census:
         self.budget_owners: dict[Ref, str] = {}  # Only owners of custom kinds.
         self.claims: defaultdict[str, set[str]] = defaultdict(set)  # By namespace.
         self._pods: defaultdict[str, dict[str, Pods]] = defaultdict(dict)  # By namespace, and the owner's uid.
-        self._owned: defaultdict[str, Counter[str]] = defaultdict(Counter)  # Nouns, by the owner's uid.
+        self._owned: defaultdict[str, Counter[str]] = defaultdict(Counter)  # By owner uid: the count for each noun.
         self._dependents: defaultdict[str, list[str]] = defaultdict(list)  # The dependents other than pods.
         self._controllers: dict[str, Ref] = {}  # The controllers of ReplicaSets and Jobs, by their uid.
 

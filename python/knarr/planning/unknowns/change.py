@@ -47,7 +47,7 @@ class Change:
         return {ref_of(each): each for each in self.writes}
 
     def before(self, resource: Resource, namespace: str, question: str) -> list[Object]:
-        """List the real objects of a kind. If that fails, return none, and report `question` as unanswered."""
+        """List the real objects of a kind. If that fails, return [] and report `question` as unanswered."""
         key = resource, namespace
         if key not in self._lists:
             self._lists[key] = []

@@ -1,4 +1,4 @@
-"""Whether a change of RBAC takes rights from running pods. A plan does not know which rights the pods use."""
+"""Finds RBAC changes that revoke permissions of running pods. A plan does not know which permissions the pods use."""
 
 from __future__ import annotations
 
@@ -61,7 +61,8 @@ def _identities(pods: Pods) -> Iterator[_Subject]:
 def _is_narrowed(old: Object, new: Object) -> bool:
     if _aggregating_labels(old) - _aggregating_labels(new):
         return True
-    if old.get("aggregationRule"):  # A controller writes an aggregated role's rules.
+    # For an aggregated role, compare only the aggregationRule, because a controller writes the rules.
+    if old.get("aggregationRule"):
         return bool(old["aggregationRule"] != new.get("aggregationRule"))
     for rule in old.get("rules") or ():
         for right in product(*(rule.get(field) or ["*"] for field in _RULE_FIELDS)):

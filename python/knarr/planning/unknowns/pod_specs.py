@@ -10,8 +10,8 @@ from knarr.diagnosis.sub_paths import open_variables, sub_path
 from knarr.kits.objects import at
 from knarr.kits.text.quantity import quantity
 
-#: The fields that cannot keep a program from serving, or whose effect the copy shows. Any other field may break the
-#: program.
+#: The fields that are safe to change: either they cannot keep a program from serving, or the copy shows their effect.
+#: A change to any other field may break the program.
 _SAFE_POD_FIELDS: Final = frozenset(
     {
         "affinity",

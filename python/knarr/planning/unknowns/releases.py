@@ -1,7 +1,7 @@
 """Finds releases that replace a working program or configuration without a check that would stop a broken version.
 
-For a workload with an address or data, every field that can keep a program from serving counts. For other workloads,
-only a new image or command counts.
+If a workload has an address or data, the check covers every field that can keep a program from serving. For other
+workloads, it covers only a new image or command.
 """
 
 from __future__ import annotations
@@ -26,7 +26,8 @@ from knarr.planning.unknowns.pod_specs import Use
 from knarr.planning.unknowns.unprobed import unprobed_changes
 
 _PROGRAM_FIELDS: Final = frozenset({"image", "command", "args"})
-_FILE_FIELD: Final = re.compile("volume|env|ConfigMap |Secret ")  # Keys are read only if such a field has changed.
+#: The keys of ConfigMaps and Secrets are read only if a changed field matches this pattern.
+_FILE_FIELD: Final = re.compile("volume|env|ConfigMap |Secret ")
 _WHO_CALLS: Final = "whether new pods get requests before they work"
 
 
@@ -216,8 +217,8 @@ def _probe_doubt(old: Object, new: Object, changed: Iterable[str], services: lis
 def _unready_pods_doubt(change: Change, namespace: str, services: list[Object]) -> str:
     """A warning if one of the Services sends clients' requests to unready pods; otherwise "".
 
-    If there is also a regular Service, a headless Service is assumed to serve only the pods' peers, unless an Ingress
-    or another workload names it as a host.
+    If the pods have both a regular and a headless Service, the headless Service is assumed to carry only peer traffic.
+    The exception is a headless Service that an Ingress or another workload names as a host.
     """
     has_regular = any(each["spec"].get("clusterIP") != "None" for each in services)
     for each in services:

@@ -30,7 +30,7 @@ from knarr.planning.unknowns.change import (
 from knarr.planning.writes import Write
 
 _GATEWAY_KINDS: Final = ("GatewayClass", "Gateway", "ListenerSet", "ReferenceGrant", *ROUTE_KINDS)
-#: No request and no data depends on these kinds.
+#: Writes to these kinds affect neither traffic nor data.
 _INERT: Final = (resources.EVENTS, resources.POD_TEMPLATES, resources.CERTIFICATE_SIGNING_REQUESTS)
 _MONITORING_KINDS: Final = ("PodMonitor", "Probe", "PrometheusRule", "ServiceMonitor")
 #: The group and name of each kind for which a plan can compute the effect on pods, entrances and data.
@@ -96,7 +96,8 @@ def _describe_unknown_kind(change: Change, write: Write) -> str:
         return f"{start} to {touched}"
     count = sum(each.count for each in change.census.pods(write.namespace))
     is_new = write.before is None and write.after is not None
-    if is_new and not (count and write.resource.kind.endswith("Policy")):  # A policy may apply to all pods.
+    # A new object counts as harmless, except for a policy, which may apply to all pods without naming them.
+    if is_new and not (count and write.resource.kind.endswith("Policy")):
         return ""
     scope = "its namespace" if write.namespace else "the cluster"
     return f"{start} to the {format_count(count, 'pod')} in {scope}" if count else start

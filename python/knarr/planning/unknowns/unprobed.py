@@ -16,8 +16,8 @@ from knarr.kits.objects import annotations_of, at, labels_of
 from knarr.kits.text.quantity import quantity
 from knarr.planning.unknowns import mounts, pod_specs
 
-#: The risky fields that an ordinary release changes, so a passing probe covers them. Mounts and resources are still
-#: compared in detail.
+#: The risky fields that an ordinary release changes. A passing probe counts as proof that such a change works. Mounts
+#: and resources are still compared in detail.
 _ORDINARY_FIELDS: Final = frozenset(
     {"args", "command", "env", "envFrom", "image", "resources", "stdin", "stdinOnce", "tty", "volumeMounts"}
 )

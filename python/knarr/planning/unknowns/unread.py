@@ -23,7 +23,7 @@ _NEEDED: Final = {
 
 
 def find(change: Change) -> Iterator[Unknown]:
-    """Find the unknowns about unread objects. Call this last, because it reports the other modules' failed reads."""
+    """Yield `Unknown` findings about unread objects. Call this last: it reports the other modules' failed reads."""
     for write in change.writes:
         if message := _describe_unread_for_write(change, write):
             yield unknown("not-read", ref_of(write), message)
