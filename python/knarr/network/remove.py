@@ -1,5 +1,5 @@
-"""Removes the network of a node at `knarr down`. The service proxy and cluster DNS leave it in place when the agent
-stops, so that connections survive a restart."""
+"""Removes a node's network at `knarr down`. When only the agent stops, the service proxy and cluster DNS leave the
+network in place, so that connections survive a restart."""
 
 from __future__ import annotations
 

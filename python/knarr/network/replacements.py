@@ -46,7 +46,7 @@ class Survey(NamedTuple):
 def survey(other_network: bool) -> Survey:
     """Search the kernel for other service proxies and policy engines. Raises OSError.
 
-    The links of another pod network count only with `other_network`, which says that pods do not use knarr's network.
+    other_network: True if pods do not use knarr's network. Only then are the links of other pod networks considered.
     """
     engine = (other_network and enforcing_network()) or policy_engine()
     return Survey(

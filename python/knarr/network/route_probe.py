@@ -95,7 +95,7 @@ class RouteWatch:
             report_healthy()
 
     async def step(self) -> None:
-        """One round. If it raises OSError, the last result stays."""
+        """Check the routes once. If this raises OSError, the previous report stays."""
         attached = self._attachments()
         found = await asyncio.to_thread(self._find, attached) if attached else {}
         for fault in (PODS_MISROUTED, DEFAULT_ROUTE_TO_PODS, DEFAULT_ROUTE_LOST):

@@ -217,7 +217,8 @@ def parse_service(item: Object, warn: Warn = ignore_warning) -> Service:
         proxied=PROXY_NAME_LABEL not in labels,
         balanced=balanced,
         sources=tuple(map(str, parse_each(parse_network, sources, warn))),
-        guarded=balancers if sources else (),  # If no range is valid, all clients are blocked.
+        # Test the unparsed ranges, so that all clients are blocked if ranges are given but none is valid.
+        guarded=balancers if sources else (),
         health_port=(spec.get("healthCheckNodePort") or 0) if local and is_balancer else 0,
         balancers=frozenset(balancers) or NO_ADDRESSES,
         granted=granted_ports(on_nodes) if balanced else None,
@@ -248,7 +249,7 @@ def granted_ports(ingress: list[Object]) -> frozenset[tuple[str, int]] | None:
 def kept_sockets(item: Object, has_virtual: bool) -> tuple[tuple[str, str, int], ...]:
     """The address, protocol and number of each port that a load balancer reserves on the nodes.
 
-    This includes nodes that the Service's status does not currently list. The address "" stands for all nodes.
+    The ports are reserved even on nodes that the Service's status does not list. The address "" stands for all nodes.
     """
     status = item.get("status", {})
     ingress = (status.get("loadBalancer") or {}).get("ingress")
@@ -339,8 +340,10 @@ def _parse_endpoint(version: int, node: str, item: Object) -> Endpoint:
 
 
 def usable_endpoints(candidates: list[tuple[Endpoint, int]], local: bool, zone: str = "") -> list[tuple[Endpoint, int]]:
-    """The endpoints that packets go to: the ready ones, or else those that are still serving while they terminate;
-    `local`: only those on this node. Otherwise hints may narrow the choice. zone: this node's zone.
+    """The endpoints that get packets: the ready endpoints, or if none is ready, the terminating ones that still serve.
+
+    local: use only the endpoints on this node. If False, topology hints may narrow the choice.
+    zone: this node's zone.
 
     Source: KEP-1669, KEP-1672, KEP-3015.
     """

@@ -49,7 +49,8 @@ class FlowCleaner:
                 delete_stale_flows(partial(conntrack.is_stale_flow, wanted=targets), self._family)
                 return
             self._pending.update(targets)
-            self._current.update(self._pending)  # The running scan must keep the flows to new endpoints.
+            # Update the running scan too, so that it does not delete the flows to new endpoints.
+            self._current.update(self._pending)
             if not self._is_running:
                 threading.Thread(target=self._run, name="flow-cleaner", daemon=True).start()
                 self._is_running = True

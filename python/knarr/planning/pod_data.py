@@ -38,7 +38,7 @@ def judge_ended_pods(
 ) -> tuple[list[Harm], list[Unknown]]:
     """Check the ended pods for lost data. Reports at most one `Harm` or `Unknown` for each workload and path.
 
-    is_knarr: whether to ask the nodes which files the pods hold. Only knarr's nodes can report that.
+    is_knarr: if False, the nodes are not queried, because only knarr's nodes can report a pod's files.
     kept: the (pod uid, path) pairs to skip, because the command saves the files at those paths.
     """
     reports: dict[tuple[str, str], dict[str, Facts]] = {}

@@ -110,7 +110,7 @@ def _workload_lines(report: Content) -> Iterator[str]:
     harmed = {each.title for each in report.harms}
     shown = sorted(report.workloads, key=lambda each: each.title not in harmed)[:_WORKLOADS_SHOWN_MAX]
     if not shown:
-        if not report.unknowns:  # With unknowns, the sentence below could be false: they may start or stop pods.
+        if not report.unknowns:  # Promise this only without unknowns, because an unknown may start or stop pods.
             yield "No pod starts or stops."
         return
     rows = [("WORKLOAD", "READY NOW", "LOWEST", "AFTER", "PODS")]

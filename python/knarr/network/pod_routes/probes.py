@@ -70,7 +70,7 @@ async def _probe_fully(sources: Mapping[Family, str], targets: Sequence[Target])
             family = family_of(each.gateway)
             for size in (*[each.packet_bytes] * LARGE_PINGS, SMALL_BYTES):
                 pingers[family].ping(each.gateway, size)
-            # Probe the host last. On a slow link, its answer then shows that the other probes had time to return.
+            # Probe the host last. If the host answers, the earlier probes had time to return too, even on a slow link.
             connections[each] = _connect(stack, sources[family], each.gateway), _connect(stack, "", each.address)
         await asyncio.sleep(WAIT_SECONDS)
         hosts = {each: _outcome(*to_host) for each, (_, to_host) in connections.items()}
@@ -96,7 +96,7 @@ def _replies(pingers: Mapping[Family, _Pinger]) -> set[tuple[str, int]]:
 
 
 def _bind(handle: socket.socket, source: str) -> None:
-    if family_of(source) is IPV6:  # Unlike with IPv4, a local route is not enough to bind to an address.
+    if family_of(source) is IPV6:  # Only IPv4 can bind to an address that has just a local route. IPv6 needs FREEBIND.
         handle.setsockopt(socket.IPPROTO_IPV6, IPV6_FREEBIND, 1)
     handle.bind((source, 0))
 

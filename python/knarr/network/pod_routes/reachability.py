@@ -121,7 +121,7 @@ class Reachability:
             report_healthy()
 
     async def step(self) -> None:
-        """One round. If it cannot be completed, the last result stays."""
+        """Run one round of probes. If the round cannot be completed, the previous report stays."""
         source, targets, ipv6_source = await self._plan()
         try:
             answers = await probes.probe(source, targets, ipv6_source) if targets else {}

@@ -88,7 +88,7 @@ class LocalNode(NamedTuple):
     def tunnel_mtu(self) -> int:
         """The tunnel's MTU.
 
-        Where the link is too small for IPv6 in a tunnel, as Tailscale's is, the outer packets are fragmented.
+        If the link's MTU is too small to tunnel IPv6, as with Tailscale, the outer packets are fragmented.
         """
         return max(self.mtu - TUNNEL_BYTES, ipv6.MTU_MIN if self.ipv6_ranges else 0)
 
@@ -100,8 +100,8 @@ def parse_peer(node: Mapping[str, Any], warn: Warn = ignore_warning) -> Peer | N
     networks = parse_each(parse_network, cidrs, warn)
     ranges = tuple(each for each in networks if isinstance(each, IPv4Network))
     link = parse_link(node)
-    # Ignore a node's IPv6 range until the node reports that it routes IPv6, because the range is assigned earlier.
-    # A hollow node never reports its link, so its range counts at once.
+    # A node gets its IPv6 range before it can route IPv6, so ignore the range until the node reports that it can.
+    # A hollow node never reports its link, so its range is used immediately.
     has_ipv6 = link is None or link.routes_ipv6
     ipv6_ranges = tuple(each for each in networks if has_ipv6 and isinstance(each, IPv6Network))
     for address in parse_each(parse_address, node_addresses(node), warn):

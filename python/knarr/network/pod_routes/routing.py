@@ -99,7 +99,8 @@ class Router:
             cluster = parse_cluster_cidr(cluster_cidr)
             for name, peer in changed.items():
                 self._set_peer(name, peer)
-            # Skip a lone node once its old routes are gone, so that its address need not be on any link.
+            # The only node of a cluster has nothing to do once its old routes are gone. Return early, so that such a
+            # node works even if no link has its address.
             if self._node not in self._peers or (self._alone and len(self._peers) == 1):
                 return {}
             self._alone = False
@@ -115,7 +116,7 @@ class Router:
             return dict(self._skipped)
 
     def probe_plan(self) -> Plan:
-        """What to probe. Nothing while the routes are not in place, or another pod network is in use."""
+        """What to probe. The plan is empty until the routes are in place, and while another pod network is in use."""
         with self._lock:
             if self._local_node is None or not self._in_sync or self._keep_foreign:
                 return Plan()
@@ -190,7 +191,8 @@ class Router:
             return False
         latest = {}
         for kind, body in announcements:
-            # The kernel removes routes silently when their link goes down or loses its IPv4 address.
+            # A change of a link or an address may need a resync, because the kernel silently removes the routes of a
+            # link that goes down or loses its IPv4 address.
             if kind in (rtnetlink.NEW_ADDRESS, rtnetlink.DELETE_ADDRESS) and not is_refresh(kind, body):
                 (link,) = rtnetlink.LINK_INDEX.unpack_from(body)
                 if body[0] != socket.AF_INET6 or link == self._tunnel:

@@ -197,7 +197,7 @@ class Enforcer:
             raise NetworkError(f"network policies are not in force yet: {obstacle}") from None
 
     async def _missing_policy_reason(self, namespace: str) -> str:
-        """Why the watch may lack a policy of the namespace; "" if it has all."""
+        """Why the watch may lack one of the namespace's policies; "" if no policy is missing."""
         try:
             listed = await self._client.list(NETWORK_POLICIES, namespace)
         except ApiError as error:
@@ -318,14 +318,14 @@ class Enforcer:
     def _lost_watches(self) -> set[str]:
         """Return the names of the lost watches.
 
-        All count as lost if the watch of namespaces or of local pods is lost.
+        If the namespace watch or the local pod watch is lost, all pod watches count as lost.
         """
         if self.namespaces.is_lost() or self.pods.is_lost():
             return {"", *(scope.name for scope in self.peers.scopes)}
         return {scope.name for scope in self.peers.lost()}
 
     def _running_pods(self) -> Iterator[Pod]:
-        """Yield the running pods, with the labels from our own watch, which may be ahead of the agent's."""
+        """Yield the running pods. The labels come from our own watch, because it may be ahead of the agent's watch."""
         known, self._sandboxes = self._sandboxes, {}
         for local in self._local.pods():
             item, pod = known.get(local.address, (None, None))

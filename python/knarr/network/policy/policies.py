@@ -84,7 +84,7 @@ class PeerSelector(NamedTuple):
 
 
 class IpBlocks(NamedTuple):
-    """A rule's ipBlocks of one family. They form one set, because the kernel creates many sets in quadratic time."""
+    """A rule's ipBlocks of one family. They share one set, because creating n sets takes the kernel O(n^2) time."""
 
     ranges: str
 
@@ -209,7 +209,7 @@ def parse_rule(rule: Object, peers: str, namespace: str) -> AllowRule:
 
 
 def address_ranges(block: Object) -> tuple[Family, list[tuple[int, int]]]:
-    """An ipBlock's family, and the first and last address of each part that its exceptions leave. Raises ValueError."""
+    """An ipBlock's family, and its (first, last) address ranges after `except` is subtracted. Raises ValueError."""
     is_ipv6 = ":" in block["cidr"] and parse_network(block["cidr"]).version == IPV6.version
     parse_range = parse_ipv6_range if is_ipv6 else parse_ipv4_range
     first, last = parse_range(block["cidr"])

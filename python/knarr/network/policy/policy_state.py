@@ -122,7 +122,8 @@ class PolicyState:
     def set_running(self, pods: Iterable[Pod]) -> None:
         """Set the pods that have a sandbox on this node.
 
-        These pods override the API, which may not show their addresses yet, or may still show them for earlier pods.
+        These pods override what the API says. The API may not show their addresses yet, or may still assign those
+        addresses to earlier pods.
         """
         sandboxes = {pod.addresses[0]: pod for pod in pods}
         for address in self._sandboxes | sandboxes.keys():
@@ -136,7 +137,7 @@ class PolicyState:
         self._running = running
 
     def set_lost_watches(self, watches: set[str]) -> None:
-        """Stop allowing the pods of these watches as peers, since they may be stale. "" is the local pod watch."""
+        """Stop allowing these watches' pods as peers, since the data may be stale. "" is the local pod watch."""
         if changed := watches ^ self._lost_watches:
             self._dirty_pods.update(key for key in self.pods if _watch_of(key) in changed)
         self._lost_watches = watches

@@ -48,7 +48,7 @@ Namespaces = Callable[[], set[str]]
 
 
 class PolicySink(VersionSink):
-    """Passes on only the policies of the listed namespaces, since Kubernetes and older masters send all."""
+    """Drops policies outside the listed namespaces. Kubernetes and older masters send every namespace's policies."""
 
     def __init__(self, handler: Callable[[Key, Object | None], None]) -> None:
         super().__init__(handler)
@@ -175,7 +175,8 @@ class PolicyInformer(Informer):
         for namespace in sorted(self._last_needed.keys() - sink.listed.keys()):
             body = await self._client.request("GET", self.resource.path(namespace), params={})
             revision = sink.add_namespace(namespace, body)
-            if len(sink.listed) == 1:  # The watch was paused without namespaces, so its revision may have expired.
+            # The watch was paused while it had no namespaces, and its revision may have expired. Resume from this list.
+            if len(sink.listed) == 1:
                 self._revision = revision
             self._progress.set()
 

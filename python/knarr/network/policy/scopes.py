@@ -1,6 +1,6 @@
-"""Which pods a node must watch to know the peers in the policies of its own pods.
+"""Decides which pods a node must watch: the peers that are named in the policies of the node's own pods.
 
-The API server selects them by namespace and labels. The masters therefore send each node only the peers of its own
+The API server filters pods by namespace and labels. The masters therefore send each node only the peers of its own
 policies, not every pod in the cluster. A scope may contain more pods than a policy names, because
 `peer_sets.py` matches each pod again.
 """
@@ -58,7 +58,7 @@ def wider_scopes(scope: Scope) -> set[Scope]:
 
 
 def selector_text(selector: Selector) -> str:
-    """A LabelSelector in text form. Terms that the server might reject are left out, which selects more pods."""
+    """A LabelSelector in text form. It omits terms that the server might reject, so it may match more pods."""
     terms = [(key, "In", [value]) for key, value in (selector.get("matchLabels") or {}).items()]
     for each in selector.get("matchExpressions") or ():
         terms.append((each.get("key", ""), each.get("operator", ""), each.get("values") or []))

@@ -140,7 +140,7 @@ class HealthPorts:
                 self.refused.add(port)
 
     async def _serve_connection(self, port: int, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        # The client may leave or send no request, and the Service may just have gone.
+        # The client may disconnect or send no request, and the Service may just have been deleted.
         failures = (OSError, EOFError, asyncio.LimitOverrunError, ValueError, KeyError)
         with self.connections.counting(writer), suppress(*failures):
             async with asyncio.timeout(REQUEST_SECONDS_MAX):
@@ -155,7 +155,8 @@ class HealthPorts:
         healthy = self.updating_since is None or self.clock() - self.updating_since < stretch(UPDATE_SECONDS_MAX)
         if port != self.proxy_port:
             (namespace, name), counts = self.counts[port]
-            # A load balancer may check a Service of one family at the node's address of the other family.
+            # Fall back to the other family's count, because a load balancer may check an IPv6 Service at the node's
+            # IPv4 address, or the reverse.
             endpoints = counts.get(family, max(counts.values()))
             service = {"namespace": namespace, "name": name}
             body = {"service": service, "localEndpoints": endpoints, "serviceProxyHealthy": healthy}

@@ -138,7 +138,7 @@ class PortOwners:
         if not address:
             if (protocol, port) in self._reserved:
                 return CLUSTER
-            # The listener on a health check port is the proxy itself.
+            # A listener on the Service's health check port is no conflict, because that listener is the proxy itself.
             return "" if port == service.health_port else self._public_ports.get((protocol, port), "")
         if address in service.virtual:
             return ""

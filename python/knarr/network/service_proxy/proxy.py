@@ -187,7 +187,8 @@ class Proxy:
         """Apply the pod ranges. This happens only between rounds, so that a round sees one set of families."""
         if self._cluster_cidr != self._applied_cidr:
             self._applied_cidr = self._cluster_cidr
-            self._scan_at = 0.0  # A new table must protect the host's addresses of its family from the start.
+            # Scan the host now, because a new family's table must protect the host's addresses from the start.
+            self._scan_at = 0.0
             self.state.set_pod_ranges(self._cluster_cidr)
             for table in self.tables.values():
                 table.cluster_cidr = self._cluster_cidr

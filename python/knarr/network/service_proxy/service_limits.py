@@ -1,6 +1,6 @@
 """Limits what a Service may cost a node.
 
-Addresses, ports and endpoints multiply, so even small objects could use up the node's memory.
+The cost grows as addresses times ports times endpoints, so even small objects could use up the node's memory.
 
 Costs are measured in entries; an entry is about one nftables element. A Service over its limit is trimmed to fit.
 """
@@ -30,7 +30,7 @@ ENDPOINTS_MIN = 10
 
 
 def node_entries_max(memory_bytes: int) -> int:
-    """Return the node's entry limit: half of its memory, but always more than one namespace can use."""
+    """Return the node's entry limit: what fits in half of its memory, but always above a single namespace's quota."""
     return max(memory_bytes // 2 // ENTRY_BYTES, NAMESPACE_ENTRIES_MAX * 3 // 2)
 
 
@@ -90,7 +90,7 @@ def trim_to_limit(service: Service, backends: Backends, entries_max: int) -> Lim
     inner_keys = len(service.families) * (1 + any(port.node_port for port in service.ports))
     copies = costs.copies * (2 if service.external_local or service.balanced else 1)
     key_entries = 3 + copies * min(count, ENDPOINTS_MIN)
-    # Keep at least one external address of each family, because clients may use no other address.
+    # Keep at least one external address of each family, because some clients may have no other way to the Service.
     addresses = max((room // (key_entries * max(len(service.ports), 1)) - inner_keys) // len(service.families), 1)
     preferred = sorted(service.external_addresses, key=lambda address: address not in service.balancers)
     trimmed = service.with_external(

@@ -135,7 +135,8 @@ class ServiceState:
 
     def put_service(self, item: Object, warn: Warn) -> None:
         service = parse_service(item, warn)
-        if not self._pool.issuperset(service.virtual):  # Another controller may have replaced an address.
+        # Drop the virtual addresses that are not in the pool. Another controller may have replaced an address.
+        if not self._pool.issuperset(service.virtual):
             kept = {address: nodes for address, nodes in _assignments(service) if address in self._pool}
             service = replace(service, virtual=tuple(kept), candidates=tuple(kept.values()))
         if self.services.get(key := service.key) == service:
@@ -205,7 +206,7 @@ class ServiceState:
         return self.desired[family]
 
     def sync_in_steps(self, names: DnsRecords | None) -> Iterator[None]:
-        """Process the changed Services, one per step. The oldest go first, so they get the namespace's quota first."""
+        """Process the changed Services, one per step, oldest first, so that older Services get the quota first."""
         for _ in range(2):  # the second pass is for the Services that have lost a port in the first
             keys = [key for queue in self.dirty.values() for key in queue]
             for key in sorted(keys, key=lambda key: (self.services[key].created if key in self.services else "", key)):

@@ -2,8 +2,8 @@
 
 Each candidate has one Lease for all its addresses. In a renewal, a candidate reads all candidates' Leases, and then
 sends the others a heartbeat ("beat") on the link. Before the read, the candidate writes its own Lease, but only if the
-content has changed, or if another candidate misses its beats or runs a release without beats. So an idle cluster writes
-nothing, and the Leases still decide who holds what.
+content has changed, or if another candidate does not receive the beats or runs a release that has no beats. So an idle
+cluster writes nothing, and the Leases still decide who holds what.
 
             no live host claims it, and            the claim is stored, and a candidate
             this is the first live candidate       just held it, or nobody answers probes
@@ -19,9 +19,9 @@ and another machine may answer for the address by now.
 "ARP" here also means IPv6's neighbour discovery. Each address has its own election, whatever its family.
 
 A slow or absent API must not take an address down. So a holder that cannot renew keeps its address as long as all
-standbys answer ARP: if one of them took over, the holder would see that on the link. But the rest of the cluster may
+standbys answer ARP: if a standby took over, the holder would see that on the link. But the rest of the cluster may
 have chosen other candidates meanwhile, and the holder may learn of them long after its next renewal. So just after an
-outage, ARP overrides the Leases.
+outage, the holder trusts ARP over the Leases.
 """
 
 from __future__ import annotations
@@ -68,7 +68,8 @@ class _Peer:
     observed_seconds: float = 0.0
     is_live: bool = True
     has_renewed: bool = False  # whether this host has seen a change or a beat
-    first_record: Record | None = None  # the record before its first change; kept until this host's next renewal
+    # The peer's record as it was before the first change that this host saw. Kept until this host's next renewal.
+    first_record: Record | None = None
 
     def has_just_held(self, address: str) -> bool:
         records = (self.record, self.first_record) if self.is_live and self.has_renewed else ()
@@ -300,7 +301,7 @@ class Election:
         is_overdue = now - self._renewed_at > OVERDUE_SECONDS
         for address, claim in list(self._claims.items()):
             if claim.held_since is None and claim.is_unopposed(now) and not is_overdue:
-                # Do not wait for the next renewal, because a slow API could make that renewal overdue.
+                # Take the address now. If this waited for the next renewal, a slow API could make that renewal overdue.
                 self._hold(address, now)
             if claim.held_since is None:
                 if is_overdue:

@@ -43,7 +43,7 @@ class Link(NamedTuple):
 
 
 class Packet(NamedTuple):
-    """A packet that says that another host has an address, or demands it."""
+    """A packet in which another host either says that it has an address, or demands that address."""
 
     hardware: bytes
     address: str
@@ -88,15 +88,15 @@ class LinkSocket(ABC):
 
     def __init__(self, link: Link) -> None:
         self.link = link
-        # Packets from these hardware addresses are ignored. They cover all of this host's links, because a second link
-        # in the same network may answer our probes.
+        # The hardware addresses of all of this host's links. Packets from these addresses are ignored, because a second
+        # link in the same network may answer our probes.
         self._own: set[bytes] = set()
         for _, name in socket.if_nameindex():
             with suppress(OSError):  # A pod's link may be gone by now.
                 self._own.add(_query(name, SIOCGIFHWADDR)[1])
         self._socket = socket.socket(socket.AF_PACKET, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK)
         for option in (SO_SNDBUFFORCE, SO_RCVBUFFORCE):
-            with suppress(PermissionError):  # In a user namespace, the default size has to do.
+            with suppress(PermissionError):  # A user namespace may not force the size, so keep the default.
                 self._socket.setsockopt(socket.SOL_SOCKET, option, QUEUE_BYTES)
         self._bind()
 
@@ -133,7 +133,7 @@ class LinkSocket(ABC):
             self._socket.sendto(data, (self.link.name, self.ethertype, 0, 0, destination))
 
     def receive(self) -> Iterator[Packet]:
-        """The waiting packets of other hosts."""
+        """Read the queued packets from other hosts."""
         for _ in range(PACKETS_PER_READ):
             try:
                 data, (_, _, kind, _, source) = self._socket.recvfrom(FRAME_BYTES_MAX)

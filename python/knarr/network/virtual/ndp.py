@@ -70,7 +70,7 @@ class NeighbourSocket(LinkSocket):
     def announce(self, address: str) -> None:
         """Announce an address to all hosts.
 
-        Without the OVERRIDE flag, a neighbour would keep the previous holder. The ROUTER flag is set because a node's
+        The OVERRIDE flag makes neighbours forget the previous holder. The ROUTER flag is set because a node's
         kernel sets it in its own answers. The source is the announced address, so that no neighbour changes its cache
         entry for the host's own address.
         """

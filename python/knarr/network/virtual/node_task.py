@@ -86,7 +86,10 @@ class PoolMember:
         self._proxy.changed.set()
 
     def _subnets(self) -> dict[str, str | None]:
-        """The Node's annotations that name the pool's subnet in each family. None if this node is not in the subnet."""
+        """The Node annotations that name the pool's subnet, one per family.
+
+        An annotation's value is None if this node is not in that subnet.
+        """
         subnets: dict[str, str | None] = {}
         for family, key in SUBNET_ANNOTATIONS.items():
             pool = family.select(self._config.pool)

@@ -32,7 +32,7 @@ class Record:
     missed: frozenset[str] = frozenset()  # the other candidates whose beats do not arrive
 
     def needs_writes_of(self, name: str) -> bool:
-        """Whether the candidate `name` must keep writing its Lease, because this host gets no beats from `name`."""
+        """Whether candidate `name` must keep writing its Lease, because the record's host gets no beats from `name`."""
         return not self.stopped and (not self.beacon or name in self.missed)
 
     def holds(self, address: str) -> bool:
