@@ -1,5 +1,5 @@
-"""Label selectors, durations, name formats, patches and JSONPath, implemented in the core, so that clients agree with
-the server. Errors are ValueErrors with Kubernetes' messages. codec.py has quantities."""
+"""Label selectors, durations, name formats, patches and JSONPath. The Rust core implements them, so that clients agree
+with the server. Errors are ValueErrors with Kubernetes' messages. Quantities are in codec.py."""
 
 from __future__ import annotations
 

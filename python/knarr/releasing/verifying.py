@@ -1,4 +1,4 @@
-"""The last part of a release: tries its entrances, and watches its pods."""
+"""The last phase of a release: probes its entrances (Ingresses, routes, Services, hostPorts), and watches its pods."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ from knarr.releasing.writes import has_new_template, is_changed, pod_spec_of, re
 
 _POLL_SECONDS: Final = 0.5
 _EXTENSION_SECONDS_MAX: Final = 300.0
-_ENTRANCES_SECONDS: Final = 3.0  # between two trials of the entrances
+_ENTRANCES_SECONDS: Final = 3.0  # the interval between probes of the entrances
 
 
 class Verifier:
@@ -145,7 +145,7 @@ class Verifier:
                 raise Fault(f"something else has changed {self._change.title(ref_of_write(write))} back", live)
 
     def conclude(self) -> list[str]:
-        """Warn of what the last trial has found, and return what it could not try."""
+        """Warn about the problems that the last round of probes found. Returns what could not be probed."""
         said_later = {each.text for each in self._last.erring}
         for each in (*self._last.failures, *self._last.warnings):
             if each.text not in said_later:
@@ -159,10 +159,10 @@ class Verifier:
         return self._last.untried
 
     def unknowns(self) -> list[Unknown]:
-        """The unknowns for entrances that answer with an error, or whose controller is down.
+        """Report an `Unknown` for the entrances that answer with an error, or whose controller is down.
 
-        Such an error fails the release only if the entrance answered better before. Otherwise it is only an unknown,
-        because other URL paths may work.
+        Such an error fails the release only if the entrance gave a better response before the release. Otherwise the
+        outcome is unknown, because other URL paths may work.
         """
         erring = [*self._last.erring, *(self._last.still_erring if self._change.is_strict else ())]
         found = [unknown("entrance", ref_of(each.item), f"whether any path works: {each.text}") for each in erring]

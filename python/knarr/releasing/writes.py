@@ -29,7 +29,7 @@ def is_changed(write: Write) -> bool:
 
 
 def is_new(write: Write) -> bool:
-    """Whether a write creates an object, which may replace one of the same name."""
+    """Whether a write creates an object. This includes replacing an object with a new one of the same name."""
     return write.after is not None and (write.before is None or uid_of(write.before) != uid_of(write.after))
 
 
@@ -53,7 +53,7 @@ def is_routing(item: Object) -> bool:
 
 
 def is_for_operator(write: Write) -> bool:
-    """Whether a write concerns a custom kind whose effect a release cannot see."""
+    """Whether a write is to a custom object other than a routing object. A release cannot see such a write's effect."""
     return write.resource.group not in BUILT_IN_GROUPS and not is_routing(write.after or write.before or {})
 
 

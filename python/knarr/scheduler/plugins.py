@@ -2,7 +2,7 @@
 
 A plugin is called in a thread, with a batch of pods. If a call raises, it is retried for each pod alone, so that only
 the offending pods fail. If a call times out, its pods stay unscheduled, and the plugin is not called again until that
-call has returned. Pods that do not concern the plugin are not affected.
+call has returned. This affects only the pods that the plugin's `concerns` method accepts.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class PluginRunner:
         self._running: threading.Thread | None = None
 
     def evaluate(self, pods: Sequence[Any], nodes: Sequence[Any]) -> Iterator[PluginResult]:
-        """Run the plugin on the pods that it concerns. In `nodes`, None stands for a removed node."""
+        """Run the plugin on the pods that `concerns` accepts. In `nodes`, None stands for a removed node."""
         present = [index for index, node in enumerate(nodes) if node is not None]
         present_nodes = [nodes[index] for index in present]
 

@@ -265,8 +265,8 @@ def _read_objects(given: Any, typed: bool = False) -> list[Any]:
 def _check_pod(pod: Mapping[str, Any]) -> None:
     """Check that an object is a Pod.
 
-    An object without a kind counts as a Pod. So reject a bare pod spec or a workload without a kind, which would be
-    read as a pod without any requests.
+    An object without a kind counts as a Pod. So a bare pod spec, or a workload that lacks its kind, would be read as a
+    pod without any requests. Both are rejected.
     """
     spec = pod.get("spec")
     if "containers" in pod:

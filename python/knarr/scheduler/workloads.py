@@ -19,8 +19,11 @@ def is_workload(item: Mapping[str, Any]) -> bool:
 
 
 def expand_workload(item: Object, nodes: Iterable[Object]) -> tuple[list[Object], list[Object]]:
-    """Expand a workload into (owners, pods). The scheduler spreads pods by their owner. The pods are those that run
-    concurrently, named NAME-0, NAME-1 and so on, or NAME-NODE for a DaemonSet. Raises InputError."""
+    """Expand a workload into (owners, pods). Raises InputError.
+
+    The owners are returned because the scheduler spreads pods by their owner. The result has as many pods as would run
+    concurrently. They are named NAME-0, NAME-1 and so on, or NAME-NODE for a DaemonSet.
+    """
     kind, meta, spec = item["kind"], item.get("metadata") or {}, item.get("spec") or {}
     name, namespace = meta.get("name") or "", meta.get("namespace") or "default"
     if kind == "CronJob":

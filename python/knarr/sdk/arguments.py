@@ -215,7 +215,7 @@ def check_arguments(**arguments: object) -> None:
 
 
 def checked[F: Callable[..., Any]](**special: Check) -> Callable[[F], F]:
-    """Check a method's arguments at each call. special: the checks for arguments that lack their usual meaning."""
+    """Check a method's arguments at each call. special: checks that override the default for an argument's name."""
 
     def decorate(method: F) -> F:
         code = method.__code__

@@ -6,8 +6,8 @@
         print(pod.spec.nodeName)
 
 You can refer to an object by the object itself, by `"pod/web-0"`, or by kind and name. A kind is a word as in
-kubectl, or a class of `knarr.types`, whose fields editors know. namespace None means the client's default (from the
-kubeconfig), "*" all namespaces.
+kubectl, or a class of `knarr.types`. With a class, editors can complete field names. `namespace=None` means the
+client's default (from the kubeconfig), and "*" means all namespaces.
 """
 
 from __future__ import annotations

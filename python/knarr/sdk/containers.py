@@ -49,7 +49,7 @@ class Containers:
         http: HttpClient | None = None,
         seconds: float = _POD_SECONDS,
     ) -> tuple[Target, Any, Any]:
-        """Resolve a target to a pod. For a workload or Service, also returns that object and the chosen pod."""
+        """Resolve a target to a pod. For a workload or Service, also returns that object and the chosen Pod object."""
         http = http or self._http
         found = await self._kinds.target(target, "", namespace, "pod")
         if found.resource == PODS:

@@ -27,7 +27,8 @@ async def copy(
         raise InputError("one of the two paths must be in a pod: write it as 'POD:/PATH'")
     name, _, text = inside[0].partition(":")
     path, (pod, container_name) = PurePosixPath(text), await resolve(name)
-    if path.name == "..":  # tar implementations name the members of `..` differently
+    # Resolve a final `..`, because tar implementations disagree on the member names for such a path.
+    if path.name == "..":
         path = PurePosixPath(posixpath.normpath(path))
     sessions: list[Session] = []
     output = bytearray()

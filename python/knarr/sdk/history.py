@@ -1,4 +1,4 @@
-"""The history in `Client`: the entry that each call makes, the method `history`, and reads of past states.
+"""History support for `Client`: groups the writes of each call into one entry, and reads the history and past states.
 
 `knarr history` also uses this module to select an object or a kind.
 """
@@ -60,12 +60,12 @@ class HistoryReading:
         secrets: bool = False,
         limit: int | None = 20,
     ) -> History:
-        """Who changed what: one entry for each command or call, newest first. `gaps` and `stale` say what it may lack.
+        """Who changed what: one entry for each command or call, newest first. `gaps` and `stale` flag missing changes.
 
         target: an object, also a deleted one, or a kind; None: all of the namespace.
         since, until: "2h" (ago), seconds, a timedelta, a time as text or a datetime.
         entry: only the entry with this id, by default in all namespaces.
-        all: also what controllers wrote, and status.
+        all: include the writes of controllers, and status changes.
         secrets: the values of Secrets, instead of "(hidden)".
         limit: the number of entries; None for all.
         Raises HistoryUnavailable if the cluster keeps no history.
@@ -151,7 +151,7 @@ async def _find_kind(http: HttpClient, kinds: Kinds, kind: Any, filters: Filters
 
 
 async def _deleted_kind(http: HttpClient, word: str, filters: Filters) -> Resource | None:
-    """Look for a kind in the history: among the definitions, and then among the objects that the user may see."""
+    """Look for a kind in the history: first among the CRDs, and then among the objects that the user may see."""
     from knarr.client.deletion_causes import DEFINITIONS
     from knarr.client.history import read_changes
 

@@ -37,7 +37,7 @@ class Target(NamedTuple):
 
 
 class Kinds:
-    """The kinds of one cluster, loaded at the first use, and again when one is missing."""
+    """The kinds of one cluster. They are loaded at the first use, and reloaded when a kind is not found."""
 
     def __init__(self, client: HttpClient, namespace: str) -> None:
         self._client = client
@@ -64,7 +64,8 @@ class Kinds:
             return found
         found = find_by_name(self._served, word)
         if found is None:  # the kind's CRD may be newer than the list
-            # A client that has never reached its server fails at once: its address or certificate may be wrong.
+            # Retry only if the client has reached the server before. Otherwise fail at once, because the server's
+            # address or certificate may be wrong.
             self._served, _ = await discover(self._client._patient() if self._served else self._client)
             found = find_by_name(self._served, word)
         if found is None:
@@ -138,7 +139,7 @@ class Kinds:
     def search_namespace(self, resource: Resource, given: str | None) -> str:
         """Where to search: like `namespace`, but `*` means all namespaces, which is "" for the server."""
         if not resource.namespaced and given not in (None, "", ALL, self.default_namespace):
-            # Not an error, because a loop over kinds may pass one namespace for all.
+            # Not an error, because a loop over kinds may pass the same namespace for every kind.
             warn_caller(f"{resource.plural} have no namespace, so {given!r} selects all of them")
         return "" if given == ALL else self.namespace(resource, given)
 

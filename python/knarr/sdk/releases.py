@@ -100,7 +100,7 @@ async def apply_atomically(
         import asyncio
 
         def run() -> Outcome | None:
-            with suppress(KeyboardInterrupt):  # The interrupt would end the event loop.
+            with suppress(KeyboardInterrupt):  # If it propagated, the interrupt would end the event loop.
                 return release(client, change, options)
             return None
 

@@ -12,7 +12,8 @@ from knarr.values import label_value, qualified_name
 
 Selector = str | Mapping[str, Any] | None
 
-# Fields that may be mistaken for labels. No object has such labels, so `status.phase!=Running` would select everything.
+# Fields that may be mistaken for labels. No object has such labels, so `status.phase!=Running` as a label selector
+# would select everything.
 _FIELD_AS_LABEL: Final = re.compile(r"(?:^|,)\s*!?(metadata\.name(?:space)?|status\.phase|spec\.nodeName)(?![\w./-])")
 
 

@@ -41,7 +41,7 @@ class Undoing:
         partial: bool = False,
         timeout: float | None = 600,  # noqa: ASYNC109 - SyncClient cannot use asyncio.timeout
     ) -> UndoPlan:
-        """Take back an entry of the history, without asking. It is complete only if the result's `missing` is empty.
+        """Undo an entry of the history, without a prompt. The undo is complete only if the result's `missing` is empty.
 
         entry: an entry or its id; None: your own last one.
         target: undo only what happened to this object, such as "deployment/web".

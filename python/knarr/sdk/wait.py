@@ -1,4 +1,4 @@
-"""The conditions of `wait`, in the format of `kubectl wait --for`: a test of an object, and the text of a timeout."""
+"""Parses the conditions of `wait`, in the format of `kubectl wait --for`, and builds the messages for timeouts."""
 
 from __future__ import annotations
 

@@ -233,7 +233,7 @@ class Writing:
     def _warn_of_lost_data(self) -> None:
         """Pass on the server's warnings about the bin, and drop all other warnings.
 
-        The transport keeps only a few warnings, so a deletion also calls this beforehand to make room.
+        The transport buffers only a few warnings. So this is also called before a deletion, to empty the buffer.
         """
         for text in filter(is_loss_warning, self._http.transport.warnings()):
             warn_caller(text)
@@ -316,13 +316,14 @@ class Writing:
     @one_entry
     @checked()
     async def untaint(self, node: str | Mapping[str, Any], taint: str) -> None:
-        """Remove the taint `KEY:EFFECT`, or with `KEY` those of all effects, if the node has any."""
+        """Remove the taint `KEY:EFFECT`, if the node has it. `KEY` alone removes all taints with that key."""
         await self._replace_taints(node, parse_taint(taint), [])
 
     async def _replace_taints(self, node: object, pattern: dict[str, Any], new: Items) -> None:
         """Replace the taints that match a pattern.
 
-        The write replaces the whole list of taints. It has a resourceVersion, so that no concurrent change is lost.
+        The write replaces the whole list of taints, so it includes a resourceVersion. Otherwise a concurrent change
+        could be lost.
         """
         name = (await self._kinds.target_of_kind(NODES, node)).name
         for attempts_left in reversed(range(_TAINT_ATTEMPTS)):
@@ -401,7 +402,7 @@ class Writing:
 
 
 def _sets_replicas(item: Object) -> bool:
-    """Whether an object sets `spec.replicas`. Zero does not count, because that is the way to pause an autoscaler."""
+    """Whether an object sets `spec.replicas`. Zero does not count, because users set it to pause an autoscaler."""
     spec = item.get("spec")
     return isinstance(spec, Mapping) and bool(spec.get("replicas"))
 
@@ -453,7 +454,10 @@ def _read_manifest(what: Manifest, namespace: str | None) -> list[Object]:
 
 
 def _without_quoted_object(error: Invalid, target: Target, patch: PatchBody, subresource: str) -> Invalid:
-    """If a patched object cannot be decoded, the server quotes all of it before the cause. Keep only the cause."""
+    """Reduce an error to its cause.
+
+    If a patched object cannot be decoded, the server's message quotes the whole object before the cause.
+    """
     quoted = re.search(r'patch: Invalid value: "(?:[^"\\]|\\.)*": ', error.message)
     if quoted is None:
         return error

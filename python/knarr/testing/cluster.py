@@ -52,7 +52,8 @@ _POLL_SECONDS: Final = 0.002
 _EXIT_POLL_SECONDS: Final = 0.25
 _QUIET_POLLS: Final = 3  # the cluster is idle after this many checks in a row without a write
 _IDLE_WAIT_SECONDS_MAX: Final = 1.0
-# A timer that is due this soon counts as a pending write. Controllers delay a status write by half of this time.
+# A timer that is due this soon counts as a pending write. This is twice the time by which controllers delay a status
+# write.
 _PENDING_TIMER_SECONDS: Final = 0.2
 _cluster_pids: list[int] = []  # the process of each running Cluster
 _running_clusters: list[Cluster] = []
@@ -195,7 +196,7 @@ class Cluster:
         or at once if the controller node_lifecycle does not run. Raises ApiError, TimeoutError.
 
         `devices` gives each node devices for ResourceClaims, by driver: a number, as in `{"gpu.example.com": 8}`, or
-        the `devices` of a ResourceSlice. Each driver gets a DeviceClass of the same name, unless that exists."""
+        the `devices` of a ResourceSlice. Each driver gets a DeviceClass with its name, unless one already exists."""
         from knarr.load.nodes import HollowNodes
 
         self._running()
@@ -218,8 +219,8 @@ class Cluster:
     def add_operator(self, *controllers: Controller, watch_namespace: str = "") -> RunningOperator:
         """Run your own controllers as an operator that has exactly their generated roles.
 
-        The operator runs until you stop it or the cluster. It replaces a running operator that has a controller of the
-        same name, unless the two operators watch different namespaces.
+        The operator runs until you stop it, or until the cluster stops. The new operator replaces a running operator
+        that has a controller of the same name, unless the two operators watch different namespaces.
 
         Raises OperatorError if the operator makes a mistake while it starts. After that, the cluster's clients raise
         the error.
@@ -255,8 +256,8 @@ class Cluster:
         """Fast-forward the clock by this period: Events expire, back-offs and deadlines end, pods reach their
         `exit-after`, nodes stay Ready.
 
-        The clock jumps from one timer to the next, but at most some fifty times. Over a day, a timer may therefore be
-        half an hour late. All clusters of one process share their clock.
+        The clock jumps from one timer to the next, but makes at most about fifty jumps. So if you advance it by a day,
+        a timer may fire half an hour late. All clusters of one process share their clock.
         """
         left = timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds).total_seconds()
         if left < 0:

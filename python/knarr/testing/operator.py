@@ -28,7 +28,7 @@ __all__ = ["OperatorError", "RunningOperator"]
 
 _POLL_SECONDS: Final = 0.005
 _SETTLE_SECONDS_MAX: Final = 5.0  # The wait is limited, because some operators never become idle.
-# Detecting an endless loop of status writes takes 10 s, even on an idle machine.
+# The limit is generous, because detecting an endless loop of status writes takes 10 s even on an idle machine.
 _FINISH_SECONDS_MAX: Final = 120.0
 _BUGS: Final = (TypeError, AttributeError, NameError, SystemExit)
 # These errors are recognized by their messages. They have no distinct `reason` in the Status, and quotas and webhooks
@@ -90,7 +90,7 @@ class StrictOperator(Operator):
             self._stop.set()
 
     def start(self, loop: asyncio.AbstractEventLoop, settings: Mapping[str, Any]) -> None:
-        """Return once the existing objects have been reconciled, or the operator waits for something else."""
+        """Start the operator. Returns once it has reconciled the existing objects, or is waiting for something else."""
         client = self._cleanup.enter_context(SyncClient(self._admin))
         first = replace(self.controllers[0], account=self.account)
         for item in roles(first, *self.controllers[1:], watch_namespace=self.namespace, lease="")[1:]:
@@ -116,9 +116,9 @@ class StrictOperator(Operator):
                 time.sleep(_POLL_SECONDS)
 
     def _finish(self, loop: asyncio.AbstractEventLoop) -> None:
-        """Let the operator come to rest at the end of a test.
+        """Wait at the end of a test until the operator is idle.
 
-        A short test would otherwise end before endless writes are recognized.
+        A short test would otherwise end before an endless loop of writes is detected.
         """
         if self.has_test_failed or self._ended.done():
             return
@@ -128,7 +128,8 @@ class StrictOperator(Operator):
 
     async def _has_settled(self) -> bool:
         watched = {watch.resource for each in self.controllers for watch in each.watches}
-        # Do not wait in these cases, because the operator may need something that the test has yet to provide.
+        # Do not wait if a watched kind is not served, or if a reconcile is `async`. The operator may then need
+        # something that the test has yet to provide.
         if watched - self.served.keys() or self.has_effects:
             return True
         return bool(self.queues) and all(queue.idle() for queue in self.queues.values())

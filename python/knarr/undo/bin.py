@@ -25,7 +25,7 @@ _RESTORABLE_REASONS: Final = (
     "replaced",
     "moved",
     "discarded",
-)  # the reasons of entries that can be restored
+)  # A bin entry can be restored if its `reason` is one of these.
 
 
 def choose_entry(entries: Iterable[Object], claim: Key, volume: str, deleted: float) -> str:
@@ -69,7 +69,8 @@ def restored_source(task: Object, volume: str, since: float) -> Object:
 
 class DeletedClaims(NamedTuple):
     times: dict[str, float]  # when a bin last got the data of each deleted claim, by the claim's full name
-    discarded: set[str]  # the claims that were not deleted, but whose volume went to a bin, as by `knarr down --purge`
+    # The claims whose volume went to a bin although the claim was not deleted. `knarr down --purge` can cause this.
+    discarded: set[str]
     unread_nodes: list[str]  # the nodes that have entries in their bins, but have not listed them
 
 

@@ -1,4 +1,4 @@
-"""Warns if a plan's entry may cover several commands, or only a part of one. It also guards Helm's releases."""
+"""Warns if a plan's entry may cover several commands, or only part of a command. Also guards Helm releases."""
 
 from __future__ import annotations
 
@@ -56,7 +56,8 @@ async def _neighbors(client: HttpClient, entry: Entry) -> list[Entry]:
     )
     found = list(earlier.entries)
     period = _PAUSE_MAX
-    # The history is read newest first, so shorten the period until the nearest later entries are within the limit.
+    # The history is read newest first, so the limit may cut off the entries right after this one. Shorten the period
+    # until no entry is cut off.
     while True:
         later = await read_commands(
             client, limit=_SEARCHED_ENTRIES, user=entry.user, after=last.revision, until=last.time + period

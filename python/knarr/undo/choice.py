@@ -138,7 +138,7 @@ def _check_entry_is_own(last: Entry, earlier: Sequence[Entry]) -> str:
 
 
 def _login_of(entry: Entry) -> str:
-    """The login that made an entry; empty if its program does not tell."""
+    """The login name of an entry's author; empty if the author's program does not report it."""
     origin = origin_of(entry.program)
     return origin.login if origin else ""
 
@@ -169,8 +169,8 @@ def _refuse_later_gap(history: History, entry: Entry) -> None:
 async def read_entry(client: HttpClient, entry_id: str) -> History:
     history = await _read_current(client, entry=entry_id, include="lasting", secrets=True)
     if history.entries:
-        # Reading splits Helm's commands off a stored entry, and gives them their own ids. The remaining changes keep
-        # the stored id, so prefer them.
+        # When a stored entry is read, each Helm command in it becomes a separate entry with its own id. The remaining
+        # changes keep the stored id, so prefer the entry with that id.
         entries = [each for each in history.entries if each.id == entry_id] or history.entries
         return replace(history, entries=tuple(map(without_former_hooks, entries)))
     if history.hidden:
@@ -180,7 +180,7 @@ async def read_entry(client: HttpClient, entry_id: str) -> History:
 
 
 def single_entry(entries: Sequence[Entry], author: str, only: Key | None) -> Entry:
-    """The entry that is meant, among the entries with one id.
+    """Choose the intended entry among entries that have the same id.
 
     An id can be ambiguous for two reasons. Ids are short, so one user can produce the id of another user's entry. And
     a stored entry may contain parts of several Helm commands.

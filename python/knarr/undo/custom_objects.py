@@ -1,7 +1,8 @@
 """Adapts a plan to the operators that watch its custom objects. Pure.
 
-An operator acts as soon as it sees its object. So the object is recreated after everything that it owned or deleted,
-and is created together with its status. Without the status, it would count as new, and finished work would run again.
+An operator acts as soon as it sees its custom object. So the undo first restores everything that the object owned or
+that was deleted with the object. The object is then created together with its status. Without the status, the operator
+would treat the object as new, and would repeat finished work.
 """
 
 from __future__ import annotations
@@ -39,8 +40,8 @@ def plan_custom_objects(facts: Facts, plan: UndoPlan, effects: Sequence[Effect])
         else:
             left_deleted.add(uid_of(step.before))
             plan.missing.append(_stays_deleted_note(facts, step, obstacle))
-    # Restore the claims of these objects without the owner reference. Even if the object's status is lost, its operator
-    # may adopt ownerless claims, as it does after a backup is restored.
+    # If a custom object stays deleted or loses its status, restore its claims without the owner reference. Even without
+    # the status, the operator may adopt ownerless claims, as it does after a backup is restored.
     owners = left_deleted | without_status
     steps = [_without_owners(step, owners) for step in steps if not _is_left_to_operator(step, owners)]
     plan.steps = [
@@ -70,7 +71,7 @@ def _sort_custom_creations(plan: UndoPlan, effects: Sequence[Effect]) -> None:
 
 
 def _leave_out_ownerless(facts: Facts, plan: UndoPlan) -> None:
-    """Leave out an operator's derived objects if their owner stays deleted, unless the user asks for them."""
+    """Leave out an operator's derived object if its owner stays deleted, unless the user asks for that object."""
     ownerless = {
         step.key
         for step in plan.steps

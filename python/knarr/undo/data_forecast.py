@@ -1,8 +1,8 @@
 """Predicts whether each needed claim will hold the same data after the undo as before the entry. Pure.
 
 The planner brings a needed claim back if its name is free. This module judges the other cases: a claim that stays
-deleted, is being deleted, or has another volume. The undo does not start the pods of such a claim while the former data
-can still be recovered.
+deleted, is being deleted, or has another volume. If the former data of such a claim can still be recovered, the undo
+does not start the claim's pods.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class _Difference(NamedTuple):
 
 
 def data_differences(facts: Facts, plan: UndoPlan, needs: Iterable[Need]) -> tuple[list[Note], list[Note]]:
-    """The notes about steps to hold back, and those about other differences."""
+    """Returns two lists of notes: the steps to hold back, and the other differences in the data."""
     bodies = {step.key: step.body for step in plan.steps if step.action in ("create", "update")}
     holds: list[Note] = []
     others: list[Note] = []

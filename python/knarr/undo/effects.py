@@ -67,7 +67,8 @@ def with_taken_along(own: Sequence[Effect], later: Sequence[Change]) -> list[Eff
     effects = {each.key: each for each in own}
     gone = {uid_of(each.deleted) for each in own} - {""}
     deletions = [change for change in later if change.operation == "delete"]
-    # Use the first state of the deletion. In its last state, a pod has ended, and any object may have lost finalizers.
+    # Use each object's state at the start of its deletion. By the end of the deletion, a pod has stopped, and any
+    # object may have lost finalizers.
     first_states = {uid_of(each.before): each for each in reversed(later) if _is_deletion(each)}
     beginnings = [each for uid, each in first_states.items() if uid and not is_terminating(each.before)]
     beginnings += [each for each in deletions if not uid_of(each.before)]
@@ -112,7 +113,7 @@ def is_orphaned(item: Object | None, gone: set[str]) -> bool:
 
 
 def _was_owned(deletion: Change, birth: int, ends: Mapping[str, Change]) -> bool:
-    """Whether an object ever had one of the owners that it names.
+    """Whether any owner that an object names has ever really owned the object.
 
     An owner reference alone is no proof, because anybody can name an owner that is gone or in another namespace.
     birth: the revision at which the object was created, or 0 if that is unknown. ends: the deletions, by uid.
@@ -130,7 +131,7 @@ def _was_owned(deletion: Change, birth: int, ends: Mapping[str, Change]) -> bool
 def _is_deleted_just_after(change: Change, deletions: Iterable[Change], gone: set[str]) -> bool:
     """Whether a controller deleted an object just after an object in `gone`.
 
-    The time is the only clue for a Secret whose encryption key was rotated, because its owners are unknown.
+    If a Secret's encryption key was rotated, the Secret's owners are unknown. The time is then the only clue.
     """
     times = (each.time for each in deletions if uid_of(each.before) in gone and each.namespace == change.namespace)
     return change.category == "controller" and any(abs(change.time - time) < AFTERMATH for time in times)

@@ -34,7 +34,7 @@ _GUARD_FAILURE: Final = "resourceVersion should not be set"
 
 
 class _Replaced(UndoFailed):
-    """Another object has the name of an object that the undo has written."""
+    """An object that the undo has written was replaced by another object with the same name."""
 
 
 class StalePlan(Exception):
@@ -45,7 +45,7 @@ class StalePlan(Exception):
 
 
 def dependent_steps(steps: Sequence[Step]) -> list[bool]:
-    """For each step, whether the server could refuse it only because the earlier steps have not been carried out."""
+    """For each step, whether it depends on earlier steps. The server may refuse such a step until they have run."""
     earlier: set[Key] = set()
     changed_limits: set[str] = set()  # by namespace
     has_pod_settings = False
@@ -156,8 +156,8 @@ class Executor:
     async def _refresh_claims(self, dependents: list[tuple[Step, Object]], owner: Step) -> None:
         """Read the dependent claims again, because the binder has changed them since their creation.
 
-        Do this before their owner is recreated. Otherwise, setting the owner references would run into conflicts, and
-        the operator would see only some of its claims for longer.
+        Do this before their owner is recreated. Otherwise, setting the owner references would run into conflicts. That
+        would prolong the time in which the operator sees only some of its claims.
         """
         if (uid := uid_of(owner.before)) not in self._owner_uids:
             return
@@ -183,7 +183,7 @@ class Executor:
         return sorted(found, key=lambda each: not each[0].key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS))
 
     async def _with_webhooks[Result](self, step: Step, write: Callable[[], Awaitable[Result]]) -> Result:
-        """Retry a write while a webhook that earlier steps have restored is still starting."""
+        """Retry a write while its webhook is still starting, if earlier steps have restored that webhook."""
         end = time.monotonic() + self._seconds
         is_announced = False
         while True:
@@ -357,7 +357,7 @@ async def wait_until_gone(client: HttpClient, key: Key, resource: Resource, uid:
 
 
 def _replanned(step: Step, live: Object) -> Step:
-    """The same update for a newer state of the object."""
+    """Recompute an update step for a newer state of the object."""
     body, conflicts = reverse(step.before, step.after, live)
     if conflicts:
         raise UndoFailed(f"{path_text(conflicts[0])} of {step.key} has just been changed again")

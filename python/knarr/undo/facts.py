@@ -50,7 +50,7 @@ class Facts:
     # The result of searching the bins for each claim, except for the claims that the user may not search for.
     bins: dict[Key, BinSearch] = field(default_factory=dict)
     bin_problems: dict[str, BinProblem] = field(default_factory=dict)  # the problems of the volumes at stake, by name
-    # The first revisions of the entries that release 0.5 has undone.
+    # The first revision of each entry that was undone with knarr 0.5.
     entry_starts: dict[str, int] = field(default_factory=dict)
     early_states: dict[str, Object] = field(default_factory=dict)  # custom objects before the deletion began, by uid
     late_statuses: set[str] = field(default_factory=set)  # the uids of the objects whose early state is not known
@@ -116,7 +116,7 @@ class Facts:
         return [each for each in self.later.get(key, ()) if (each.entry, each.user) != own]
 
     def last_change(self, key: Key, operation: str) -> Change | None:
-        """The last creation or deletion of an object. For a deletion, the request that began it is preferred."""
+        """An object's last creation or deletion. For a deletion, this prefers the request that began the deletion."""
         found = [each for each in self.later.get(key, ()) if each.operation == operation]
         if operation == "delete" and found:
             same = (each for each in self.later[key] if uid_of(each.before) == uid_of(found[-1].before))
@@ -129,7 +129,7 @@ class Facts:
         if not uid or uid == uid_of(former):
             return bool(uid)
         creations = [each for each in self.others_changes(key) if each.operation == "create"]
-        if not uid_of(former):  # After a key rotation, only a Secret's name is known.
+        if not uid_of(former):  # After a key rotation, nothing but the name is known of a Secret.
             return all(map(is_by_undo, creations))
         for creation in reversed(creations):
             if uid_of(creation.after) not in (uid, ""):
@@ -143,7 +143,8 @@ class Facts:
         """The uid of the object that a creation has brought back, or ""."""
         if creation.recreates or not is_by_undo(creation):
             return creation.recreates or ""
-        # Release 0.5 did not record the uid. Assume the first object that was deleted after the undone entry began.
+        # Release 0.5 did not record the uid. Assume that the creation brought back the first object that was deleted
+        # after the undone entry began.
         first = self.entry.changes[0].revision
         start = (self.entry_starts | {self.entry.id: first}).get(undone_entry(creation), 0)
         if start < first:

@@ -1,9 +1,9 @@
 """Gives fields back to the managers that owned them before an entry. Pure.
 
-The server makes the writer the owner of each field that it changes, so the next server-side apply would conflict with
-the undo. Therefore a second write, which changes no field, replaces `managedFields`. If an object still lists the
-undo's manager, the second write is still due. A creation needs no second write, because the server keeps the managers
-in the request. A master of release 0.5 does not keep them, so it needs the second write for creations too.
+Whoever changes a field becomes its owner, so the next server-side apply would conflict with the undo. Therefore a
+second write, which changes no field, replaces `managedFields`. If an object still lists the undo's manager, the second
+write is still due. A creation needs no second write, because the server keeps the managers that the request lists. A
+master of release 0.5 does not keep them, so with that release a creation needs the second write too.
 """
 
 from __future__ import annotations

@@ -45,8 +45,9 @@ class Finalization(NamedTuple):
         is_same_program = deletion.program == removal.program
         if deletion.user == removal.user:
             return is_account or is_same_program
-        # Accept another user with the same program, because Flux deletes as a tenant's ServiceAccount. Many operators
-        # share one program name, so the deleted object must also mention the finalized object.
+        # Accept a deletion by another user if the program is the same, because Flux uses a tenant's ServiceAccount to
+        # delete objects. Many operators share one program name, so the deleted object must also mention the finalized
+        # object.
         return is_account and is_same_program and self.is_mentioned_in(deletion)
 
     def is_mentioned_in(self, deletion: Change) -> bool:
@@ -71,14 +72,14 @@ def find_finalizations(changes: Iterable[Change]) -> list[Finalization]:
 def finalizer_deletions(
     finalizations: list[Finalization], deletions: Iterable[Change], gone: Container[str]
 ) -> Iterator[Change]:
-    """The deletions that operators made for the objects with the uids in `gone`."""
+    """The deletions that operators made while they finalized the objects whose uids are in `gone`."""
     users = {each.removal.user for each in finalizations if each.uid in gone}
     for deletion in deletions:
         is_possible = deletion.user in users or (users and deletion.user.startswith(_ACCOUNT_PREFIX))
         if not is_possible or uid_of(deletion.before) in gone:
             continue
         covering = [each for each in finalizations if each.covers(deletion)]
-        # The operator may finalize several objects at once, so prefer the objects named in the deleted one.
+        # The operator may finalize several objects at once, so prefer those that the deleted object mentions.
         named = [each for each in covering if each.is_mentioned_in(deletion)]
         owner = controller_uid(deletion.before or {})
         if any(each.uid in gone for each in named or covering) and (not owner or owner in gone):

@@ -34,8 +34,8 @@ def without_unsafe(facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> UndoP
 def _hold_back(plan: UndoPlan, holds: Sequence[Note], again: str) -> UndoPlan:
     """Remove the held steps from a plan.
 
-    A held object may still use the objects that the entry has created, so the undo does not delete them yet. Roles and
-    bindings are still deleted.
+    An object whose step is held back may still use objects that the entry has created. So the undo does not delete
+    those created objects yet, except for roles and bindings.
     """
     notes = [replace(each, hint=f"{each.hint}. Then run `{again}`") for each in holds]
     held = {each.key for each in notes}
@@ -51,7 +51,10 @@ def _hold_back(plan: UndoPlan, holds: Sequence[Note], again: str) -> UndoPlan:
 
 
 def _derived_object_notes(plan: UndoPlan, held: set[Key | None]) -> list[Note]:
-    """The notes for objects that an operator has derived from held objects. They must not run without their owner."""
+    """Notes that also hold back the objects that an operator has derived from held objects.
+
+    A derived object must not run without its owner.
+    """
     creations = [step for step in plan.steps if step.action == "create"]
     owners = {uid_of(step.before): step.key for step in creations if step.key in held}
     return [
@@ -62,7 +65,7 @@ def _derived_object_notes(plan: UndoPlan, held: set[Key | None]) -> list[Note]:
 
 
 def without_steps(plan: UndoPlan, notes: Sequence[Note]) -> UndoPlan:
-    """The plan with these notes in place of the steps on their objects."""
+    """Add these notes to the plan, and remove the steps for the objects that the notes name."""
     keys = {each.key for each in notes}
     return replace(
         plan,

@@ -21,7 +21,7 @@ def ran_hooks(entry: Entry) -> list[str]:
 def without_former_hooks(entry: Entry) -> Entry:
     """An entry without the deletions of earlier hooks.
 
-    Helm deletes an old hook before it runs the hook again. If the undo restored the old hook, it might run again.
+    Helm deletes an old hook before it runs the hook again. If the undo restored the old hook, that hook might rerun.
     """
     if not isinstance(entry, HelmEntry):
         return entry

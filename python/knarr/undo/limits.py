@@ -1,12 +1,13 @@
 """Ensures that an undo does not leave permissions in place without their limits, such as quotas and policies. Pure.
 
-The rules apply only to the remaining steps, so they also cover a partial undo and the undo of one object:
+These rules look only at the steps that remain in the plan, so they also work for a partial undo and for the undo of one
+object:
 
-- a step that grants rights waits for each limit that its namespace had before the entry;
+- a step that grants rights waits until its namespace again has every limit that existed before the entry;
 - a step that starts pods waits for the entry's NetworkPolicies, and for the labels of the Namespace;
 - a step that removes a limit waits until the bindings under that limit are gone, if they were added by the entry or
   later;
-- a step that brings back a binding waits while its role allows more than it did before the entry.
+- a step that brings back a binding waits while the bound role allows more than before the entry.
 """
 
 from __future__ import annotations
@@ -249,9 +250,10 @@ class _LimitCheck:
         return self._keeps_added_subject(key, effect.before, effect.after)
 
     def _later_bindings(self) -> dict[Key, str]:
-        """The bindings that were added while the entry's limits applied, perhaps using rights that the entry granted.
+        """The bindings that were added while the entry's limits applied.
 
-        Each binding maps to the id of the later entry that added it.
+        Their authors may have used rights that the entry granted. Each binding maps to the id of the later entry that
+        added it.
         """
         namespaces = granted_namespaces(self._effects.values())
         return {
@@ -292,7 +294,7 @@ def _content(item: Object) -> Object:
 def _patch_command(key: Key, wanted: Object, live: Object) -> str:
     """The command that patches an object to `wanted`.
 
-    live: empty if `wanted` is the patch itself.
+    live: the object's current state. If it is empty, `wanted` is used as the patch.
     """
     patch = merge_patch(_content(live), _content(wanted)) if live else wanted
     text = json.dumps(patch, separators=(",", ":"))

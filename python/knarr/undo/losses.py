@@ -74,7 +74,7 @@ def _is_users_own(listed: Listed) -> bool:
 
 
 def _gets_lost_owners(facts: Facts, step: Step, steps: list[Step]) -> bool:
-    """Whether an edit leaves an object only with owners that are gone, or that the undo deletes."""
+    """Whether, after an edit, every owner of the object is either gone or about to be deleted by the undo."""
     if owners_of(step.body) == owners_of(step.live):
         return False
     removed = {each.key for each in steps if each.action == "delete"}

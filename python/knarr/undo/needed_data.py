@@ -1,8 +1,8 @@
 """Finds the claims whose data must be back before an undo may start pods. Pure.
 
-This module compares the data tables before and after the entry. A claim is needed if the entry removed its mount from
-a workload, whatever has happened to the claim since. The workloads and claims that an operator manages are attributed
-to its custom object.
+This module compares the workloads' mounts (see `data_table`) before and after the entry. A claim is needed if the entry
+removed the claim's mount from a workload, whatever has happened to the claim since. The workloads and claims that an
+operator manages are attributed to the operator's custom object.
 """
 
 from __future__ import annotations
@@ -114,7 +114,8 @@ def _claims_of_workloads(facts: Facts, effects: Iterable[Effect]) -> Iterator[tu
         key, before = effect.key, effect.before
         if before is None or not key.is_a(*WORKLOADS):
             continue
-        # A terminating claim lasts only as long as its pods, so it is lost if the entry or its undo replaces the pods.
+        # A terminating claim lasts only as long as its pods. So the claim is lost if the entry or the undo replaces
+        # those pods.
         if effect.deleted and recreation.is_made_anew(key, before):
             own = [] if effect.is_taken_along else _all_claims(before)
             yield from ((key, claim) for claim in own if _was_terminating(facts, claim))
@@ -134,7 +135,10 @@ def _was_terminating(facts: Facts, claim: Key) -> bool:
 
 
 def _all_claims(workload: Object) -> list[Key]:
-    """All claims of a workload. Its owners are ignored, because the data table omits a workload that another owns."""
+    """All claims of a workload.
+
+    The owner references are cleared first, because `data_table` omits a workload that belongs to another workload.
+    """
     return _claims_removed(workload | {"metadata": workload["metadata"] | {"ownerReferences": []}}, None)
 
 
@@ -173,7 +177,7 @@ def _scaled_claims(facts: Facts, key: Key, stateful_set: Object, end: float) -> 
 
 
 def operated_workloads(facts: Facts, effects: Iterable[Effect]) -> dict[Key, dict[Key, Object]]:
-    """For each custom object that the entry has edited, the workloads that it owned, as they were before."""
+    """Map each custom object that the entry has edited to the object's workloads, as they were before the entry."""
     edited = [each for each in effects if each.is_edit and may_have_operator(each)]
     if not edited:
         return {}
@@ -192,9 +196,10 @@ def _is_by_program(change: Change) -> bool:
 def _claims_deleted_by_finalizers(
     effects: Sequence[Effect], workload_claims: Iterable[tuple[Key, Key]]
 ) -> Iterator[tuple[Key, Key]]:
-    """The claims that were deleted for an operator's finalizer.
+    """The claims that an operator deleted while it finalized a custom object.
 
-    The custom object did not own these claims, but it needs them: otherwise its operator would recreate them empty.
+    The custom object did not own these claims. They are still needed, because the operator would otherwise replace them
+    with empty claims.
     """
     taken_along = {each.key for each in effects if each.is_taken_along}
     claims = [each.key for each in effects if each.is_taken_along and each.key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS)]
@@ -216,13 +221,19 @@ def _claim_key(namespace: str, row: DataRow) -> Key:
 
 
 def _next_edit(facts: Facts, effect: Effect) -> float:
-    """The revision of the next change to a custom object's spec. What its operator did after that has another cause."""
+    """The revision of the next change to a custom object's spec.
+
+    The operator's writes after that revision were not caused by the entry.
+    """
     changes = facts.others_changes(effect.key)
     return next((each.revision for each in changes if at(each.before, "spec") != at(each.after, "spec")), math.inf)
 
 
 def _state_after_operator(facts: Facts, key: Key, former: Object, end: float) -> Object | None:
-    """A dependent with the changes that programs made before the revision `end`; None if they have deleted it."""
+    """A dependent's state after the changes that programs made before the revision `end`.
+
+    Returns None if a program deleted the dependent.
+    """
     changes = [each for each in facts.later.get(key, ()) if each.revision < end and each.operation != "erase"]
     state = former
     for change in filter(_is_by_program, changes):

@@ -1,4 +1,4 @@
-"""Names objects, and reads the parts of them that several modules need."""
+"""Keys that identify objects, and accessors that several modules need."""
 
 from __future__ import annotations
 
@@ -62,7 +62,7 @@ def is_by_undo(change: Change) -> bool:
 
 
 def undone_entry(change: Change) -> str:
-    """The id of the entry that was undone with this change, or ""."""
+    """If this change is part of an undo, the id of the undone entry. Otherwise ""."""
     return change.command.removeprefix(f"{UNDO_COMMAND} ").partition(" ")[0] if is_by_undo(change) else ""
 
 

@@ -41,7 +41,7 @@ _NEEDED: Final = {
 async def start_obstacles(client: HttpClient, facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> list[Note]:
     """The obstacles to starting the pods.
 
-    Obstacles that the plan names already are left out. Unreadable objects add a warning to the plan. Raises ApiError.
+    An obstacle is left out if the plan already names it. Unreadable objects add a warning to the plan. Raises ApiError.
     """
     named = {each.key for each in plan.missing}
     written = {step.key: step.body for step in plan.steps if step.action in ("create", "update")}
@@ -83,9 +83,10 @@ def _with_kind(key: Key, item: Object) -> Object:
 async def _removed_needs(
     client: HttpClient, facts: Facts, workloads: dict[Key, Object], named: set[Key | None]
 ) -> tuple[list[Note], list[str]]:
-    """Notes about removed objects that the workloads need, and the names of needed objects that the user may not read.
+    """Check the objects that the workloads need.
 
-    An object that was already missing before the entry gets no note.
+    Returns notes about the removed objects, and the names of the objects that the user may not read. An object that was
+    already missing before the entry gets no note.
     """
     # For each needed object: maps a key in its data to a workload that needs the key. "" stands for the whole object.
     users: dict[Key, dict[str, Key]] = {}

@@ -27,11 +27,14 @@ from knarr.undo.obstacles import start_obstacles
 from knarr.undo.plan import Note, Step, UndoPlan, undo_command
 from knarr.undo.surroundings import list_by_key
 
-_SINGLE_READS_MAX: Final = 5  # With more objects of one kind and namespace, a list is read instead.
+#: Up to this many objects of one kind and namespace are read one by one. More are read with one list request.
+_SINGLE_READS_MAX: Final = 5
 _RECENT_CHANGES: Final = 100  # how many changes are searched for the undo's own write to an object
 #: After a scale-down is undone, a StatefulSet may take this long to remove a pod from the owners of its claim.
 _RELEASE_SECONDS_MAX: Final = 30.0
-_OPERATOR_SECONDS: Final = 5.0  # time for a late write by an operator that has seen the entry, but not the undo
+#: An operator may still be reacting to the entry, and scale a StatefulSet down after the undo. The check of the claims
+#: waits this long for such a write.
+_OPERATOR_SECONDS: Final = 5.0
 _CLAIMS: Final = kinds.PERSISTENT_VOLUME_CLAIMS
 
 
@@ -203,8 +206,10 @@ def _goes_with_pod(claim: Object | None) -> bool:
 
 
 async def _claims_at_risk(client: HttpClient, facts: Facts, plan: UndoPlan, needs: Sequence[Need]) -> list[Key]:
-    """Wait until each StatefulSet that deletes claims has acted on the undo. Returns the claims that it may still
-    delete after that time. Claims that the undo has brought back are safe, because no pod owns them.
+    """Wait for the StatefulSets that delete claims on a scale-down to act on the undo.
+
+    Returns the claims that may still be deleted when the wait ends. Claims that the undo has brought back are safe,
+    because no pod owns them.
     """
     updated = {step.key for step in plan.steps if step.action == "update"}
     kept = [need.claim for need in needs if need.user in updated and facts.live.get(need.claim)]

@@ -31,7 +31,7 @@ class Note:
     text: str
     hint: str = ""
     key: Key | None = None  # the object that the note is about
-    is_firm: bool = False  # A partial undo cannot go past this refusal.
+    is_firm: bool = False  # This refusal stops even a partial undo.
     is_for_good: bool = False  # The note warns of data that is lost for good because the bin's disk is full.
 
     def lines(self, label: str) -> list[str]:
@@ -42,7 +42,8 @@ class Note:
 class Step:
     """The step that restores one object.
 
-    `restore` gives a claim its data from the bin. `finish` sets the owners that an interrupted undo has left out.
+    The action `restore` gives a claim its data from the bin. The action `finish` sets the owners that an interrupted
+    undo has left out.
     """
 
     action: Action
@@ -53,7 +54,8 @@ class Step:
     after: Object = field(default_factory=dict, repr=False)  # the object after the entry, unless the entry deleted it
     live: Object = field(default_factory=dict, repr=False)  # the object when the plan was made
     body: Object = field(default_factory=dict, repr=False)  # what the object is to become
-    owners: tuple[Object, ...] = ()  # references with the former uids, which are set once all owners exist
+    # The owner references to set once all owners exist. They still have the owners' former uids.
+    owners: tuple[Object, ...] = ()
     # The step tries to save a dependent from the garbage collector, by removing its owner references in time.
     is_rescue: bool = False
     subresource: str = ""
@@ -95,7 +97,7 @@ class UndoPlan:
     missing: list[Note] = field(default_factory=list)  # what the steps do not take back
     refusals: list[Note] = field(default_factory=list)  # Any refusal prevents all writes.
     waits: list[Wait] = field(default_factory=list)
-    # The uids of owners that exist, by their former uids.
+    # Maps the former uid of each existing owner to its current uid.
     new_uids: dict[str, str] = field(default_factory=dict, repr=False)
     is_done: bool = False  # the steps were carried out
     undo_entry: str = ""  # the id of the entry that the steps have made

@@ -208,7 +208,7 @@ class _Planner:
         return reason or (_values_lost_note(effect.key) if effect.values_lost else None)
 
     def _goes_with_claim(self, key: Key, item: Object, live: Object | None) -> bool:
-        """Whether a deleted volume cannot simply be created again: its claim still holds it, or its data is gone."""
+        """Whether a deleted volume cannot simply be recreated, because it is still bound or its data is gone."""
         if live is None:
             return volumes.goes_with_claim(volumes.last_state(self._facts, key) or item)
         is_held = is_terminating(live) and at(live, "status", "phase") == "Bound"
@@ -240,13 +240,16 @@ class _Planner:
         plan.warnings += [note] if note else []
 
     def _plan_rest_of_creation(self, effect: Effect, item: Object, live: Object) -> None:
-        """Finish an object that an earlier undo has created, because that undo may have been interrupted."""
+        """Restore the missing data and owners of an object that an earlier undo has created.
+
+        That undo may have been interrupted before it restored them.
+        """
         if effect.key.is_a(kinds.PERSISTENT_VOLUME_CLAIMS):
             volumes.plan_data(self._facts, self._plan, effect)
         has = {(each.get("kind"), each.get("name")) for each in owners_of(live)}
         lacks = tuple(each for each in owners_of(item) if (each.get("kind"), each.get("name")) not in has)
         step = Step(action="finish", key=effect.key, resource=effect.resource, before=item, after=item, live=live)
-        self._plan.steps.append(replace(step, owners=lacks))  # `_map_owners` drops the step if nothing is left.
+        self._plan.steps.append(replace(step, owners=lacks))  # `_map_owners` drops a step with nothing to do.
 
     # Refusals
 
@@ -421,7 +424,7 @@ def _without_pod_owners(claim: Object) -> Object:
 
 
 def _empty_object(item: Object) -> Object:
-    """An object as it is when nobody has set anything in it."""
+    """A blank object that keeps only the managedFields of `item`."""
     return {"metadata": {"managedFields": at(item, "metadata", "managedFields")}}
 
 

@@ -144,7 +144,7 @@ class Reader:
                 self.facts.listed.append(Listed(key, resource, item))
 
     async def _read_surroundings(self, effect: Effect) -> None:
-        """Read the namespace of a deleted object, and the former owners that the undo may give back to an object."""
+        """Read a deleted object's namespace. Also read an object's former owners, if the undo may restore them."""
         key = effect.key
         if effect.deleted and key.namespace:
             await self._get(Key.of(kinds.NAMESPACES, "", key.namespace), kinds.NAMESPACES)
@@ -159,7 +159,7 @@ class Reader:
     # The history
 
     async def _read_changes(self, **filters: Unpack[Filters]) -> None:
-        """Read changes, without those that the user may not read."""
+        """Read changes. Changes that are hidden from the user are skipped."""
         wanted: Filters = {"include": "lasting", "after": self._after, "secrets": True, **filters}
         with suppress(Forbidden):
             history = await read_current(self._client, **wanted)
@@ -202,8 +202,8 @@ class Reader:
             if after not in covered or before not in covered:
                 covered = range(after, before + 1)
                 await self._read_changes(after=after, before=before)
-            # Other objects may still be terminating in the last change that was read. Read their remaining changes too,
-            # to tell which dependents belong to those objects.
+            # If the last known change of an object shows it as terminating, read its remaining changes too. They are
+            # needed to tell which dependents belong to that object.
             for key in [key for key, changes in facts.later.items() if is_terminating(changes[-1].after)]:
                 await self._read_object_changes(key)
             deleted = [each for each in facts.all_effects() if each.deleted and not _is_made_anew(each)]

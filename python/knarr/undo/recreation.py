@@ -18,10 +18,10 @@ from knarr.undo.reversal import COUNTERS
 ACCOUNT_TOKEN: Final = "kubernetes.io/service-account-token"
 _BOOTSTRAP_TOKEN: Final = "bootstrap.kubernetes.io/token"
 #: The order of creation. The kinds in this list come first, because other objects need them. Workloads follow, so that
-#: no pod starts without its policies. Custom objects come after workloads, so that their webhooks can start first. This
-#: also keeps an operator from recreating an object that the undo is about to restore.
+#: no pod starts without its policies. Custom objects come after workloads, so that the webhooks for custom objects can
+#: start first. This order also keeps an operator from recreating an object that the undo is about to restore.
 #: Within the list, quotas come late, because they could refuse objects that existed before them. Bindings come last, so
-#: that a tenant gets its rights only after its limits.
+#: that a tenant gets its rights only after its limits are in place.
 _FIRST: Final = (
     (kinds.CUSTOM_RESOURCE_DEFINITIONS, kinds.NAMESPACES),
     (kinds.STORAGE_CLASSES, kinds.PRIORITY_CLASSES, kinds.RUNTIME_CLASSES, kinds.INGRESS_CLASSES, kinds.DEVICE_CLASSES),
@@ -48,7 +48,7 @@ _MADE_BY_THE_CLUSTER: Final = (
     kinds.VOLUME_ATTACHMENTS,
 )
 _HOLDING_DATA: Final = (kinds.PERSISTENT_VOLUME_CLAIMS, kinds.PERSISTENT_VOLUMES, kinds.SECRETS, kinds.CONFIG_MAPS)
-#: The history does not keep the deletions of these kinds for long, if they had an owner.
+#: If an object of these kinds had an owner, the history does not keep the object's deletion for long.
 _SHORT_LIVED: Final = (kinds.PODS, kinds.REPLICA_SETS, kinds.CONTROLLER_REVISIONS, kinds.ENDPOINT_SLICES)
 _AUTOMANAGED_LABEL: Final = "kube-aggregator.kubernetes.io/automanaged"
 _OWNERS_WITHOUT_CONTROLLER: Final = ("ConfigMap", "Namespace", "Secret", "ServiceAccount")
@@ -115,7 +115,7 @@ def is_own_record(key: Key) -> bool:
 
 
 def is_default_account(key: Key) -> bool:
-    """Whether this is a default ServiceAccount. A controller recreates it at once, but without its user's settings."""
+    """Whether this is a default ServiceAccount. A controller recreates it at once, but without custom settings."""
     return key.is_a(kinds.SERVICE_ACCOUNTS) and key.name == "default"
 
 
@@ -137,7 +137,7 @@ def reason_to_leave_deleted(key: Key, item: Object) -> Note | None:
 
 
 def new_body(key: Key, item: Object) -> tuple[Object, Note | None]:
-    """The object to create, without its owners, and a warning about how it differs."""
+    """The object to create, without its owners, and an optional warning about a difference from the deleted object."""
     body = copy.deepcopy({name: value for name, value in item.items() if name != "status"})
     metadata = {name: body["metadata"].get(name) for name in _KEPT_METADATA}
     metadata["finalizers"] = [each for each in metadata["finalizers"] or () if each not in _DELETION_FINALIZERS]
@@ -164,8 +164,9 @@ def new_body(key: Key, item: Object) -> tuple[Object, Note | None]:
 
 
 def without_taken_ports(key: Key, body: Object, causes: Iterable[Object]) -> tuple[Object, Note] | None:
-    """A Service without the address or the node ports that the server has refused; None if the server has refused
-    anything else.
+    """Remove the refused address or node ports from a Service. Returns the Service and a note about the change.
+
+    Returns None if the server has refused anything else.
     """
     spec = copy.deepcopy(body["spec"])
     lost: list[str] = []

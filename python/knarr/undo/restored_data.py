@@ -30,7 +30,7 @@ def restored_sources(facts: Facts, volume: str) -> list[Object]:
 
 
 def data_in_successor(facts: Facts, key: Key, former: Object) -> str:
-    """Describe which of the former claim's data the live claim has.
+    """Describe the data that the live claim has from the former claim.
 
     Returns "" if the live claim has unrelated data, or if the former data may still be in the bin.
     """

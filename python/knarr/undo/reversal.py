@@ -69,7 +69,7 @@ def reverse(before: Object, after: Object, live: Object) -> Reversal:
         metadata["annotations"] = (metadata.get("annotations") or {}) | annotations
     fixed = {name: live[name] for name in ("apiVersion", "kind", "status") if name in live}
     if live.get("apiVersion", "").rpartition("/")[0] not in BUILT_IN_GROUPS:
-        # An edit can change the status only if the kind has no subresource for it.
+        # Merge the status too, because an edit can change it if the kind has no status subresource.
         fixed["status"] = _merge(("status",), before.get("status"), after.get("status"), live.get("status"), conflicts)
         fixed = {name: value for name, value in fixed.items() if value is not None}
     return Reversal(fixed | merged | {"metadata": metadata}, conflicts)
@@ -166,9 +166,9 @@ def _merge(path: Path, before: Any, after: Any, live: Any, conflicts: list[Path]
 
 
 def _has_separate_fields(path: Path, before: Object | None, after: Object | None, live: Object | None) -> bool:
-    """Whether an object may be merged field by field. A side on which it is absent then counts as an empty object.
+    """Whether an object may be merged field by field. If so, a missing version of the object counts as empty.
 
-    That is fine for labels. It is not fine for a probe or a container, where a partial merge is worse than a conflict.
+    Such a merge is fine for labels. For a probe or a container, a partial merge is worse than a conflict.
     """
     if None not in (before, after, live):
         return True
@@ -222,7 +222,7 @@ def _by_identity(items: Sequence[Any], fields: tuple[str, ...]) -> dict[str, Any
 
 
 def _merge_order(before: list[str], after: list[str], live: list[str]) -> list[str] | None:
-    """The order of all items. An item that comes back follows the item that it followed before."""
+    """The order of all items. A restored item is placed after its former predecessor."""
     common = set(before) & set(after) & set(live)
     old, new, current = ([name for name in each if name in common] for each in (before, after, live))
     order = list(live)

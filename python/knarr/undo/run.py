@@ -30,7 +30,8 @@ from knarr.undo.stuck_pods import free_stateful_sets
 from knarr.undo.surroundings import read_surroundings
 from knarr.undo.volumes import volumes_at_stake
 
-#: While waiting for a deletion, plan again this often. The object may never be deleted, as when it gets another owner.
+#: The interval between new plans while the undo waits for a deletion. The deletion may never happen, for example if the
+#: object gets another owner.
 _REPLAN_SECONDS: Final = 10.0
 
 
@@ -43,7 +44,8 @@ class Request:
     is_partial: bool = False
     seconds: float  # the limit of each wait
     confirm: Callable[[UndoPlan], object] | None = None  # called before writes; raises to prevent them
-    is_confirmed: bool = False  # `confirm` asks nobody, so the plan is still fresh afterwards.
+    # If true, `confirm` does not prompt the user, so the plan is still current when `confirm` returns.
+    is_confirmed: bool = False
     say: Callable[[str], object] = lambda text: None  # gets a progress message for each wait
     amend: Callable[[Entry], Entry] = lambda entry: entry  # may drop changes, or alter the states to restore
 

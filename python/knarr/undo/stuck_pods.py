@@ -24,7 +24,7 @@ _OBSERVED_SECONDS_MAX: Final = 10.0
 
 
 async def free_stateful_sets(client: HttpClient, plan: UndoPlan) -> list[Note]:
-    """Delete the stuck pods of the StatefulSets whose template the plan has changed.
+    """Delete the stuck pods of each StatefulSet that got a different template from the plan.
 
     Returns a note for each StatefulSet whose pods could not be deleted.
     """
@@ -71,7 +71,7 @@ async def delete_stuck_pods(client: HttpClient, stateful_set: Object) -> None:
 
 
 async def _holds_doomed_claim(client: HttpClient, pod: Object) -> bool:
-    """Whether a pod uses a claim that is being deleted. Such a claim would be lost with its last pod."""
+    """Whether a pod uses a claim that is being deleted. Deleting its last pod would remove the claim."""
     for volume in pod["spec"].get("volumes") or ():
         if name := at(volume, "persistentVolumeClaim", "claimName"):
             with suppress(NotFound):

@@ -156,7 +156,7 @@ class _Reader:
             self._facts.add_changes(changes)
 
     async def read_claims(self, effects: Sequence[Effect]) -> list[Note]:
-        """Read the claims and the workloads in the namespace of each object that may start pods on a claim."""
+        """For each object that may start pods on a claim, read the claims and workloads in the object's namespace."""
         facts = self._facts
         users = list(filter(may_need_data, effects))
         unchecked = []
@@ -171,7 +171,8 @@ class _Reader:
         for namespace in sorted(operated | (doomed if users else set())):
             for resource in WORKLOADS:
                 await self._read_kind(resource, namespace)
-        # An operator's writes to what it owns count as controller writes, which the filter `lasting` leaves out.
+        # Read all changes of the operators' workloads. The filter `lasting` would leave out an operator's writes to its
+        # own objects, because they count as controller writes.
         for key in (key for owned in operated_workloads(facts, users).values() for key in owned):
             place: Filters = {"group": key.group, "resource": key.plural, "namespace": key.namespace, "name": key.name}
             facts.add_changes(await self._changes(**place | {"include": "all"}))
@@ -207,7 +208,8 @@ class _Reader:
     def _find_owners(self, claims: dict[Key, Object]) -> None:
         """Find the owners of needed claims.
 
-        A needed claim gets back the owners that the undo has read, such as its StatefulSet or custom object.
+        A restored claim gets an owner back only if the undo has read that owner, such as a StatefulSet or a custom
+        object.
         """
         known = {(key.kind, key.namespace, key.name): key for key in self._facts.live} if claims else {}
         for claim, former in claims.items():

@@ -36,7 +36,7 @@ def claim_key(volume: Object) -> Key:
 
 
 def last_state(facts: Facts, volume: Key) -> Object | None:
-    """A deleted volume as it was in the end."""
+    """The last state of a deleted volume."""
     return next((each.before for each in reversed(facts.later.get(volume, ())) if each.operation == "delete"), None)
 
 
@@ -47,7 +47,7 @@ def goes_with_claim(volume: Object) -> bool:
 
 
 def plan_data(facts: Facts, plan: UndoPlan, claim: Effect) -> bool:
-    """Add the steps and notes for restoring a deleted claim's data to the plan.
+    """Extend the plan with the steps and notes that restore a deleted claim's data.
 
     Returns False if there is no data to restore. The claim may then get a new volume.
     """
@@ -200,7 +200,7 @@ def is_lost_with_claim(facts: Facts, volume: Object) -> bool:
 
 
 def volumes_at_stake(facts: Facts, plan: UndoPlan) -> list[str]:
-    """The names of the volumes that the plan may delete, or whose deletion it may wait for."""
+    """The names of the volumes that the plan may delete, or whose deletion the plan may wait for."""
     if not plan.dangers and not plan.waits:
         return []
     known = {*(each.key for each in facts.listed), *(each.key for each in plan.waits), *facts.live}
@@ -213,7 +213,7 @@ def volumes_at_stake(facts: Facts, plan: UndoPlan) -> list[str]:
 
 
 def plan_rescue(facts: Facts, plan: UndoPlan) -> None:
-    """Retain the volumes that would be lost for good while the undo waits for a deletion to end."""
+    """Set the policy Retain on each volume that would otherwise be lost while the undo waits for a deletion to end."""
     awaited = {each.key for each in plan.waits}
     for volume in (facts.volumes or {}).values():
         claim = claim_key(volume)
@@ -241,7 +241,7 @@ def data_loss(facts: Facts, claim: Key, edited: dict[str, Object]) -> Note | Non
 
 
 def reclaim_loss(facts: Facts, step: Step) -> Note | None:
-    """A note about lost data, if an edit leaves a volume with the policy `Delete` while its claim is gone."""
+    """A note about lost data, if after an edit a volume has the policy `Delete` and the volume's claim is gone."""
     has_other_claim = at(step.body, "spec", "claimRef", "uid") != at(step.live, "spec", "claimRef", "uid")
     is_released = has_other_claim or at(step.live, "status", "phase") != "Bound"
     if not is_released or not goes_with_claim(step.body):
@@ -286,7 +286,7 @@ def owning_pod_name(claim: Object | None) -> str:
 
 
 def ordinal_of(claim: Key) -> int:
-    """The ordinal of a claim from `claims_of`."""
+    """The StatefulSet ordinal at the end of a claim's name. The claim must come from `claims_of`."""
     return int(claim.name.rpartition("-")[2])
 
 

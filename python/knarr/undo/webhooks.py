@@ -31,8 +31,9 @@ def is_webhook_starting(error: ApiError, steps: Sequence[Step], step: Step) -> b
 
 
 def with_webhook_first(error: ApiError, steps: list[Step], step: Step) -> list[Step]:
-    """Reorder the steps so that the failed webhook's namespace comes back before this step. In each
-    namespace the order stays, so that no pod starts without its claims and policies.
+    """Reorder the steps so that the namespace of the failed webhook is restored before `step`.
+
+    The order within each namespace is kept, so that no pod starts without its claims and policies.
     """
     namespace = _webhook_namespace(error)
     position = _position(steps, step)

@@ -37,7 +37,7 @@ pub struct Resource {
 }
 
 impl Resource {
-    /// Whether this is `namespaces`. A request for a Namespace counts as a request within it.
+    /// Whether this is `namespaces`. A request for a Namespace object counts as a request in that namespace.
     pub fn is_namespace(&self) -> bool {
         self.group.is_empty() && self.plural == "namespaces"
     }
@@ -76,7 +76,7 @@ pub struct Attributes<'a> {
     pub operation: Operation,
     pub resource: Resource,
     pub subresource: &'a str,
-    /// The kind of `object`. For a subresource it may differ from the parent's, as Scale does.
+    /// The kind of `object`. A subresource may have another kind than its parent, such as Scale.
     pub kind: Kind,
     /// Empty for a cluster-scoped object, except that a Namespace has its own name here.
     pub namespace: &'a str,

@@ -19,7 +19,8 @@ pub struct AdmissionConfig {
 }
 
 impl AdmissionConfig {
-    /// Rebuilds the configuration. `all` returns the objects of a resource, in the order in which they run.
+    /// Rebuilds the configuration. `all` returns the objects of a resource, in the order in which their webhooks or
+    /// policies run.
     pub fn rebuild(&self, all: impl Fn(&str) -> Vec<Arc<Value>>) -> Self {
         let webhooks = |plural: &str| {
             let mut found = Vec::new();

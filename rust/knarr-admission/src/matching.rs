@@ -50,7 +50,7 @@ pub struct Matcher {
     all: bool,
     namespaces: Result<LabelSelector, String>,
     objects: Result<LabelSelector, String>,
-    /// Whether rules for one version of a kind match requests for another.
+    /// Whether a rule for one version of a kind also matches requests for the kind's other versions.
     equivalent: bool,
 }
 
@@ -102,7 +102,8 @@ pub(crate) fn is_from_manifest(object: &Value) -> bool {
     object.str_at(&["metadata", "uid"]).is_empty()
 }
 
-/// Whether a resource is a token or access review. The cluster depends on those, so webhooks and policies skip them.
+/// Whether a resource is a token review or an access review. Webhooks and policies skip these reviews, because the
+/// cluster depends on them.
 pub(crate) fn is_review(group: &str, plural: &str) -> bool {
     match group {
         "authentication.k8s.io" => matches!(plural, "selfsubjectreviews" | "tokenreviews"),

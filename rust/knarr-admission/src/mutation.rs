@@ -28,7 +28,7 @@ pub struct Invocation<'p> {
     pub version: MatchedVersion,
 }
 
-/// Why a mutation has no patch, or its patch does not apply.
+/// Why a mutation's patch could not be computed or applied.
 #[derive(Debug)]
 pub struct MutationError {
     /// The label `error_type` of the metrics.
@@ -62,8 +62,8 @@ impl Failures {
         self.add(invocation.policy, Some(invocation.binding), "Invalid", why);
     }
 
-    /// The denial of the request, or None if nothing has failed. It has the first error's message, and lists all errors
-    /// as causes.
+    /// The denial of the request, or None if nothing has failed. The denial has the first error's message, and lists
+    /// all errors as causes.
     pub fn into_denial(self, request: &Attributes<'_>) -> Option<Denial> {
         let (reason, message) = self.0.first().cloned()?;
         let causes = self.0.into_iter().map(|(_, message)| (String::new(), message, String::new())).collect();

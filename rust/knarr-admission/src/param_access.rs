@@ -1,4 +1,4 @@
-//! The author of a policy or binding must be allowed to read its parameters. Otherwise the policy could leak them.
+//! Checks that the author of a policy or binding may read the parameter objects. Otherwise the policy could leak them.
 //!
 //! Source: `pkg/registry/admissionregistration/validatingadmissionpolicy{,binding}/authz.go`.
 
@@ -105,7 +105,7 @@ fn check_binding(policies: &str, new: &Value, user: &User, cluster: &dyn Cluster
     Some(FieldError::forbidden("spec.paramRef", why))
 }
 
-/// A user as Go prints the struct.
+/// Formats a user in the way that Go prints its user struct.
 fn format_user(user: &User) -> String {
     let extra: Vec<String> = user.extra.iter().map(|(key, values)| format!("{key}:[{}]", values.join(" "))).collect();
     format!("&{{{} {} [{}] map[{}]}}", user.name, user.uid, user.groups.join(" "), extra.join(" "))

@@ -49,7 +49,7 @@ pub struct PolicyOutcome {
     pub denied: Option<Denial>,
     /// Audit annotations, with unique keys.
     pub annotations: Vec<(String, String)>,
-    /// The failures of bindings with the action Audit. They are collected here, and then joined into one annotation.
+    /// The failures from bindings whose actions include Audit. The failures are later joined into one annotation.
     audited: Vec<Value>,
 }
 

@@ -23,7 +23,7 @@ const MESSAGE_BYTES_MAX: usize = 5 * 1024;
 #[derive(Debug)]
 pub struct Policy {
     pub name: String,
-    /// The source object's uid. Together with `resource_version`, it tells when to recompile.
+    /// The uid of the policy object. The policy is recompiled when this or `resource_version` changes.
     pub uid: String,
     pub resource_version: String,
     pub is_from_manifest: bool,
@@ -210,8 +210,8 @@ impl Policy {
         findings
     }
 
-    /// The worst-case cost of all message expressions. If the budget covers this cost, they cannot exhaust the budget,
-    /// so they need not be evaluated for a valid request.
+    /// The worst-case cost of all message expressions. If the budget covers this cost, the expressions cannot exhaust
+    /// the budget. They then need not be evaluated for a valid request.
     fn messages_cost_max(&self) -> u64 {
         let messages = self.validations.iter().filter(|validation| validation.message_expression.is_some()).count();
         if messages == 0 { 0 } else { (messages + self.variables.len()) as u64 * CALL_COST_MAX }

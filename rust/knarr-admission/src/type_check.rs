@@ -8,8 +8,8 @@ use knarr_cel::{Error, Type};
 use knarr_schema::custom::cel_types::schema_to_decl;
 use knarr_value::Value;
 
-/// Returns the path and message of each invalid expression. `kinds` pairs names such as `apps/v1, Kind=Deployment` with
-/// schemas that have no `$ref`. `params` is the schema of the parameters, if known.
+/// Returns the path and message of each invalid expression. Each item of `kinds` has a name, such as
+/// `apps/v1, Kind=Deployment`, and a schema without `$ref`. `params` is the schema of the parameters, if known.
 pub fn check(policy: &Value, kinds: &[(String, Value)], params: Option<&Value>) -> Vec<(String, String)> {
     let list = |field: &str| policy.path(&["spec", field]).and_then(Value::as_list).unwrap_or_default();
     let typed = |schema: &Value, name: &str| schema_to_decl(schema, true).to_cel_type(name);

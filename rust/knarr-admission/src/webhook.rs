@@ -72,7 +72,7 @@ pub enum Rejection {
     NoNamespace(Box<Denial>),
     /// 400 with this message.
     BadRequest(String),
-    /// 403, about the request's object.
+    /// 403, with a message about the request's object.
     Forbidden(String),
     /// 500 with the prefix "Internal error occurred".
     Internal(String),
@@ -200,7 +200,7 @@ impl Webhook {
         Ok(admitted)
     }
 
-    /// Returns the audit annotations of a valid response, without those whose key is invalid.
+    /// Returns the audit annotations of a valid response. Annotations with an invalid key are skipped.
     pub fn audit_annotations(&self, answer: &[u8]) -> Vec<(String, String)> {
         let review = json::from_slice(answer).unwrap_or_default();
         let given = review.path(&["response", "auditAnnotations"]).and_then(Value::as_map).into_iter().flatten();

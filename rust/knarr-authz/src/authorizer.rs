@@ -1,4 +1,5 @@
-//! Decides whether a request is allowed: always for `system:masters`, then by the node authorizer, then by RBAC.
+//! Decides whether a request is allowed. The group `system:masters` may do everything. For other users, the node
+//! authorizer is asked first, and then RBAC.
 
 use std::hash::BuildHasher;
 use std::sync::{Arc, OnceLock};
@@ -40,7 +41,7 @@ pub enum EscalationError {
     RoleNotFound(String),
 }
 
-/// The permissions that a set of bindings grants, by scope. Users with the same bindings share them.
+/// The permissions that a set of bindings grants, by scope. Users with the same bindings share one instance.
 #[derive(Default)]
 struct Permissions {
     cluster: Grants,
@@ -198,8 +199,8 @@ impl Authorizer {
         self.check_rules(user, namespace, rules)
     }
 
-    /// Checks that `user` may bind this role in `namespace`. The user must hold all of its rules, or have the verb
-    /// `bind` on it. A missing role can be bound only with that verb.
+    /// Checks that `user` may bind this role in `namespace`. The user must hold all of the role's rules, or have the
+    /// verb `bind` on the role. A missing role can be bound only with that verb.
     pub fn check_binding(&self, user: &User, namespace: &str, role: &RoleRef) -> Result<(), EscalationError> {
         let resource = if role.cluster { "clusterroles" } else { "roles" };
         if self.has_verb_on_role(user, "bind", resource, namespace, &role.name) {

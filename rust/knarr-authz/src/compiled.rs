@@ -59,7 +59,8 @@ fn verb_bit(verb: &str) -> Option<u16> {
     VERBS.iter().position(|known| *known == verb).map(|position| 1 << position)
 }
 
-/// The verbs, groups and names of one rule. Shared by all its resources, so that memory stays linear.
+/// The verbs, groups and names of one rule. All resources of the rule share one `Grant`, so that memory use is linear
+/// in the size of the rule.
 #[derive(Debug)]
 struct Grant {
     verbs: Verbs,
@@ -77,7 +78,7 @@ impl Grant {
     }
 }
 
-/// Rules by resource name. `*` and `*/sub` are ordinary keys, which are looked up after the exact one.
+/// Rules by resource name. `*` and `*/sub` are ordinary keys, which are looked up after the exact name.
 #[derive(Debug, Default)]
 pub(crate) struct Grants {
     by_resource: HashMap<String, Vec<Arc<Grant>>, FixedState>,

@@ -1,6 +1,6 @@
 //! The node authorizer: a node may read the objects that its pods refer to, and write its own objects.
 //!
-//! What a node's pods refer to is read from [`Objects`] when the node first asks, and again after its pods have
+//! The references of a node's pods are read from [`Objects`] at the node's first request, and again after the pods have
 //! changed. Pods with the same template refer to the same objects, so equal sets of references are stored once.
 //!
 //! Source: kubernetes `plugin/pkg/auth/authorizer/node`. Admission checks the *contents* of what a node writes.
@@ -140,7 +140,8 @@ pub fn node_of(user: &User) -> Option<&str> {
     user.groups.iter().any(|group| group == NODES).then_some(name)
 }
 
-/// Authorizes a node's request. An error holds the reason. It means "no opinion", so RBAC may still allow the request.
+/// Authorizes a node's request. An error holds the reason why the request is not allowed. An error means only "no
+/// opinion", so RBAC may still allow the request.
 pub(crate) fn authorize(
     graph: &Graph,
     objects: &dyn Objects,
@@ -293,8 +294,8 @@ fn is_volume_secret(objects: &dyn Objects, node: &str, namespace: &str, name: &s
     })
 }
 
-/// The rules that apply to every node in addition to the decisions above. They are the same as in the ClusterRole
-/// `system:node`.
+/// The rules that apply to every node in addition to the decisions above. The ClusterRole `system:node` has the same
+/// rules.
 pub(crate) fn static_node_rules() -> Vec<Rule> {
     let read = ["get", "list", "watch"];
     vec![

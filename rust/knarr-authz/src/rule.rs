@@ -6,7 +6,7 @@ use knarr_value::{Map, Value};
 
 use crate::attributes::{Attributes, Target};
 
-/// A PolicyRule. Rules for resources have groups and resources, the others have URLs.
+/// A PolicyRule. A resource rule has API groups and resources. A non-resource rule has URLs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Rule {
     pub verbs: Vec<String>,
@@ -29,7 +29,7 @@ fn contains_or_wildcard(set: &[String], element: &str) -> bool {
     set.iter().any(|candidate| candidate == "*" || candidate == element)
 }
 
-/// `/healthz/*` covers `/healthz/etcd`; a star is allowed only at the end.
+/// Whether a pattern matches a URL. `/healthz/*` matches `/healthz/etcd`. A star is allowed only at the end.
 pub(crate) fn url_matches(pattern: &str, url: &str) -> bool {
     pattern == url || (pattern.ends_with('*') && url.starts_with(pattern.trim_end_matches('*')))
 }

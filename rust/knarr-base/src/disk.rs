@@ -61,7 +61,8 @@ impl std::error::Error for DiskError {}
 
 /// An open file. Offsets and lengths are in bytes.
 pub trait File: Send {
-    /// Writes all of `bytes` at `offset`, and grows the file if needed. It is durable only after [`File::sync_data`].
+    /// Writes all of `bytes` at `offset`, and grows the file if needed. The write is durable only after
+    /// [`File::sync_data`].
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
     /// Reads into `into` from `offset`. Returns the number of bytes, which is less than requested only at the end of
     /// the file.
@@ -76,8 +77,8 @@ pub trait File: Send {
 
 /// One directory of files.
 pub trait Disk: Send + Sync {
-    /// Creates a file with `size` zero bytes, written and synced, so that later writes change no metadata. The file
-    /// must not exist yet.
+    /// Creates a file, fills it with `size` bytes of zeros, and syncs it, so that later writes change no metadata. The
+    /// file must not exist yet.
     fn create(&self, name: &str, size: u64) -> Result<Box<dyn File>, DiskError>;
     /// Opens an existing file for reading and writing.
     fn open(&self, name: &str) -> Result<Box<dyn File>, DiskError>;

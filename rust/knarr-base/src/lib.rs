@@ -49,8 +49,8 @@ macro_rules! position {
 }
 
 position! {
-    /// A revision of one key space. 1 is the empty space, and each transaction that changes something creates the next
-    /// one.
+    /// A revision of one key space. An empty key space starts at revision 1. Each transaction that changes something
+    /// creates the next revision.
     Revision
 }
 position! {

@@ -18,7 +18,8 @@ const _: () = {
     // A watcher's last bookmark is always within the history.
     assert!((WATCH_BOOKMARK_SECONDS as u64) < WATCH_RING_AGE_SECONDS_MAX);
     assert!(WATCH_RING_AGE_SECONDS_MAX <= HISTORY_SECONDS && MAINTENANCE_SECONDS < HISTORY_SECONDS);
-    // A few lost heartbeats start no election, and a request outlasts the longest election timeout and a retry.
+    // Losing a few heartbeats must not start an election. A request must outlast the longest election timeout plus one
+    // retry.
     assert!(5 * HEARTBEAT_TICKS <= ELECTION_TICKS && STAGGER_TICKS < ELECTION_TICKS as u64);
     assert!(2 * ELECTION_TICKS as u64 <= SILENT_TICKS_MAX);
     assert!(2 * ELECTION_TICKS as u64 + RETRY_TICKS < REQUEST_TIMEOUT_TICKS);
@@ -45,8 +46,8 @@ pub const SEGMENT_BYTES: u64 = 64 << 20;
 pub const FIRST_SEGMENT_BYTES: u64 = 4 << 20;
 /// Bytes of applied entries kept in memory for members that lag behind. A member that lags further gets a snapshot.
 pub const ENTRY_CACHE_BYTES_MAX: usize = 16 << 20;
-/// Bytes of entries kept in memory for a member that is receiving a snapshot, and needs the entries afterwards. This
-/// covers one minute of writing at full speed. A member that takes longer starts again with a newer snapshot.
+/// Bytes of entries kept in memory while a member receives a snapshot, because the member needs them afterwards. This
+/// covers one minute of writing at full speed. If the transfer takes longer, it starts again with a newer snapshot.
 pub const ENTRIES_FOR_RECEIVER_BYTES_MAX: usize = 512 << 20;
 /// The log must have grown by at least this many bytes before a snapshot is taken, even if the last one was small.
 /// Otherwise a small store would write snapshots all the time.
@@ -88,8 +89,8 @@ pub const REQUEST_BODY_BYTES_MAX: usize = 3 << 20;
 /// Maximum bytes of large responses that clients have not read yet, enough for several lists of 100,000 pods. Beyond
 /// this, lists wait and then get 429.
 pub const UNREAD_RESPONSE_BYTES_MAX: usize = 1 << 30;
-/// A write is processed outside the I/O threads if its body or the stored object has more bytes than this. Such a write
-/// takes about a millisecond, so switching threads adds little.
+/// If a write's body or the stored object has more bytes than this, the write is processed outside the I/O threads.
+/// Such a write takes about a millisecond, so switching threads adds little.
 pub const INLINE_BYTES_MAX: usize = 32 << 10;
 /// Maximum number of validation errors in one response. Further errors are only counted.
 pub const CAUSES_MAX: usize = 1_000;
@@ -104,7 +105,7 @@ pub const WATCH_RING_BYTES_MAX: usize = 64 << 20;
 /// Bytes of protobuf messages cached between lists: about 40,000 pods.
 pub const PROTOBUF_CACHE_BYTES_MAX: usize = 64 << 20;
 /// Bytes in the cache of custom objects that a webhook has converted to another version: about 10,000 objects. The size
-/// includes their stored forms. Conversions without a webhook are not cached.
+/// includes each object's stored form. Conversions without a webhook are not cached.
 pub const CONVERSION_CACHE_BYTES_MAX: usize = 32 << 20;
 /// Number of objects whose last update is cached to speed up the next update. A Lease takes about 600 bytes.
 pub const CACHED_UPDATES_MAX: usize = 1 << 18;
@@ -112,7 +113,7 @@ pub const CACHED_UPDATES_MAX: usize = 1 << 18;
 pub const PARSED_READS_BYTES_MAX: usize = 4 << 20;
 /// Bytes of cached list responses, for all kinds: about 60,000 pods. Beyond this, lists are assembled each time.
 pub const LIST_PIECES_BYTES_MAX: usize = 128 << 20;
-/// Seconds that a list stays cached after its last request. Less frequent lists are assembled each time.
+/// Seconds that a list stays cached after its last request. A list that is requested less often is assembled each time.
 pub const LIST_PIECES_SECONDS: u64 = 30;
 /// Seconds after which the watch hub's ring drops its events. The store's own history covers the same time.
 pub const WATCH_RING_AGE_SECONDS_MAX: u64 = 300;
@@ -142,11 +143,11 @@ pub const MESSAGE_BYTES_MAX: u64 = 1 << 20;
 /// Messages to one member that may be in flight.
 pub const MESSAGES_IN_FLIGHT_MAX: usize = 256;
 
-/// Steps of the search for one pod's devices, over all nodes. A step takes some 35 ns, so one search delays other pods
+/// Maximum search steps for one pod's devices, on all nodes. A step takes some 35 ns, so one search delays other pods
 /// by up to about 0.15 s.
 pub const DEVICE_SEARCH_STEPS_MAX: u64 = 4_000_000;
-/// Steps on each node that do not count towards `DEVICE_SEARCH_STEPS_MAX`, so that ordinary claims never reach that
-/// limit in a large cluster.
+/// On each node, this many search steps do not count towards `DEVICE_SEARCH_STEPS_MAX`. So ordinary claims never reach
+/// that limit, even in a large cluster.
 pub const DEVICE_SEARCH_FREE_STEPS: u64 = 2_000;
 /// Devices that are allocated for one pod at once: 16 full claims. The search recurses this deep.
 pub const DEVICES_PER_POD_MAX: usize = 512;

@@ -1,8 +1,8 @@
-//! Marks connect a surprising branch with the one test that explains it: the branch records its name, and the test
-//! asserts that it was reached.
+//! Marks connect a surprising branch with the one test that explains it. The branch records a name, and the test
+//! asserts that the name was recorded.
 //!
-//! Without a test, a mark costs one relaxed load (tigerbeetle `src/testing/marks.zig`). Use [`hit`] in the branch and
-//! [`MarkCounter`] in the test.
+//! Use [`hit`] in the branch and [`MarkCounter`] in the test. Outside tests, a mark costs one relaxed atomic load.
+//! Source: tigerbeetle `src/testing/marks.zig`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -19,7 +19,7 @@ pub fn hit(name: &'static str) {
 }
 
 /// Counts marks during its lifetime. The counters are global, so two concurrent tests see each other's hits. A test
-/// should therefore assert "at least once", for a mark that only it uses.
+/// should therefore assert "at least once", and use a mark that no other test uses.
 #[derive(Debug)]
 pub struct MarkCounter(());
 

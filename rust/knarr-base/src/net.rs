@@ -7,8 +7,7 @@ use crate::{File, MemberId};
 pub trait Net: Send {
     /// Tries to send `message` to `to`.
     fn send(&mut self, to: MemberId, message: Vec<u8>);
-    /// Sends the bytes of `file`, in pieces and interleaved with other messages, and then `message`, which refers to
-    /// them.
+    /// Sends `file` in chunks, interleaved with other messages. Then sends `message`, which refers to the file.
     fn send_file(&mut self, to: MemberId, message: Vec<u8>, file: Box<dyn File>);
     /// Sends any buffered messages. Call this after each series of sends, because a network may buffer them.
     fn flush(&mut self) {}

@@ -42,8 +42,8 @@ impl SeededRng {
         Self { state: seed }
     }
 
-    /// A separate generator for the part `name`. It depends only on the seed and the name, not on earlier numbers or
-    /// other children. So adding a part to a simulation does not change the numbers of the others.
+    /// A separate generator for the component `name`. Its output depends only on the seed and the name, not on earlier
+    /// output or other children. So adding a component to a simulation does not change what the other components draw.
     #[must_use]
     pub fn child(&self, name: &str) -> Self {
         let mut state = self.state ^ 0x6b6e_6172_7200_0000;

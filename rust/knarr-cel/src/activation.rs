@@ -13,11 +13,11 @@ use std::cell::{Cell, RefCell};
 
 /// The cost limit of one evaluation.
 const CALL_COST_MAX: u64 = 1_000_000;
-/// The maximum nesting of variable evaluations, which protects the stack. Before a variable is computed, the variables
-/// that it names are computed in a loop. So evaluations nest only for indirect access, such as `dyn(variables).a`.
+/// The maximum nesting of variable evaluations. This limit protects the stack. The variables that a variable names are
+/// computed beforehand, in a loop. So evaluations nest only for indirect access, such as `dyn(variables).a`.
 const DEPTH_MAX: usize = 3;
 
-/// A compiled expression and its source. If compilation failed, evaluating it returns that error.
+/// A compiled expression and its source. If compilation failed, each evaluation returns the compile error.
 #[derive(Debug)]
 pub struct CompiledExpression {
     pub source: String,

@@ -62,11 +62,11 @@ impl Attribute {
     }
 }
 
-/// The value of the variable `device`, or the reason why it has none.
+/// The value of the variable `device`, or the reason why the value could not be built.
 pub struct DeviceVariable<'a>(Result<Val<'a>, String>);
 
 impl<'a> DeviceVariable<'a> {
-    /// An attribute or capacity whose name has no domain is in the driver's domain.
+    /// Builds the variable. If the name of an attribute or capacity has no domain, the driver's domain is used.
     pub fn new(
         driver: &'a str,
         is_shareable: bool,

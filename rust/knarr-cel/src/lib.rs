@@ -49,7 +49,7 @@ pub struct Variable {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Dialect {
     Standard,
-    /// Has the types of patches.
+    /// The dialect of mutations, which has the patch types `Object` and `JSONPatch`.
     Mutation,
     /// The dialect of device selectors, which has `cel.bind`. A slow selector would stall the scheduler, so selectors
     /// are also charged for work that is free in Kubernetes.
@@ -65,7 +65,7 @@ pub struct Expression {
     /// The fields of `variables` that the expression selects.
     selected_variables: Vec<Str>,
     cost_max: u64,
-    /// The cost of compiling the constant patterns. It is only counted for devices.
+    /// The cost of compiling the constant patterns. It is counted only for device selectors.
     patterns_cost: u64,
 }
 
@@ -83,7 +83,7 @@ pub enum Error {
     Result(String),
 }
 
-/// The result and cost of an evaluation. The cost may exceed the limit by its last step.
+/// The result and cost of an evaluation. The last step of the evaluation may push the cost over the limit.
 #[derive(Debug)]
 pub struct EvalOutcome<'a> {
     pub value: Result<Val<'a>>,
@@ -92,7 +92,7 @@ pub struct EvalOutcome<'a> {
     pub surcharge: u64,
 }
 
-/// Whether an expression uses the list extensions or a field name in backticks. Older masters cannot compile those.
+/// Whether an expression uses the list extensions or a field name in backticks. Older masters can compile neither.
 pub fn uses_extensions(source: &str) -> bool {
     const FUNCTIONS: [&str; 7] = ["range", "slice", "reverse", "distinct", "flatten", "sort", "@sortByAssociatedKeys"];
     parser::parse(source, Dialect::Standard, &mut Vec::new())
@@ -115,7 +115,8 @@ impl Expression {
         Self::build(source, &typed, names, decl, Dialect::Standard)
     }
 
-    /// Parses, checks and plans. `slots` has the variable names in slot order, `decl` the estimate's size limits.
+    /// Parses, checks and plans an expression. `slots` has the variable names in slot order. `decl` has the size limits
+    /// for the cost estimate.
     fn build(
         source: &str,
         declared: &[(Str, Type)],

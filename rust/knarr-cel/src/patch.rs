@@ -69,7 +69,8 @@ impl PatchType {
     }
 }
 
-/// Rejects what Kubernetes cannot convert to an apply configuration. `is_nested` is set within a list or map literal.
+/// Rejects values that Kubernetes cannot convert to an apply configuration. `is_nested` says whether `value` is an
+/// element of a list or map literal.
 fn check_literals(value: &Val<'_>, is_nested: bool) -> Result<()> {
     let is_object = value.message_name().is_some();
     match value {

@@ -24,8 +24,10 @@ class ControlPlane(NamedTuple):
 
 @contextmanager
 def control_plane(options: Options, parts: Parts, kubeconfig: Path | None = None) -> Iterator[ControlPlane]:
-    """Yields once all parts work. The server listens, on a free loopback port, only if controllers run or a
-    `kubeconfig` is to be written. Raises Refusal."""
+    """Start the control plane, and yield once all parts are ready. Raises Refusal.
+
+    The server opens a port only if controllers run or `kubeconfig` is given. It then picks a free loopback port.
+    """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     with suppress(ValueError):  # Raised if the hard limit is lower than the requested limit.
         resource.setrlimit(resource.RLIMIT_NOFILE, (max(soft, _OPEN_FILES), hard))

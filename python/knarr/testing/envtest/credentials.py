@@ -37,7 +37,7 @@ class Credentials:
         """Read the keys that sign and verify ServiceAccount tokens.
 
         Older releases of envtest generate an RSA key, with which knarr cannot sign. Only the server uses that key, so
-        it is replaced. A key that the suite supplies is never replaced.
+        knarr substitutes its own key. A key that the suite supplies is never replaced.
         """
         if path := flags.text(_SIGNING_FLAG):
             if _P256_PREFIX in (pem := _read_pem(_SIGNING_FLAG, path)):

@@ -1,7 +1,7 @@
-"""The stand-in for etcd. It stores nothing itself, and tells the API server where to keep its embedded store. So the
-data lives as long as etcd's would: a suite can restart the API server, or keep the data directory.
+"""The stand-in for etcd. It stores nothing itself. The API server keeps its embedded store in the stand-in's data
+directory, so the data lasts as long as with a real etcd. A suite can restart the API server, or keep the directory.
 
-It uses plain sockets, because importing an HTTP library would take longer than envtest's first polling interval.
+Plain sockets are used, because importing an HTTP library would take longer than envtest's first polling interval.
 """
 
 from __future__ import annotations

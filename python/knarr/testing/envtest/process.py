@@ -1,4 +1,4 @@
-"""The life of a stand-in's process: it ends with its parent, and its errors reach the user."""
+"""Runs a stand-in for etcd or kube-apiserver: stops it when its parent exits, and shows its errors to the user."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def run_stand_in(serve: Callable[[Flags, Callable[[], bool]], None]) -> None:
 def remove_abandoned(directory: str) -> None:
     """After the suite has died, remove a temporary directory of envtest.
 
-    A directory that the suite has chosen stays.
+    If the suite has chosen the directory itself, the directory is kept.
     """
     import shutil
 

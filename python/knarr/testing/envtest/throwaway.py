@@ -1,4 +1,4 @@
-"""Runs a program against a cluster that ends with it."""
+"""Runs a program against a temporary cluster, and stops the cluster when the program exits."""
 
 from __future__ import annotations
 
@@ -69,7 +69,8 @@ class _Program:
             environment.pop(name, None)
         group, sign = (None, 1) if has_terminal else (0, -1)
         with _watchdog() as pipe:
-            # The child sends its own id to the watchdog, because this process may be killed once the program runs.
+            # The child sends its pid to the watchdog before the program starts. The parent might be killed before it
+            # could send the pid.
             def register() -> None:
                 os.write(pipe, b"%d\n" % (sign * os.getpid()))
 
@@ -93,7 +94,10 @@ def _foreground_group() -> int | None:
 
 @contextmanager
 def _watchdog() -> Iterator[int]:
-    """Yields a pipe that takes a process id. If this process is killed, a shell terminates the process with that id."""
+    """Start a watchdog shell, and yield a pipe for sending it a pid.
+
+    If the current process is killed, the shell sends SIGTERM to that pid.
+    """
     script = 'read -r target && ! read -r _ && kill -s TERM -- "$target" 2>/dev/null'
     shell = subprocess.Popen(["/bin/sh", "-c", script], stdin=subprocess.PIPE, start_new_session=True)
     assert shell.stdin is not None

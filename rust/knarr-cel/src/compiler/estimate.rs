@@ -471,7 +471,8 @@ impl Estimator<'_> {
     }
 }
 
-/// The maximum size that the API allows for a part of a device. None if Kubernetes' cost estimate knows no size for it.
+/// The maximum size that the API allows for the device field at `path`. None if Kubernetes' cost estimate has no size
+/// for that field.
 fn device_size_max(path: &[PathStep]) -> Option<u64> {
     use PathStep::{Field, Items, Keys, Root};
     let [Root, Field(field), rest @ ..] = path else { return (path == [Root]).then_some(0) };

@@ -1,5 +1,5 @@
-//! Finds well-typed expressions that always fail, such as `duration('x')`, `matches('(')` or `'%d'.format(['a'])`. It
-//! also rejects literals with mixed element types, which the checker accepts if one type is dynamic.
+//! Finds well-typed expressions that always fail, such as `duration('x')`, `matches('(')` or `'%d'.format(['a'])`.
+//! Also rejects literals with mixed element types. The checker accepts such literals if one type is dynamic.
 
 use crate::Dialect;
 use crate::compiler::check::TypeInfo;

@@ -86,7 +86,7 @@ pub enum Op {
     Map(Vec<(Op, Op, bool)>),
     /// A message literal: the name of its type, and its fields.
     Message(Str, Vec<(Op, Op, bool)>),
-    /// Evaluates the second operand with the first as a variable.
+    /// Binds the value of the first operand to a variable, and then evaluates the second operand.
     Let(OperandPair),
     Loop(Box<Loop>),
     /// `target.optMap(variable, body)`, or `optFlatMap` if `flat` is set.

@@ -148,8 +148,8 @@ impl fmt::Display for Type {
     }
 }
 
-/// Limits on the type nodes visited, per unification and in total. They are needed because each `.map(x, {x: x})`
-/// doubles the size of a type.
+/// Limits on the number of visited type nodes, per unification and in total. The limits are needed because each
+/// `.map(x, {x: x})` doubles the size of a type.
 const STEPS_MAX: usize = 1_000;
 const ALL_STEPS_MAX: usize = 2_000_000;
 

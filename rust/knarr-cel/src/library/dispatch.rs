@@ -79,7 +79,7 @@ fn call_time<'a>(name: &str, args: &[Val<'a>]) -> Result<Val<'a>> {
     match args {
         [Val::Time(time)] => formats::time_component(name, time, None).map(Val::Int),
         [Val::Time(time), Val::Str(zone)] => formats::time_component(name, time, Some(zone)).map(Val::Int),
-        // For a duration, the result is its total length in that unit.
+        // For a duration, the result is its total length in the unit that the function names.
         [Val::Duration(nanos)] => {
             let unit = match name {
                 "getHours" => 3_600_000_000_000,

@@ -69,8 +69,8 @@ fn flatten<'a>(list: &List<'a>, depth: i64) -> Result<Vec<Val<'a>>> {
     Ok(flat)
 }
 
-/// Appends a list's items to `flat`, flattening up to `depth` levels. `visited` counts the items of all lists against
-/// the size limit, because the cost of the call covers only the outermost list.
+/// Appends a list's items to `flat`, flattening up to `depth` levels. `visited` counts the items at all levels. That
+/// count is checked against the size limit, because the cost of the call covers only the outermost list.
 fn append_flattened<'a>(list: &List<'a>, depth: i64, flat: &mut Vec<Val<'a>>, visited: &mut usize) -> Result<()> {
     *visited += list.len();
     check_list_size(*visited)?;

@@ -121,7 +121,7 @@ pub fn convert<'a>(to: &str, value: &Val<'a>) -> Result<Val<'a>> {
         ("double", Val::Uint(u)) => Some(Val::Double(*u as f64)),
         ("double", Val::Str(s)) => s.parse().ok().map(Val::Double),
         ("int", Val::Uint(u)) => return checked_int(i64::try_from(*u).ok()),
-        // The bounds themselves are rejected, because a value out of range may have been rounded to them.
+        // The bounds themselves are rejected, because an out-of-range value may have been rounded to a bound.
         ("int", Val::Double(d)) => {
             let fits = *d > i64::MIN as f64 && *d < i64::MAX as f64;
             return checked_int(fits.then_some(*d as i64));

@@ -67,7 +67,7 @@ pub enum CostRule {
     Slice,
     Reverse,
     Flatten,
-    /// Compares all pairs of elements of one list. `of_text` is set if they are declared as strings or bytes.
+    /// Compares all pairs of elements of one list. `of_text` is set if the elements are declared as strings or bytes.
     Pairs {
         of_text: bool,
     },

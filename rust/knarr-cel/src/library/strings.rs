@@ -80,7 +80,7 @@ fn last_index_of(s: &str, part: &str, from: i64) -> Result<i64> {
     if start == s.len() {
         return Ok(-1);
     }
-    // A match may start at `from`, so search one match length beyond it.
+    // A match may start at `from`, so the searched text extends past `from` by the length of `part`.
     let end = s.floor_char_boundary(start + part.len());
     Ok(s[..end].rfind(part).map_or(-1, |at| s[..at].chars().count() as i64))
 }

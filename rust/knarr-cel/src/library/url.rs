@@ -1,4 +1,4 @@
-//! URLs as Go's `net/url` reads them, which accepts more than the standard that browsers follow.
+//! Parses URLs like Go's `net/url`. That package accepts more URLs than the browsers' standard does.
 
 use knarr_value::quote;
 use std::fmt;
@@ -162,7 +162,8 @@ fn split_scheme(text: &str) -> Result<(&str, &str)> {
     Ok(("", text))
 }
 
-/// Decodes escapes such as `%41`. A host may escape only non-ASCII bytes, and allows few special characters.
+/// Decodes escapes such as `%41`. In a host name, only non-ASCII bytes and `%` may be escaped, and only some special
+/// characters are allowed.
 fn unescape(text: &str, host: bool) -> Result<String> {
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(bytes.len());

@@ -11,7 +11,8 @@ fn selector_cost(size: u64) -> u64 {
     10 + read_cost(size, 1.0) + size.div_ceil(2) * 50
 }
 
-/// Chooses the cost rule of a call. If the rule depends on the overload and several match, the call costs one unit.
+/// Chooses the cost rule of a call. If several overloads match and the rule depends on the overload, the call costs one
+/// unit.
 pub fn select_cost_rule(overloads: &[&Overload]) -> CostRule {
     match overloads {
         [one] => one.rule,

@@ -117,7 +117,8 @@ pub fn contains(list: &List<'_>, value: &Val<'_>) -> Result<bool> {
     first_error.filter(|_| declared).map_or(Ok(false), Err)
 }
 
-/// Concatenates two lists. Sets are united; in keyed lists, items of `b` replace those with the same keys.
+/// Concatenates two lists. For sets, the result is their union. For keyed lists, an item of `b` replaces the item of
+/// `a` that has the same keys.
 pub fn concat_lists<'a>(a: &List<'a>, b: &List<'a>) -> Result<List<'a>> {
     let Some((merge @ (ListType::Set | ListType::Keys(_)), decl)) = a.list_type() else {
         return Ok(match (a.len(), b.len()) {

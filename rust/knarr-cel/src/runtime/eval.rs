@@ -29,7 +29,8 @@ const PATTERN_COST: u64 = 1000;
 const PATTERNS_FREE: usize = 16;
 /// The memory limit of a compiled non-constant pattern.
 const PATTERN_BYTES_MAX: usize = 1 << 20;
-/// The limit of all surcharges of an evaluation. It allows a pattern of 13,000 characters on the largest request.
+/// The limit on the sum of an evaluation's surcharges. This is enough to match a pattern of 13,000 characters against
+/// a string as long as the largest request.
 const SURCHARGE_MAX: u64 = 1_000_000_000;
 
 pub struct Evaluator<'a, 'h> {
@@ -368,8 +369,8 @@ impl<'a, 'h> Evaluator<'a, 'h> {
         Ok(value)
     }
 
-    /// Evaluates a branch of `?:`, or an index. If that is a lookup, this refunds one unit, because Kubernetes does not
-    /// charge for the lookup's first variable in these positions.
+    /// Evaluates a branch of `?:`, or an index. Refunds one unit if `op` is a lookup, because in these positions
+    /// Kubernetes does not charge for the lookup's first variable.
     fn eval_branch(&mut self, op: &'a Op) -> Result<Val<'a>> {
         let value = self.eval(op);
         self.cost -= u64::from(op.is_lookup() && !matches!(value, Err(EvalError::Limit)));

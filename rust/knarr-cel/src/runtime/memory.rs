@@ -1,11 +1,12 @@
-//! Limits the size of the values that an evaluation creates. Kubernetes' costs do not bound it: `x + x` doubles a list
-//! for one unit, and `replace()` is charged by the length of its input.
+//! Limits the size of the values that an evaluation creates. Kubernetes' costs do not bound that size: `x + x` doubles
+//! a list at a cost of one unit, and `replace()` is charged by the length of its input.
 
 use crate::runtime::val::{EvalError, List, Map, Result, Text, Val};
 
 /// The maximum size of a string that a function creates. Concatenating this much exceeds the cost limit anyway.
 pub const TEXT_BYTES_MAX: usize = 10 << 20;
-/// The maximum total size of an evaluation's values. A shared part is counted for each use, because each use reads it.
+/// The maximum total size of an evaluation's values. Shared data counts every time that it is used, because it is read
+/// every time.
 const BYTES_MAX: usize = 256 << 20;
 /// The maximum nesting of created lists, maps and optional values. Functions recurse this deep.
 const DEPTH_MAX: usize = 512;

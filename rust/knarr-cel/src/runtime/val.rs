@@ -453,7 +453,7 @@ pub fn hash_scalar(value: &Val<'_>) -> u64 {
     }
 }
 
-/// Whether two scalars are equal; false for other values.
+/// Whether two scalars are equal. Returns false if either value is not a scalar.
 pub fn scalars_equal(a: &Val<'_>, b: &Val<'_>) -> bool {
     match (a, b) {
         (Val::Bool(a), Val::Bool(b)) => a == b,
@@ -462,7 +462,7 @@ pub fn scalars_equal(a: &Val<'_>, b: &Val<'_>) -> bool {
     }
 }
 
-/// Compares numbers of any type. Returns None for NaN and for other values.
+/// Compares numbers of any type. Returns None if either value is NaN or is not a number.
 pub fn compare_numbers(a: &Val<'_>, b: &Val<'_>) -> Option<Ordering> {
     match (a, b) {
         (Val::Int(a), Val::Int(b)) => Some(a.cmp(b)),

@@ -6,7 +6,7 @@ use crate::compiler::plan::Op;
 use crate::device_costs::compile_pattern;
 use crate::runtime::val::{EvalError, Result, Val};
 
-/// The work of searching one byte for a pattern that repeats many times.
+/// The work per byte of searched text, assuming a pattern with many repetitions.
 const SEARCH_WORK_PER_BYTE: u64 = 4;
 
 #[derive(Default)]
@@ -21,7 +21,7 @@ impl<'a> Evaluator<'a, '_> {
         Self { meter: Some(Meter::default()), ..self }
     }
 
-    /// The work in addition to `cost`. It has the same unit and limit.
+    /// The work that `cost` does not include. This work has the same unit and limit as `cost`.
     pub fn extra_work(&self) -> u64 {
         let work = self.meter.as_ref().map_or(0, |meter| meter.work);
         work.saturating_add(self.surcharge).saturating_add(self.memory.as_values())
