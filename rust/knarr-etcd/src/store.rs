@@ -122,7 +122,7 @@ impl EtcdStore {
         Ok(Arc::new(Self { shared, handle: worker.handle.clone(), worker: Mutex::new(Some(worker)) }))
     }
 
-    /// Ends this master's registration, so that another one leads at once, and closes the connections. Later calls
+    /// Unregisters this master, so that another master can lead at once. Then closes the connections. Later calls
     /// return [`StoreError::Closed`].
     pub fn close(&self) {
         let Some(worker) = self.worker.lock().take() else { return };
@@ -150,7 +150,7 @@ impl EtcdStore {
         self.shared.history_bytes_max.store(bytes, Ordering::Relaxed);
     }
 
-    /// Lets another master lead from now on, if there is one. [`Store::standing`] shows the result.
+    /// Leaves the leadership to another master, if any is running. [`Store::standing`] shows the result.
     pub fn step_down(&self) {
         let shared = self.shared.clone();
         self.handle.spawn(Box::pin(async move { shared.step_down().await }) as BoxFuture<()>);

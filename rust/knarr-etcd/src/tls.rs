@@ -33,11 +33,11 @@ pub struct TlsFiles {
     pub client: Option<(PathBuf, PathBuf)>,
 }
 
-/// Reads the files for each connection, so that renewed certificates need no restart.
+/// Opens TLS connections. It rereads the PEM files for each connection, so that renewed certificates need no restart.
 #[derive(Clone)]
 pub struct Connector {
     files: TlsFiles,
-    /// Stays in use while the files are missing or half written.
+    /// The last configuration that was loaded. It stays in use while the files are missing or half written.
     last_good: Arc<Mutex<TlsConnector>>,
 }
 

@@ -56,7 +56,7 @@ pub async fn transact(shared: &Arc<Shared>, txn: Txn) -> Result<TxnOutcome, Stor
         let answer = shared.client.txn(plan.request).await.map_err(|failure| txn_error(failure, &txn))?;
         let revision = revision_of(answer.header.as_ref());
         if !answer.succeeded || !plan.writes {
-            // Request progress, because this revision may have changed only keys outside the watch.
+            // Request a progress notification. If this revision changed no watched key, no event will report it.
             shared.request_progress(revision);
         }
         wait_until_applied(shared, revision).await?;
@@ -151,7 +151,7 @@ impl TxnPlan {
         for condition in &txn.compare {
             match condition {
                 Compare::Term { .. } => compare.extend(to_etcd_compares(layout, txn.space, condition)),
-                // No comparison is needed, because a range that has changed stays changed.
+                // No comparison is needed: if the range has changed, no later write can make this condition true.
                 Compare::Unchanged { .. } if !succeeds => {}
                 Compare::Unchanged { .. } => compare.extend(to_etcd_compares(layout, txn.space, condition)),
                 Compare::ModRevision { key, .. }

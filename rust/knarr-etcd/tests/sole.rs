@@ -133,8 +133,8 @@ fn a_paused_master_does_not_return_old_state() {
     let runtime = runtime();
     drop(etcd.open("b")); // wait until etcd responds
     let mut master = Process::start(&etcd);
-    // First pause the master for a second, which is shorter than its lease. Then pause it until another master has
-    // completed a write.
+    // The first pause lasts one second, which is shorter than the master's lease. The second pause lasts until another
+    // master has completed a write.
     for (round, pause) in [1, 120].into_iter().enumerate() {
         master.wait_for_sole();
         master.signal("STOP");

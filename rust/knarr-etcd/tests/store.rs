@@ -1,5 +1,5 @@
-//! Goal: a store on a real etcd behaves like every store, with several masters too, and survives etcd's failures.
-//! Method: etcd's own program on loopback; its members are killed, its history is compacted, its data replaced.
+//! Goal: a store on a real etcd behaves like any other store, even with several masters, and survives etcd's failures.
+//! Method: run etcd on loopback, then kill its members, compact its history and replace its data.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -84,7 +84,7 @@ fn masters_share_one_etcd_and_one_of_them_leads() {
     assert!(runtime.block_on(b.barrier()).unwrap() > before);
     assert!(b.history(SPACE, before.next()).unwrap().is_empty());
 
-    // A master that stops hands over at once.
+    // When the leader stops, another master takes over at once.
     let leases = || etcd.ctl(&["lease", "list"]).lines().count();
     let (term, held) = (a.standing().term, leases());
     a.close();
@@ -205,7 +205,7 @@ fn a_compaction_by_somebody_else_does_not_affect_a_running_master() {
     assert!(store.get(SPACE, b"key", Some(first)).unwrap().is_some(), "the history in memory neither");
 }
 
-/// Takes etcd back to an older state under a running master. etcd is down for at least `outage`.
+/// Restores etcd to an older state while a master is running. etcd is down for at least `outage`.
 fn check_that_a_restore_is_noticed(outage: Duration) {
     let (etcd, runtime) = (Etcd::start(1), runtime());
     let lost: Arc<Mutex<String>> = Arc::default();
@@ -258,7 +258,7 @@ fn a_deleted_prefix_closes_the_store_and_can_be_used_by_a_new_cluster() {
     let restarted = EtcdStore::open(Options { must_exist: true, ..options.clone() });
     assert_eq!(restarted.err(), Some(ConnectError::Missing { prefix: "/knarr".into() }));
 
-    // The new cluster replays the deletion as history.
+    // A new cluster on the same prefix must work, although the history that it replays contains the deletion.
     etcd.ctl(&["del", "--prefix", "/knarr/"]);
     let new = etcd.open_with(&Options { cluster: "new".into(), ..options });
     runtime.block_on(new.txn(put(SPACE, "pod", "new"))).unwrap();
@@ -274,7 +274,7 @@ fn a_start_does_not_make_etcd_read_its_old_history() {
         for _ in 0..60 {
             other.txn(put(SPACE, "old", vec![7; 1_000_000])).await.unwrap();
         }
-        // Write 10,000 small revisions, so that the history that a master loads at startup contains only these.
+        // A master loads the last 10,000 revisions at startup. Write that many small ones after the large ones.
         for _ in 0..100 {
             let writes: Vec<_> = (0..100).map(|key| tokio::spawn(other.txn(put(SPACE, key.to_string(), "")))).collect();
             for write in writes {
@@ -389,7 +389,7 @@ fn a_store_is_copied_into_etcd_with_its_revisions() {
     assert_eq!(copied.records, all(&*source).len() as u64);
     assert!(matches!(knarr_etcd::copy(&*source, &options), Err(CopyError::Connect(_))), "it is in use");
 
-    // Others use this etcd, so the next copy gets new revisions, which are greater than all old ones.
+    // This etcd is already in use, so a second copy gets new revisions, all greater than the source's.
     let second = Options { prefix: "/second".into(), ..options };
     let copied = knarr_etcd::copy(&*source, &second).unwrap();
     assert!(!copied.kept);
@@ -435,7 +435,7 @@ fn a_user_with_access_to_the_prefix_only_opens_the_store() {
     assert!(runtime().block_on(store.members())[0].healthy);
 }
 
-/// Forwards connections to `target`, and its responses at about 1 MB/s. Returns its own address.
+/// Starts a proxy to `target` that slows the responses to about 1 MB/s. Returns the proxy's address.
 /// Adds the bytes of the responses to `forwarded`.
 async fn slow_link(target: String, forwarded: Arc<AtomicUsize>) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

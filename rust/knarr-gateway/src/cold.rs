@@ -88,7 +88,7 @@ pub trait ColdHandler: Send + Sync {
     }
 }
 
-/// Maps a path to the core resource that it reads. The `*_from` fields name query parameters, or are empty.
+/// Declares which core resource a GET of a path reads. Each `*_from` field is the name of a query parameter, or empty.
 #[derive(Clone, Debug)]
 pub struct ResourceAlias {
     pub resource: String,
@@ -129,7 +129,7 @@ pub fn header_map(headers: &std::collections::BTreeMap<String, String>) -> http:
     parsed.filter_map(|(name, value)| Some((name.ok()?, value.ok()?))).collect()
 }
 
-/// Names and values of all headers that are text.
+/// Returns the name and value of each header whose value is text.
 pub fn header_pairs(headers: &http::HeaderMap) -> Vec<(String, String)> {
     let texts = headers.iter().map(|(name, value)| (name, value.to_str()));
     texts.filter_map(|(name, value)| Some((name.as_str().to_owned(), value.ok()?.to_owned()))).collect()
@@ -199,7 +199,7 @@ impl ColdRoutes {
         Err(other_method)
     }
 
-    /// The resource that a request for a non-resource path reads, if its route declares one.
+    /// For a request to a non-resource path, returns the resource that it reads. None if the route declares no alias.
     pub(crate) fn aliased_resource(&self, method: &str, info: &RequestInfo<'_>) -> Option<Box<ResourcePath<'static>>> {
         let (handler, _) = self.find(method, info).ok().filter(|_| matches!(method, "GET" | "HEAD"))?;
         let value = |wanted: &str| {

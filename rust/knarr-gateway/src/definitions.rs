@@ -42,7 +42,7 @@ impl DefinitionTracker {
         self.served.send_replace(revision);
     }
 
-    /// Waits until all definitions that were received by now are served.
+    /// Waits until the server serves all definitions that it has received so far.
     pub async fn wait_until_served(&self) {
         let changed = *self.changed.borrow();
         let mut served = self.served.subscribe();

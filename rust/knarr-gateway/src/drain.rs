@@ -17,7 +17,7 @@ use crate::health::Health;
 use crate::wire::body::ReplyBody;
 use crate::wire::reply::Reply;
 
-/// The header by which a master that still serves asks a client to use another one.
+/// A header that asks a client to switch to another master, although this master still serves.
 pub const LEAVING: HeaderName = HeaderName::from_static("knarr-leaving");
 
 const NODE_LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases/";
@@ -56,8 +56,8 @@ impl Schedule {
 /// Counts a server's nodes, and releases them before it stops.
 #[derive(Default)]
 pub struct Drain {
-    /// Counts nodes through its reference count. A connection holds a clone once it has renewed a node's Lease, or
-    /// polled /readyz as a node.
+    /// The number of clones of this `Arc` is the number of nodes. A connection holds a clone after it has renewed a
+    /// node's Lease, or polled /readyz as a node.
     nodes: Arc<()>,
     schedule: OnceLock<Schedule>,
 }

@@ -18,7 +18,8 @@
 //! order, which spreads the nodes over the masters. When a higher-ranked master is restarted or added, the host moves
 //! there after a random delay, so that the connections even out again.
 //!
-//! A master of an earlier or unrelated [`Group`] counts as gone, even if no other responds.
+//! A recovery or restore creates a new [`Group`] of masters. A master of an earlier or unrelated group counts as gone,
+//! even if no other master responds.
 //!
 //! While the chosen master is ready, the probes share a connection of the agent ([`SharedProbe`]). If such a probe
 //! fails or reports anything but ready, the forwarder repeats it on a separate connection. That connection is closed
@@ -72,7 +73,7 @@ pub struct Timeouts {
     pub probe_interval: Duration,
     /// After this time without a response, another master is chosen.
     pub silence: Duration,
-    /// The timeout for a connection, and for the response of a candidate.
+    /// The timeout for connecting to a master, and for the response of a candidate master.
     pub trial: Duration,
 }
 
@@ -152,7 +153,7 @@ impl Forwarder {
     }
 
     /// Sets the list of masters. The local master is always included, because it reports its own readiness. An empty
-    /// list is ignored: it must be wrong, since a master sent it.
+    /// list is ignored: the list comes from a master, so at least one master exists.
     pub fn set_masters(&self, mut masters: Vec<SocketAddr>) {
         if !masters.is_empty() {
             masters.extend(self.shared.own.filter(|own| !masters.contains(own)));
@@ -299,8 +300,8 @@ impl ForwarderState {
         None
     }
 
-    /// Probes whether a master belongs to the known group. The chosen master needs no probe while the cluster is in its
-    /// first group, because no older group exists.
+    /// Probes whether a master belongs to the known [`Group`]. If that is the cluster's first group, the chosen master
+    /// needs no probe, because no older group exists.
     async fn is_in_group(&self, master: SocketAddr, chosen: Option<SocketAddr>) -> bool {
         let needs_check = self.group.lock().as_ref().is_some_and(|group| Some(master) != chosen || group.founded > 0);
         !needs_check
@@ -410,7 +411,8 @@ impl ForwarderState {
         health.unwrap_or(Health::Gone)
     }
 
-    /// Probes the chosen master. If the shared connection reports it as ready, closes the forwarder's own `connection`.
+    /// Probes the chosen master. Closes the forwarder's own `connection` if a probe on the shared connection finds the
+    /// master ready.
     async fn probe_chosen(&self, connection: &mut Option<Probe>, master: SocketAddr) -> Health {
         if self.is_ready_on_shared_connection(master).await {
             *connection = None;
@@ -491,7 +493,7 @@ async fn monitor_master(shared: &ForwarderState) {
             },
             None => {}
         }
-        // Masters ignore the poll factor, because their controllers need a fast failover.
+        // A forwarder on a master ignores the poll factor, because the master's controllers need a fast failover.
         let factor = response.filter(|_| shared.own.is_none()).map_or(1, |last| last.poll_factor);
         let is_only_master = health == Health::Ready && current == shared.own && masters.borrow().len() == 1;
         let factor = if is_only_master { ONLY_MASTER_FACTOR } else { factor };

@@ -49,8 +49,7 @@ pub struct Config {
     /// The connection to kubelets.
     pub kubelets: KubeletClient,
     pub flow: FlowLimits,
-    /// Paths, including everything below them, that are open to anybody. Everything else returns 401 for anonymous
-    /// users.
+    /// Anybody may request these paths and the paths below them. On all other paths, anonymous users get 401.
     pub anonymous_paths: Vec<String>,
     /// The maximum size of a request's body, in bytes.
     pub body_bytes_max: usize,
@@ -145,7 +144,7 @@ impl Gateway {
         let authorizer = Arc::new(Authorizer::new(Box::new(NodeObjects(machinery.clone()))));
         AuthzFeed::start(machinery.store(), authorizer.clone())?;
         let flow = FlowControl::new(config.flow, machinery.store())?;
-        // Start the aggregator first, so that it sees each change before anyone who waits on `definitions`.
+        // Start the aggregator first, so that it sees each change before the waiters on `definitions` do.
         let aggregator = Aggregator::start(&**machinery.store())?;
         let definitions = DefinitionTracker::start(&**machinery.store());
         let guard = EscalationGuard { authorizer: authorizer.clone(), machinery: Arc::downgrade(&machinery) };

@@ -14,14 +14,14 @@ use crate::wire::reply::{self, Reply, text};
 pub const POLL_FACTOR: HeaderName = HeaderName::from_static("knarr-poll-factor");
 /// A header of /readyz with the master's Raft group and member id, as ID/RECOVERIES/FOUNDED/MEMBER.
 pub const GROUP: HeaderName = HeaderName::from_static("knarr-group");
-/// A header of /readyz with the seconds between two renewals of a node's Lease. The header also signals that the
-/// master counts probes on a node's authenticated connection when it computes [`POLL_FACTOR`].
+/// A header of /readyz with the seconds between two renewals of a node's Lease. The header also signals that
+/// [`POLL_FACTOR`] accounts for the probes that nodes send on their authenticated connections.
 pub const LEASE_INTERVAL: HeaderName = HeaderName::from_static("knarr-lease-interval");
 /// The largest poll factor while Leases have their usual interval. Agents of release 0.5 accept no larger one.
 pub(crate) const POLL_FACTOR_USUAL_MAX: u32 = 10;
-/// The largest poll factor. It limits how long a node stays with a frozen master, where it gets no new pods.
+/// The largest poll factor. It limits how long a node stays with a frozen master, which gives the node no new pods.
 pub const POLL_FACTOR_MAX: u32 = 30;
-/// The number of polling nodes that raises the poll factor by one.
+/// The poll factor rises by one for every this many polling nodes.
 const POLLS_MAX: usize = 200;
 
 /// The named health checks. Each part of the server reports its own result.
@@ -70,7 +70,7 @@ impl Health {
         self.upsert_check(Check { name: name.to_owned(), passed, live: true });
     }
 
-    /// Sets the header [`GROUP`]. Errors: the text cannot be a header.
+    /// Sets the header [`GROUP`]. Errors: the text is not a valid header value.
     pub fn set_group(&self, text: &str) -> Result<(), http::header::InvalidHeaderValue> {
         *self.group.write() = Some(text.parse()?);
         Ok(())

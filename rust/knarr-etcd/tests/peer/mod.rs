@@ -1,4 +1,4 @@
-//! Real etcd processes on loopback, with TLS, which end with the test.
+//! Runs real etcd processes on loopback, with TLS. The processes end when the test ends.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 #![allow(dead_code, reason = "not every test uses everything")]
@@ -108,12 +108,12 @@ impl Etcd {
         started
     }
 
-    /// Starts a member, also after it was killed.
+    /// Starts a member, or restarts a killed member.
     pub fn run(&self, member: usize, extra: &[&str]) {
         self.spawn(member, Command::new(program("etcd")), extra);
     }
 
-    /// Starts a member on a disk that needs this long for each sync.
+    /// Starts a member with a simulated slow disk: each sync takes `sync`.
     pub fn run_slowly(&self, member: usize, sync: Duration) {
         let mut traced = Command::new("strace");
         let delay = format!("inject=fsync,fdatasync:delay_exit={}", sync.as_micros());

@@ -22,7 +22,7 @@ use crate::wire::upgrade;
 use crate::wire::upload::Upload;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long an unused connection is kept. Servers that are built on k8s.io/apiserver close them after 90 seconds.
+/// How long an idle connection is kept. Servers built on k8s.io/apiserver close an idle connection after 90 seconds.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of pooled connections for one APIService.
 const POOLED_MAX: usize = 16;

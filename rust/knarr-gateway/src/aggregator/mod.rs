@@ -1,4 +1,4 @@
-//! API aggregation: requests for a group version that an APIService assigns to another server are proxied to it.
+//! API aggregation: an APIService assigns a group version to another server, and knarr proxies the requests there.
 //!
 //! ```text
 //!  client --its credentials--> authentication, authorization, flow control
@@ -35,12 +35,12 @@ use crate::wire::upload::Upload;
 /// The prefix of the keys of APIServices.
 pub(crate) const PREFIX: &[u8] = b"apiregistration.k8s.io/apiservices/";
 const PREFIX_END: &[u8] = b"apiregistration.k8s.io/apiservices0";
-/// The user as which this server fetches discovery and OpenAPI documents.
+/// This server fetches discovery and OpenAPI documents as this user.
 const AGGREGATOR_USER: &str = "system:kube-aggregator";
 /// The largest document that is read into memory. Kubernetes' own OpenAPI has 4 MB.
 const DOCUMENT_BYTES_MAX: usize = 32 << 20;
 
-/// Holds the APIServices that refer to a Service, and the client certificate that the aggregated servers trust.
+/// Holds each APIService that has a Service. Also holds the client certificate for the aggregated servers.
 #[derive(Default)]
 pub struct Aggregator {
     /// Indexed by the APIService's key in the store.

@@ -6,7 +6,7 @@ use knarr_value::{Map, Value, json, protobuf, value, yaml};
 
 /// A body larger than this is left out of its audit event.
 pub(super) const BYTES_MAX: usize = 8 << 20;
-/// A JSON or protobuf body names its kind within this many leading bytes.
+/// The kind appears within this many bytes of the start of a JSON or protobuf body.
 const KIND_BYTES_MAX: usize = 32;
 
 fn find_type_id(types: &TypeTable, api_version: &str, kind: &str) -> Option<TypeId> {

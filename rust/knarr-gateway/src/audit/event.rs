@@ -165,7 +165,7 @@ impl ObjectRef {
         })
     }
 
-    /// Fills in the fields that only the body has.
+    /// Fills in the fields that are still empty, from the metadata of the body.
     pub fn fill_from_body(&mut self, object: &Value) {
         let Some(metadata) = object.get("metadata") else { return };
         for (known, field) in [

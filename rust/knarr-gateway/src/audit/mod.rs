@@ -8,7 +8,7 @@
 //! A request never waits for a backend: the owner of the server empties the queues, and a full queue drops events and
 //! counts them.
 //!
-//! A request's [`Trail`] is stored in a task-local variable, so code that records details needs no parameter for it.
+//! A request's [`Trail`] is stored in a task-local variable, so it need not be passed to the code that records details.
 //!
 //! Source: apiserver `pkg/audit`, `pkg/endpoints/filters/{audit,authn_audit,authorization}.go`.
 
@@ -94,7 +94,8 @@ pub struct Auditor {
 
 impl Auditor {
     /// Returns the tenant that an event is charged to. Requests of components and nodes are charged to the target's
-    /// namespace. Other requests are charged to the user, because a forbidden request can name any namespace.
+    /// namespace. Other requests are charged to the user. Otherwise a user could use up any namespace's share of the
+    /// queue by sending forbidden requests.
     fn tenant_of(&self, user: Option<&User>, target: &Target<'_>) -> TenantId {
         let is_system = |user: &User| is_control_plane(user) || user.name.starts_with("system:node:");
         self.hasher.hash_one(match *target {

@@ -1,4 +1,4 @@
-//! The events that wait for one backend, as lines of JSON.
+//! The queue of audit events for one backend. Each event is a line of JSON.
 
 use std::collections::{HashMap, VecDeque};
 // Use std's locks. parking_lot has a global table of waiting threads, which a forked child would inherit.
@@ -104,7 +104,7 @@ impl Queue {
         Some(batch.lines)
     }
 
-    /// Counts events that the backend has taken, and could not deliver.
+    /// Counts events as lost after the backend has dequeued them and failed to deliver them.
     pub fn count_lost(&self, events: u64) {
         self.lock().counts.lost += events;
     }

@@ -1,4 +1,4 @@
-//! Records the gateway's responses in the audit log, and also the scheduler's bindings, which bypass the handlers.
+//! Records the gateway's responses in the audit log. Also records the scheduler's bindings, which bypass the handlers.
 
 use std::sync::Arc;
 
@@ -52,7 +52,7 @@ impl Gateway {
         response.body_mut().attach_guard(StreamGuard { trail: Some(trail), ..StreamGuard::default() });
     }
 
-    /// Binds pods for a user who may do that in every namespace. Each binding is audited as a request of its own.
+    /// Binds pods as `user`, who needs that permission in every namespace. Each binding is audited separately.
     pub fn bind_pods(&self, term: Term, user: &Arc<User>, bindings: Vec<Value>) -> BoxFuture<Vec<Result<(), Status>>> {
         let bind = |bindings| self.machinery.create_subresources(term, ("", "pods"), "binding", user, bindings);
         let Some(audit) = self.audit.get() else { return bind(bindings) };

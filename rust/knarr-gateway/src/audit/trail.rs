@@ -20,7 +20,7 @@ use super::{Auditor, bodies};
 
 const DECISION: &str = "authorization.k8s.io/decision";
 const REASON: &str = "authorization.k8s.io/reason";
-/// Annotations with this prefix contain a part of the object, so they are recorded only from the level Request on.
+/// Annotations with this prefix contain a part of the object, so they are recorded only at level Request or above.
 const PATCH_PREFIX: &str = "patch.webhook.admission.k8s.io/";
 /// Deprecated resources of the core group. Other kinds declare their own deprecation.
 const DEPRECATED: [&str; 2] = ["componentstatuses", "endpoints"];
@@ -69,8 +69,8 @@ pub struct Trail {
     streams: bool,
     /// If false, the request gets a single event, with the stage ResponseStarted, as in Kubernetes.
     authenticated: bool,
-    /// Whether the response is an API object. Other response bodies may contain secret keys, so they are never
-    /// recorded.
+    /// Whether the response is an API object. Other response bodies are never recorded, because they may contain secret
+    /// keys.
     returns_object: bool,
     details: Mutex<EventDetails>,
 }

@@ -21,8 +21,8 @@ const AUTHENTICATED: &str = "system:authenticated";
 const UNAUTHENTICATED: &str = "system:unauthenticated";
 const GROUP: &str = "authentication.k8s.io";
 const EXTRA: &str = "impersonate-extra-";
-/// If a constrained impersonation has at least this many groups or extra values, one permission for the name `*` covers
-/// them all.
+/// If a constrained impersonation has at least this many groups or extra values, the name `*` is authorized first. If
+/// that succeeds, the individual names are not checked.
 const WILDCARD_COUNT_MIN: usize = 4;
 
 /// The ways in which RBAC can permit an impersonation. All but the last are constrained.
@@ -145,7 +145,7 @@ impl<'a> Attempt<'a> {
         pairs.try_for_each(|(key, value)| self.require(self.identity("userextras", key, "", value)))
     }
 
-    /// The attributes to authorize for impersonating one part of an identity, such as a group.
+    /// Builds the authorization attributes for one part of the impersonated identity, such as a group.
     fn identity<'s>(
         &'s self,
         resource: &'s str,

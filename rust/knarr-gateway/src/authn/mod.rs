@@ -24,8 +24,8 @@ use crate::request_info::RequestInfo;
 use crate::wire::upgrade;
 use token::{DELETION_LEEWAY_SECONDS, Objects, TokenVerifier};
 
-/// The user in the client certificate that this server presents to nodes. The API always rejects this user, because a
-/// node chooses its own address and could point the server's proxy at an API server.
+/// The user in the client certificate that this server presents to nodes. The API always rejects this user. Otherwise a
+/// node could report an API server's address as its own, and requests proxied to the node would run as this user.
 const KUBELET_CLIENT: &str = "kube-apiserver-kubelet-client";
 
 /// The result of authentication.
@@ -117,8 +117,8 @@ impl Gateway {
         let groups = vec!["system:unauthenticated".to_owned()];
         let user = User { name: "system:anonymous".to_owned(), groups, ..User::default() };
         if !open {
-            // Authorize right away. Later stages treat the connection as authenticated, and some routes are open to
-            // every authenticated user.
+            // Authorize the anonymous user here, because later stages treat the connection as authenticated, and some
+            // routes are open to every authenticated user.
             self.authorize(&user, &info.attributes())?;
         }
         Ok((Arc::new(user), open))

@@ -1,6 +1,6 @@
 //! Credentials that stop working before they expire: those of a retired CA or token key, and those of a removed host.
 //!
-//! A host's certificates state its name and when it joined. The Secret `kube-system/knarr-host-NAME` holds a
+//! A host's certificates contain the host's name and join time. The Secret `kube-system/knarr-host-NAME` holds a
 //! `valid-from` time, and credentials for that name with an earlier time are revoked. `valid-from` moves forward when
 //! the host is removed, and when another host joins under the same name.
 //!
@@ -9,8 +9,8 @@
 //!  valid-from 100     valid-from 201         valid-from 300
 //!  "node-1:100" ok    "node-1:100" revoked   "node-1:100" revoked, "node-1:300" ok
 //! ```
-//! A credential refers to two shared atomics: its issuer's state and its host's `valid-from` time. So the check on
-//! every request takes no lock.
+//! A credential refers to two shared atomics: its issuer's state and its host's `valid-from` time. So a request can be
+//! checked without a lock.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -28,12 +28,12 @@ use serde_json::Value as Json;
 use super::revocation::{Credential, Issuer, Revocations};
 use crate::conn::listen::Peer;
 
-/// Number of cached verified tokens. A controller or agent has one or a few.
+/// Maximum number of verified tokens in the cache. A controller or agent has one or a few tokens.
 const VERIFIED_MAX: usize = 16_384;
 /// Maximum length of a token. Kubernetes' tokens are below 2 kB.
 const TOKEN_BYTES_MAX: usize = 16 << 10;
-/// A token stays valid for this long after its bound object was deleted, because a pod may use its own token until it
-/// has stopped.
+/// A token stays valid for this long after its bound object was deleted, because a pod may still use the token while
+/// shutting down.
 pub const DELETION_LEEWAY_SECONDS: i64 = 60;
 /// The beginning of a P-256 public key's SubjectPublicKeyInfo. The 65 bytes of the point follow.
 const SPKI_HEAD: [u8; 26] = [
@@ -238,7 +238,7 @@ impl TokenVerifier {
         Self { older_issuers, ..self }
     }
 
-    /// The audiences of the API. A token gets them unless others are requested.
+    /// The audiences of the API server. They are the default audiences of a new token.
     pub fn audiences(&self) -> &[String] {
         &self.audiences
     }
@@ -315,7 +315,7 @@ impl TokenVerifier {
             objects.is_live(plural, namespace, &bound.name, &bound.uid, now)
         };
         let pod = claims.pod.as_ref().is_none_or(|pod| exists("pods", &claims.namespace, pod));
-        // Check that the Node exists only if the token has no pod, or was issued to a host that has since been removed.
+        // If the token is bound to a pod, skip the Node check, unless the token's host has since been removed.
         // For a removed host the pod check is not enough, because pods outlive their Node for a while.
         let is_informative = claims.pod.is_some() && !credential.is_host_revoked();
         let node = is_informative || claims.node.as_ref().is_none_or(|node| exists("nodes", "", node));

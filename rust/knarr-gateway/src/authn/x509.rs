@@ -7,14 +7,14 @@ use x509_parser::prelude::{FromDer, X509Certificate};
 const NODE_PREFIX: &str = "system:node:";
 /// knarr's signers date a certificate back by this much.
 const BACKDATING_SECONDS: i64 = 300;
-/// The `extra` key for a node's join time, which is copied into its renewed certificates.
+/// The `extra` key for a node's join time. The join time is copied into the node's renewed certificates.
 const JOINED: &str = "knarr.dev/joined";
 
 /// What a certificate says about its owner. Times are seconds since the epoch.
 pub struct Subject {
     pub user: User,
     pub not_after: i64,
-    /// The host that the certificate was issued to, and the time at which it joined.
+    /// The host that the certificate was issued to, and the host's join time.
     pub host: Option<(String, i64)>,
 }
 

@@ -26,7 +26,7 @@ pub fn forbidden(user: &User, attributes: &Attributes<'_>, reason: &str) -> Stat
     Status::forbidden(resource, name, why)
 }
 
-/// Returns the target to authorize. `node_name` is the node that the request's field selector requires.
+/// Returns the target to authorize. `node_name` is the node to which the field selector restricts the request.
 pub fn target<'a>(request: &'a Request, node_name: Option<&'a str>) -> Target<'a> {
     Target::Resource {
         group: &request.kind.compiled.group,

@@ -56,7 +56,7 @@ pub fn check_update(authorizer: &Authorizer, request: &Request, new: &Value, old
     errors
 }
 
-/// The node of an allocation that selects exactly one node, by its name.
+/// Returns the node's name if the allocation selects exactly one node by name.
 fn allocated_node(allocation: &Value) -> Option<&str> {
     let [term] = allocation.list_at(&["nodeSelector", "nodeSelectorTerms"]) else { return None };
     let ([], [field]) = (term.list_at(&["matchExpressions"]), term.list_at(&["matchFields"])) else { return None };

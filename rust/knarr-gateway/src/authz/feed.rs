@@ -1,4 +1,4 @@
-//! Updates the authorizer from the store: changed roles and bindings, and pods that are bound to nodes or deleted.
+//! Updates the authorizer from the store when a role or binding changes, and when a pod is bound to a node or deleted.
 
 use std::sync::{Arc, LazyLock};
 
@@ -29,8 +29,8 @@ fn node_of(record: Option<&Arc<Record>>) -> Option<String> {
     stored.field("spec.nodeName").filter(|node| !node.is_empty()).map(str::to_owned)
 }
 
-/// Whether the pod has ephemeral containers or claim statuses. Through these fields, a pod can come to refer to more
-/// objects after it is bound.
+/// Whether the pod has ephemeral containers or claim statuses. These fields can add references to other objects after
+/// the pod is bound.
 fn may_gain_references(pod: &Record) -> bool {
     // The second pattern matches both `resourceClaimStatuses` and `extendedResourceClaimStatus`.
     static FIELDS: LazyLock<[Finder<'static>; 2]> =

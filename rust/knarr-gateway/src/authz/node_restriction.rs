@@ -60,7 +60,7 @@ pub fn check_signer(
     if sources.any(|source| source.str_at(&["podCertificate", "signerName"]) == signer) {
         return Ok(());
     }
-    // Replace the slash in the signer's name, because in a role it would separate a subresource.
+    // Replace the slash in the signer's name, because in an RBAC rule a slash starts a subresource.
     let (group, resource) = (&request.kind.compiled.group, &signer.replace('/', ":"));
     let target = Target::Resource { group, resource, subresource: "", namespace, name: account, node_name: None };
     let verb = "request-serviceaccounts-podcertificate-signer";

@@ -36,8 +36,8 @@ pub fn check_subject(user: &User, request: &Value) -> Result<(), String> {
     Ok(())
 }
 
-/// Approving and denying requires the verb `approve` on the signer, and issuing requires `sign`. Errors: the reason for
-/// a 403.
+/// Checks the user's permission on the signer: the verb `approve` to approve or deny a request, and `sign` to issue a
+/// certificate. Errors: the reason for a 403.
 pub fn check_signer_permission(
     authorizer: &Authorizer,
     request: &Request,

@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// The most that is buffered. rustls accepts no more in one write.
 const BATCH_BYTES_MAX: usize = 64 << 10;
-/// A frame that fills a TLS record is not buffered, because the copy would cost more than the write that it saves.
+/// A frame that fills a TLS record is not buffered, because copying the frame would cost more than a separate write.
 const RECORD_BYTES: usize = 16 << 10;
 /// A connection counts as busy for this long after a write.
 const BUSY_PERIOD: Duration = Duration::from_millis(10);

@@ -1,4 +1,4 @@
-//! The open connections of a listener, and which one is closed when there are too many.
+//! Tracks the open connections of a listener, and chooses one to close when there are too many.
 //!
 //! A connection is anonymous until a request on it is authenticated. Anybody can open anonymous connections, so they
 //! must not lock users out: on a full server, a new connection replaces the oldest anonymous one. Idle connections of
@@ -21,8 +21,8 @@ const ANONYMOUS_PER_ADDRESS: u32 = 4;
 /// The maximum number of surplus connections over all addresses. A surplus connection is an anonymous connection beyond
 /// the per-address limit. Each connection can buffer 128 KiB of headers.
 const SURPLUS_MAX: usize = 4_096;
-/// Surplus connections younger than this are not evicted for exceeding [`SURPLUS_MAX`]. Otherwise nodes that connect at
-/// the same time would abort each other's handshakes.
+/// When [`SURPLUS_MAX`] is exceeded, only surplus connections of at least this age are evicted. Otherwise nodes that
+/// connect at the same time would abort each other's handshakes.
 const SURPLUS_GRACE: Duration = Duration::from_secs(10);
 /// On a full server, a connection gets a grace period to authenticate: this duration times the server's connection
 /// capacity, up to [`GRACE_MAX`]. New connections wait in the kernel meanwhile.
@@ -31,8 +31,8 @@ const GRACE_MAX: Duration = Duration::from_secs(2);
 /// Maximum number of authenticated connections to scan for an idle one when a new connection arrives.
 const IDLE_SEARCH_MAX: usize = 256;
 
-/// Held until a stream ends. Meanwhile the stream counts against its client's limits, its connection counts as busy,
-/// and its audit trail stays open.
+/// A guard that is held until a stream ends. Meanwhile the stream counts against the client's limits, the connection
+/// counts as busy, and the audit trail stays open.
 #[derive(Default)]
 pub struct StreamGuard {
     pub usage: Option<UsageGuard>,

@@ -36,11 +36,11 @@ const STREAMS_MAX: u32 = 250;
 /// The stream limit for a node. It is higher, because the node's agent runs all its watches on one connection,
 /// including a watch for each ConfigMap and Secret.
 const NODE_STREAMS_MAX: u32 = 1_000;
-/// Bytes that a peer may send before they are read, per stream and per connection. Uploads are small, and there are
-/// many connections.
+/// How many bytes a peer may send ahead of the reader, per stream and per connection. These windows are small, because
+/// uploads are small and there are many connections.
 const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 20;
-/// Unsent bytes of one stream's response that HTTP/2 buffers, and the size of an HTTP/1.1 connection's buffers.
+/// For HTTP/2, the size of each stream's send buffer. For HTTP/1.1, the size of a connection's buffers.
 const SEND_BUFFER_BYTES: usize = 128 << 10;
 /// Maximum size of a request's headers, with ample room for a token and cookies.
 const HEADER_BYTES_MAX: u32 = 64 << 10;
@@ -49,8 +49,8 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// An HTTP/1.1 connection is closed after this time without a complete request.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The listen backlog, enough for about a second of handshakes; Rust's default is 128. When it is full, clients are
-/// delayed by a second or more.
+/// The listen backlog, enough for about a second of handshakes; Rust's default is 128. When the backlog is full,
+/// clients are delayed by a second or more.
 const BACKLOG: i32 = 1024;
 
 static CONNECTION_COUNTER: AtomicU32 = AtomicU32::new(0);
@@ -152,7 +152,7 @@ pub async fn serve(
             _ = stop.wait_for(|stop| *stop) => break,
         };
         let (tcp, address) = match accepted {
-            // A socket of both families reports an IPv4 client as ::ffff:a.b.c.d.
+            // A dual-stack socket reports an IPv4 client as ::ffff:a.b.c.d.
             Ok((tcp, address)) => (tcp, SocketAddr::new(address.ip().to_canonical(), address.port())),
             Err(error) => {
                 // Probably out of descriptors: wait until some are closed instead of spinning.

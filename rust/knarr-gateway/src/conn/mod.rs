@@ -1,4 +1,4 @@
-//! Accepts and opens connections: TCP, TLS, and when a connection is closed.
+//! Accepts and opens TCP and TLS connections, and decides when to close them.
 
 mod batching;
 pub mod coalescing;

@@ -35,7 +35,7 @@ pub async fn connect_tcp(to: &Address) -> Result<TcpStream, String> {
     })?;
     // Ignore errors: without TCP_NODELAY the connection is only slower.
     let _ = tcp.set_nodelay(true);
-    // Enable probes, or a watch, log or session on a host that has died would stay open forever.
+    // Without keep-alive probes, a watch, log or session would stay open forever if the remote host dies.
     listen::enable_keepalive(&tcp);
     Ok(tcp)
 }

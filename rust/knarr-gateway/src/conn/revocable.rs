@@ -34,7 +34,7 @@ pub struct ConnectionCredentials {
 }
 
 impl ConnectionCredentials {
-    /// Tracks a credential, so that revoking it ends the connection.
+    /// Tracks a credential, so that the connection ends if the credential is revoked.
     pub fn add(&self, credential: &Credential) {
         let mut credentials = self.credentials.lock();
         if credentials.len() < CREDENTIALS_MAX && !credentials.iter().any(|known| known.is_revoked_with(credential)) {

@@ -67,7 +67,7 @@ impl ResolvesServerCert for Certificate {
     }
 }
 
-/// One CA of clients.
+/// A CA that signs client certificates.
 struct Authority {
     certificate: CertificateDer<'static>,
     verifier: ClientVerifier,
@@ -81,7 +81,7 @@ struct ClientTrust {
 }
 
 impl ClientTrust {
-    /// `known` are the previous CAs. If one of them is still in `client_ca`, the certificates it verified stay valid.
+    /// `known` are the previous CAs. If a previous CA is still in `client_ca`, its client certificates stay valid.
     fn new(
         client_ca: &[u8],
         known: &[Authority],
@@ -164,8 +164,8 @@ pub fn insecure_config() -> Result<Arc<ClientConfig>, TlsError> {
     Ok(Arc::new(client_builder(ServerVerifier::insecure())?.with_no_client_auth()))
 }
 
-/// Settings for anonymous connections to masters and webhooks: their certificates are verified with `ca`, or, if that is
-/// empty, with the CAs of the system.
+/// Settings for anonymous connections to masters and webhooks. The server's certificate is verified with `ca`, or with
+/// the system's CAs if `ca` is empty.
 pub fn config_with_ca(ca: &[u8]) -> Result<Arc<ClientConfig>, TlsError> {
     let verifier = if ca.is_empty() { ServerVerifier::system() } else { verifier(ca, "CA")? };
     Ok(Arc::new(client_builder(verifier)?.with_no_client_auth()))

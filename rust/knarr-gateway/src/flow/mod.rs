@@ -43,7 +43,7 @@ pub struct FlowLimits {
     pub wait: Duration,
     /// Maximum total bytes of large responses that clients have not read yet.
     pub unread_bytes: usize,
-    /// Maximum concurrent requests of one user, which leaves seats for other users of the priority level.
+    /// Maximum concurrent requests of one user. This limit leaves seats for other users of the priority level.
     pub requests: u32,
     /// Maximum total bytes of one user's large request bodies.
     pub body_bytes: u32,
@@ -90,7 +90,7 @@ pub struct Permit {
 }
 
 impl Permit {
-    /// Adds headers to the response that name the matching schema and level.
+    /// Adds the response headers that name the matching schema and level.
     pub fn add_headers(&self, headers: &mut HeaderMap) {
         if let Some((schema, level)) = self.uids.as_ref().filter(|(schema, _)| !schema.is_empty()) {
             headers.insert(SCHEMA_UID, schema.clone());
@@ -156,7 +156,7 @@ impl FlowControl {
 /// A request that has asked for a seat.
 pub struct SeatRequest {
     flow: Arc<FlowControl>,
-    /// None for a long-running request. The last element names the priority level if it had no free seat.
+    /// None for a long-running request. If the priority level had no free seat, the last element is the level's name.
     outcome: Option<(Uids, SeatOutcome, Option<Arc<str>>)>,
     mutating: bool,
 }

@@ -1,8 +1,8 @@
 //! The seats of each priority level, and the requests that wait for one.
 //!
 //! A level always gets its own seats. It can also borrow free seats of other levels, within their lending limits and
-//! its own borrowing limit. A level hands released seats to its flows in round-robin order, so that one busy client
-//! does not block the others.
+//! its own borrowing limit. When seats become free, a level hands them to its flows in round-robin order, so that one
+//! busy client does not block the others.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Write as _;

@@ -1,4 +1,4 @@
-//! The signing keys of one provider, kept current by a task. While the provider is down, the last keys stay in use.
+//! The signing keys of one provider. A task refreshes them. While the provider is down, the last keys stay in use.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

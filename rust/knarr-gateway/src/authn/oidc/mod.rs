@@ -1,4 +1,4 @@
-//! Login with the ID tokens of OpenID Connect providers, as an AuthenticationConfiguration describes it.
+//! Authenticates the ID tokens of the OpenID Connect providers in an AuthenticationConfiguration.
 //!
 //! ```text
 //!  token -> its issuer's provider -> audience and times (jwt) -> signature (keys) -> user (mapping)
@@ -26,7 +26,7 @@ use jwt::Jwt;
 use keys::{KeySet, KeySource};
 use mapping::ClaimMapping;
 
-/// How long the user of a token is remembered, as in Kubernetes; never beyond the token's expiry.
+/// How long the user of a token is cached, as in Kubernetes. A cache entry never outlives its token.
 const CACHE_SECONDS: i64 = 10;
 /// Maximum number of cached tokens.
 const CACHE_MAX: usize = 4096;
