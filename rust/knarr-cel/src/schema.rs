@@ -1,7 +1,7 @@
 //! Type declarations for data. They drive type checking and the conversion of JSON to CEL values.
 //!
-//! Callers translate a schema into a [`Decl`] once. Its sizes are upper limits for the cost estimate. If the schema
-//! sets none, they follow from the largest request that Kubernetes accepts.
+//! Callers translate a schema into a [`Decl`] once. The cost estimate uses the sizes in a `Decl` as upper limits. If
+//! the schema sets no limit, the size is derived from the largest request that Kubernetes accepts.
 
 use knarr_value::Str;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ pub struct Decl {
 
 #[derive(Clone, Debug)]
 pub enum DeclKind {
-    /// The type is unknown. Expressions cannot select such a field, but it counts when objects are compared.
+    /// The type is unknown. Expressions cannot select such a field, but comparisons of whole objects include it.
     Unknown,
     /// The type follows from the JSON value at run time.
     Dynamic,
@@ -62,7 +62,7 @@ pub struct Field {
 pub struct Property<'a> {
     pub name: &'a str,
     pub decl: Arc<Decl>,
-    /// Whether every object must contain the property: it is required and has no default.
+    /// Whether every object must contain the property. True if the property is required and has no default.
     pub always_present: bool,
 }
 
@@ -94,7 +94,7 @@ impl Decl {
         Self::new(DeclKind::IntOrString, length_max.map_or(REQUEST_BYTES_MAX - 2, |n| n.saturating_mul(4)), 1)
     }
 
-    /// Declares a string with a format. For an enum, `longest` is the length of its longest value.
+    /// Declares a string of the given `format`. For an enum, `longest` is the length of the longest value.
     pub fn string(format: &str, length_max: Option<u64>, longest: Option<u64>) -> Self {
         match format {
             "byte" => Self::new(DeclKind::Bytes, length_max.unwrap_or(REQUEST_BYTES_MAX - 2), 2),

@@ -68,7 +68,7 @@ fn answers_are_those_of_kubernetes() {
     });
 }
 
-/// This differs from Kubernetes on purpose, because stored policies may rely on the result.
+/// knarr differs from Kubernetes here on purpose, because stored policies may rely on this result of `orValue`.
 #[test]
 fn or_value_returns_a_plain_value_outside_mutations() {
     let expression = Environment::new(false).compile("dyn('web').orValue('a')", &[]).expect("valid");

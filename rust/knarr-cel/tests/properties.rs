@@ -144,7 +144,7 @@ proptest! {
         prop_assert_eq!(run(), (result, left));
     }
 
-    /// The estimate is an upper limit, so that an accepted rule is never unexpectedly expensive. The test allows a
+    /// The cost estimate is an upper bound, so that an accepted rule is never unexpectedly expensive. The test allows a
     /// margin, because the estimate ignores a few small costs.
     #[test]
     fn no_evaluation_costs_much_more_than_its_estimate(source in expression()) {

@@ -100,8 +100,8 @@ fn answers_are_those_of_kubernetes() {
     compare(recorded, |source| answer(source, &root, part("object"), part("old")));
 }
 
-/// Kubernetes has become stricter in these cases. knarr keeps the former results, because stored rules and policies may
-/// rely on them.
+/// Kubernetes has become stricter about these expressions. knarr still returns the old results, because stored rules
+/// and policies may rely on them.
 #[test]
 fn formerly_valid_expressions_keep_their_results() {
     for source in [

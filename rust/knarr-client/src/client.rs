@@ -110,8 +110,8 @@ impl Client {
         })
     }
 
-    /// Creates a client with its own connections, whose server order depends on `number`. Clients with consecutive
-    /// numbers spread evenly over the servers, even after a server has failed.
+    /// Creates a client with its own connections. `number` determines the order in which it tries the servers. Clients
+    /// with consecutive numbers spread evenly over the servers, even after a server has failed.
     #[must_use]
     pub fn with_rotated_servers(&self, number: usize) -> Self {
         self.with_servers(order_servers(number, self.inner.pool.servers.clone()))
@@ -133,7 +133,7 @@ impl Client {
         self.try_server(0, check).await
     }
 
-    /// Whether the last response came from a master that is handing over its nodes.
+    /// Whether the last response came from a master that is about to stop and asks nodes to switch to another master.
     pub fn is_server_leaving(&self) -> bool {
         self.inner.pool.is_server_leaving.load(Ordering::Relaxed)
     }
@@ -360,7 +360,7 @@ impl Client {
         Ok(request)
     }
 
-    /// Returns a client that shares this client's connections, and adds `headers` to each request.
+    /// Returns a client that adds `headers` to each request. It shares this client's connections.
     #[must_use]
     pub fn with_headers(&self, mut headers: HeaderMap) -> Self {
         for (name, value) in self.extra_headers.iter().flat_map(|earlier| earlier.iter()) {

@@ -96,7 +96,7 @@ impl Credentials {
         Ok(header)
     }
 
-    /// Loads the current certificate files. If they are just being written, the old certificate stays in use.
+    /// Reloads the certificate files. If they are unusable, for example half written, the old certificate stays in use.
     fn reload_certificate(&self, certificate: &str, key: &str) -> Result<(), Error> {
         let read = |path: &str| {
             std::fs::read(path)

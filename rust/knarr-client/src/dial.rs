@@ -28,8 +28,8 @@ use crate::tls::ClientCertificate;
 
 /// The timeout for TCP, the proxy and TLS together, before the next server is tried.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of concurrent dials. If thousands of hollow nodes did their handshakes at once, each would get so
-/// little CPU time that all would keep timing out.
+/// Maximum number of concurrent dials. If thousands of hollow nodes dialed at once, each handshake would get so little
+/// CPU time that all handshakes would keep timing out.
 pub const DIALS_MAX: usize = 256;
 /// A pending TCP connect releases its dial permit after this long. Waiting for a connection needs no CPU, so it must
 /// not delay other dials.
@@ -37,7 +37,8 @@ const CONNECT_PERMIT_HOLD_MAX: Duration = Duration::from_millis(100);
 /// HTTP/2: the interval and timeout of pings on a silent connection (client-go: 30 s and 15 s).
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(15);
-/// WebSockets and HTTP/1.1 have no pings here, so the kernel ends a connection after two minutes without an answer.
+/// TCP keep-alive ends a connection after two minutes without an answer. It is needed because this client sends no
+/// pings on WebSockets and HTTP/1.1.
 const KEEPALIVE: TcpKeepalive =
     TcpKeepalive::new().with_time(Duration::from_secs(60)).with_interval(Duration::from_secs(15)).with_retries(4);
 /// Maximum number of concurrent requests on one HTTP/2 connection. Further requests open another connection. Servers
@@ -156,8 +157,8 @@ impl Dialer {
                 .map_err(failed)?;
             let streams_max = Arc::new(AtomicUsize::new(STREAMS_MAX));
             let allowed = streams_max.clone();
-            // This task drives the connection and updates the stream limit each time a request wakes it. The task's
-            // result can be ignored, because a connection error also fails the running requests.
+            // This task drives the connection. Whenever a request wakes the task, the stream limit is updated. The
+            // task's result can be ignored, because a connection error also fails the running requests.
             tokio::spawn(std::future::poll_fn(move |context| {
                 let is_generous = connection.current_max_send_streams() >= GENEROUS_STREAMS_MAX;
                 allowed.store(if is_generous { GENEROUS_STREAMS_MAX } else { STREAMS_MAX }, Ordering::Relaxed);
@@ -240,7 +241,7 @@ impl Dialer {
     }
 }
 
-/// Explains a failed handshake, and what to do.
+/// Explains a failed handshake, and suggests a fix.
 fn describe_handshake_error(error: &io::Error) -> String {
     let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
     let Some(rustls::Error::InvalidCertificate(why)) = cause else { return format!("TLS: {error}") };

@@ -13,7 +13,7 @@
 //!
 //! The back-off is the same as in client-go's reflector: it starts at 0.8 s and doubles up to 30 s, with jitter. If a
 //! working watch breaks, the back-off starts at 0.2 s, because probably only one server has gone, and another is
-//! available at the same address. If no server is reachable, the delay ends as soon as the client has a connection.
+//! available at the same address. After a failure to connect, the delay ends early if any other request connects.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ const BACKOFF_RECONNECT: Duration = Duration::from_millis(200);
 const BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// The minimum duration of a watch. Jitter can double the duration, so that watches do not all end at once.
 const WATCH_SECONDS: u64 = 300;
-/// The retry delay starts to grow once the server has immediately ended this many watches in a row.
+/// The retry delay starts to grow after this many watches in a row have ended immediately.
 const SHORT_WATCHES_MAX: u32 = 100;
 /// A watch that lasted this long counts as working.
 const WORKING_WATCH_MIN: Duration = Duration::from_secs(5);
@@ -50,7 +50,7 @@ pub struct FollowOptions {
 
 /// Receives the progress of a list and watch. Called on the client's threads, so it must not block.
 pub trait Observer: Send + Sync {
-    /// Whether even the first list must be current, and not come from a cache that may lag.
+    /// Whether the first list must also be current. If false, that list may come from a lagging cache.
     fn needs_current_list(&self) -> bool {
         false
     }

@@ -2,7 +2,7 @@
 //!
 //! Knows: how to reach servers (TLS, proxies, HTTP/2 and HTTP/1.1), credentials (certificates, tokens, token files,
 //! exec plugins), when a request may be retried, and how to fill a view from a list and its watch. Does not know: any
-//! kind, Python, kubeconfig files (their reader creates a [`Config`]).
+//! kind, Python, kubeconfig files (the caller parses them into a [`Config`]).
 //!
 //! ```text
 //!   Client::request / stream / socket

@@ -1,4 +1,4 @@
-//! The requests of all clients in this process, under client-go's names.
+//! Request metrics for all clients in this process. The metrics have the same names as in client-go.
 //!
 //! Source: component-base `metrics/prometheus/restclient`.
 

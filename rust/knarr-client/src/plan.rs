@@ -6,7 +6,7 @@
 //!   group 2   create pod, create pod, ...
 //! ```
 //!
-//! From each response it reads only name, uid and revision, which the next plan needs.
+//! Only the name, uid and revision are read from each response, because the next plan needs them.
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -40,7 +40,7 @@ pub enum StepResult {
         uid: Box<str>,
         revision: u64,
     },
-    /// Nothing was written, because nothing had to be, or because an earlier failure ended the plan.
+    /// Nothing was written: either no write was needed, or an earlier failure ended the plan.
     Nothing,
     Refused(ApiResponse),
     Failed(Error),
@@ -95,7 +95,7 @@ fn is_tolerated(step: &Step, answer: &ApiResponse) -> bool {
     }
     let status: serde_json::Value = serde_json::from_slice(&answer.body).unwrap_or_default();
     let causes = status["details"]["causes"].as_array();
-    // The namespace is being deleted, and the object would be too, so this is not a failure.
+    // NamespaceTerminating is not a failure, because the object would be deleted with its namespace anyway.
     let ending = causes.is_some_and(|causes| causes.iter().any(|cause| cause["reason"] == "NamespaceTerminating"));
     ending || (step.exists_ok && status["reason"] == "AlreadyExists")
 }

@@ -26,7 +26,7 @@ pub struct Pool {
     opening: tokio::sync::Mutex<()>,
     /// The servers use HTTP/1.1, so connections cannot be shared.
     is_http1: AtomicBool,
-    /// Whether the last response said that its master is handing over its nodes.
+    /// Whether the last response came from a master that is about to stop and asks nodes to switch to another master.
     pub is_server_leaving: AtomicBool,
     /// The number of connections opened so far.
     pub opened: watch::Sender<u64>,
@@ -35,7 +35,7 @@ pub struct Pool {
 /// The pool's state when a connection was opened. The connection is reused only while this state is unchanged.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Origin {
-    /// The index of its server.
+    /// The index of the connection's server.
     pub server: usize,
     certificate_generation: u64,
     close_count: u64,
@@ -48,7 +48,7 @@ struct SharedConnection {
     origin: Origin,
 }
 
-/// One stream's slot on an HTTP/2 connection, which is released when dropped.
+/// One stream's slot on an HTTP/2 connection. Dropping this value releases the slot.
 pub struct StreamSlot(Arc<AtomicUsize>);
 
 impl Drop for StreamSlot {

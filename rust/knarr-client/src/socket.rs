@@ -45,7 +45,7 @@ impl Socket {
         path: &str,
     ) -> Result<Self, Error> {
         let lost = |error| Error::broken(&Method::GET, path, &error);
-        // The key only keeps caches from answering in the server's place, so it need not be secret.
+        // The WebSocket key need not be secret. It only prevents a cache from answering instead of the server.
         let random = u128::from(RandomState::new().hash_one(1)) << 64 | u128::from(RandomState::new().hash_one(2));
         let request = request
             .header(CONNECTION, "Upgrade")

@@ -38,10 +38,11 @@ impl Budget {
         if self.is_exhausted() { Err(Failure::SearchLimit) } else { Ok(()) }
     }
 
-    /// Returns the part of the budget that one node may use. The first `DEVICE_SEARCH_FREE_STEPS` steps of each node
-    /// are not deducted from the budget. As the budget is spent, the part shrinks towards that number. So a node with a
-    /// short search still gets enough steps after any number of long searches. Only an expensive selector can exhaust
-    /// the whole budget, because its evaluation is not interrupted.
+    /// Returns the steps that one node may use: a quarter of the remaining budget, plus half of
+    /// `DEVICE_SEARCH_FREE_STEPS`. The first `DEVICE_SEARCH_FREE_STEPS` steps of each node are not deducted from the
+    /// budget. So a node's share shrinks towards that constant, and a short search still gets enough steps after any
+    /// number of long searches. Only an expensive selector can exhaust the whole budget, because its evaluation is not
+    /// interrupted.
     pub(crate) fn part_for_node(&self) -> Self {
         Self::new(if self.is_exhausted() { 0 } else { self.left / 4 + DEVICE_SEARCH_FREE_STEPS / 2 })
     }

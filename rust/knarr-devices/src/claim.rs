@@ -70,13 +70,14 @@ impl Claim {
         }
     }
 
-    /// kube-scheduler's score: for each prioritized list, 8 if the allocation has its first entry, 7 for the second...
+    /// kube-scheduler's score. Each prioritized list adds 8 if its first entry was allocated, 7 if its second entry
+    /// was, and so on.
     pub fn score(&self, allocation: &Allocation) -> i64 {
         let is_chosen = |name: &Str| allocation.devices.iter().any(|device| device.request == *name);
         self.requests.iter().flatten().filter(|each| is_chosen(&each.name)).map(|chosen| chosen.score).sum()
     }
 
-    /// Fails if the claim uses a feature that the allocator would not obey.
+    /// Fails if the claim uses a feature that the allocator does not support.
     pub(crate) fn check_supported(&self) -> Result<(), Failure> {
         for alternative in self.requests.iter().flatten() {
             if let Some(problem) = &alternative.unsupported {

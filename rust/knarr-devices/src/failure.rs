@@ -15,7 +15,7 @@ pub enum Failure {
     /// Like `NoFit`, and the node has a pool whose slices contradict each other.
     #[error("invalid resource pools were encountered")]
     InvalidPool,
-    /// The search has used up its steps. Other nodes may still fit, unless the budget is exhausted.
+    /// The search has used up the steps for this node. Other nodes may still fit, unless the whole budget is exhausted.
     #[error("timed out trying to allocate devices")]
     SearchLimit,
     #[error("request {request}: device class {class} does not exist")]
@@ -25,7 +25,7 @@ pub enum Failure {
     Invalid(String),
 }
 
-/// Describes a request for which a node lacks devices. The descriptions for similar nodes compare equal.
+/// Describes why a node lacks devices for a request. Similar nodes yield equal values.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Shortage {
     pub claim: Str,
@@ -40,7 +40,7 @@ pub struct Shortage {
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub enum Cause {
-    /// The abbreviated text of the request's first selector that does not match.
+    /// The abbreviated text of the first non-matching selector of the request.
     Selector(Str),
     InUse,
     /// Another request of the same pod needs the device.

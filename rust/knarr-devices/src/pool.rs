@@ -14,7 +14,7 @@ pub struct Pool {
     slices: Vec<Arc<Slice>>,
     /// The allocations of each device, by device name. A device stays in use even while its slice is missing.
     usage: HashMap<Str, Usage>,
-    /// The cached summary of the newest generation. It is cleared by a change, and recomputed when a search needs it.
+    /// The cached summary of the newest generation. It is cleared when the pool changes, and recomputed on demand.
     newest: OnceLock<Generation>,
 }
 
@@ -50,7 +50,7 @@ impl Pool {
         self.newest.take();
     }
 
-    /// Adds an allocation if `change` is 1, and removes it if it is -1.
+    /// Adds an allocation if `change` is 1, and removes one if `change` is -1.
     pub fn count(&mut self, device: &AllocatedDevice, change: i64) {
         let usage = self.usage.entry(device.name.clone()).or_default();
         if let Some(share) = &device.share {

@@ -1,6 +1,6 @@
 //! Lists of CEL selectors. Each list is compiled once and cached, and each device caches its result for the list.
 //!
-//! Both caches are shared by the clones of an inventory. They change only the number of steps that a search takes.
+//! The clones of an inventory share both caches. The caches change only the number of steps that a search takes.
 
 use std::fmt::Display;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -25,7 +25,7 @@ pub fn sources_of(owner: &Value) -> Vec<Str> {
 
 #[derive(Debug)]
 pub struct Selectors {
-    /// A device caches its result as the code `first_code + n`, where `n` is the number of selectors that it passed.
+    /// If a device passes `n` selectors of this list, it caches that result as the code `first_code + n`.
     /// No other list in the process uses the codes from `first_code` to `first_code + compiled.len()`.
     first_code: u64,
     compiled: Vec<Result<Selector, knarr_cel::Error>>,
@@ -92,12 +92,12 @@ pub struct SelectorCache(Arc<Mutex<CachedLists>>);
 #[derive(Debug, Default)]
 struct CachedLists {
     by_source: HashMap<Vec<Str>, Arc<Selectors>>,
-    /// The steps that compiling the selectors took, as a measure of their size.
+    /// The budget steps spent on compiling the cached selectors. This serves as a measure of the cache's size.
     steps: u64,
 }
 
 impl SelectorCache {
-    /// Compiles the selectors. As in Kubernetes, an invalid selector only fails when a device reaches it.
+    /// Compiles the selectors. As in Kubernetes, an invalid selector fails only when it is evaluated for a device.
     pub fn compile(&self, sources: &[Str], budget: &mut Budget) -> Result<Arc<Selectors>, Failure> {
         static NEXT_CODE: AtomicU64 = AtomicU64::new(1);
         let lock = || self.0.lock().unwrap_or_else(PoisonError::into_inner);

@@ -12,7 +12,7 @@ use crate::known_results::KnownResults;
 use crate::nodes::{Node, NodeSelection};
 use crate::{field, flag, text, texts};
 
-/// A part of a pool: either devices, or the counters that they share.
+/// A part of a pool. It holds either devices or the counters that the pool's devices share.
 #[derive(Clone, Debug)]
 pub struct Slice {
     pub name: Str,
@@ -105,7 +105,7 @@ impl Device {
         }
     }
 
-    /// Looks up `domain/name`. A device may omit the domain of its driver.
+    /// Looks up the attribute `domain/name`. If the domain is the driver's name, the device may list only `name`.
     pub fn attribute(&self, driver: &str, name: &str) -> Option<&Attribute> {
         let find = |name: &str| self.attributes.iter().find(|(known, _)| known == name).map(|(_, value)| value);
         let value = find(name).or_else(|| find(name.strip_prefix(driver)?.strip_prefix('/')?));

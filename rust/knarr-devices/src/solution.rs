@@ -122,7 +122,7 @@ fn config(claim: &Claim, chosen: &[&Request]) -> Value {
     Value::List(entries)
 }
 
-/// The requirements for a node to reach all devices.
+/// Returns the selector term for the nodes that can reach all of `devices`.
 fn common_nodes(devices: &[&ChosenDevice], node: &str) -> NodeSelectorTerm {
     let mut common = NodeSelectorTerm::default();
     for chosen in devices {

@@ -40,7 +40,7 @@ fn is_safe(devices: &[Device], uses: &[Use]) -> bool {
 }
 
 /// Appends to `uses` the first combination of devices that satisfies `requests` without overcommitting anything.
-/// `requests[0]` already has `taken` devices, and gets its other devices from index `start` on.
+/// `taken` is the number of devices that `requests[0]` already has. Its other devices come from `devices[start..]`.
 fn solve(devices: &[Device], requests: &[Request], taken: usize, start: usize, uses: &mut Vec<Use>) -> bool {
     let Some(request) = requests.first() else { return true };
     if taken == request.count {

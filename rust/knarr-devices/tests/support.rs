@@ -16,7 +16,7 @@ pub fn selectors(source: &str) -> Value {
     value!({"selectors": [{"cel": {"expression": source}}]})
 }
 
-/// Devices named `gpu-0` and so on, on two alternating buses.
+/// Devices named `gpu-0`, `gpu-1` and so on. They alternate between two buses.
 pub fn devices(count: i64, fields: Value) -> Value {
     let device = |index| value!({"name": format!("gpu-{index}"), "attributes": {"bus": {"int": index % 2}}});
     (0..count).map(|index| merged(device(index), fields.clone())).collect()

@@ -57,7 +57,8 @@ fn difference(case: &Value) -> Option<String> {
     let is_equal = match &result {
         Ok(ours) => !expected.is_null() && with_fixed_share_ids(ours) == with_fixed_share_ids(expected.items()),
         Err(Failure::NoFit) => expected.is_null() && error.is_empty(),
-        // kube-scheduler checks for the class before it calls its allocator, and users see that message.
+        // kube-scheduler checks for the class before calling the allocator, so users never see the allocator's message
+        // for a missing class. knarr therefore uses kube-scheduler's message.
         Err(Failure::MissingClass { class, .. }) => {
             error.contains(&format!("could not retrieve device class {class}:"))
         }

@@ -179,8 +179,8 @@ fn response_bytes_max(request: &Message, transport: Transport) -> u16 {
     }
 }
 
-/// Encodes a response within `bytes_max`, dropping additional records first. If it is still too long, it is marked as
-/// truncated but keeps the answers that fit, because some clients never retry over TCP.
+/// Encodes a response within `bytes_max`, dropping the additional section first. A response that is still too long is
+/// marked as truncated. It keeps the answers that fit, because some clients never retry over TCP.
 fn encode_within_limit(mut reply: Message, bytes_max: u16) -> Option<Vec<u8>> {
     let bytes_max = usize::from(bytes_max);
     // At 64 KiB, the encoder itself drops records and sets the truncation flag in the third byte.

@@ -88,7 +88,7 @@ impl Service {
 #[derive(Clone, Debug, Default)]
 pub struct Index {
     services: HashMap<String, HashMap<String, Service, FixedState>, FixedState>,
-    /// For reverse look-ups: each address with the namespace and name of each Service that has it.
+    /// The index for reverse look-ups: one (address, (namespace, name)) entry for each address of each Service.
     reverse: BTreeSet<(IpAddr, Arc<(String, String)>)>,
     /// All namespaces. They are stored separately, because a namespace without Services still has DNS names below
     /// `pod`.

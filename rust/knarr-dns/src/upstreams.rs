@@ -6,7 +6,7 @@ use hickory_proto::op::Message;
 use hickory_proto::rr::Name;
 
 const FAILED_NAMES_MAX: usize = 64;
-/// The response code is in the low half of the header's fourth byte (RFC 1035, 4.1.1).
+/// The response code is in the low four bits of the header's fourth byte (RFC 1035, 4.1.1).
 const SERVFAIL: u8 = 2;
 
 /// The default servers, and those of stub domains.
@@ -51,11 +51,11 @@ fn queried_name(query: &[u8]) -> Option<Name> {
     Some(Message::from_vec(query).ok()?.queries.first()?.name().clone())
 }
 
-/// What became of the queries to one group of servers.
+/// Statistics about the queries to one group of servers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outcomes {
     pub answered: u64,
-    /// The queries that got no response from any server, or SERVFAIL.
+    /// The number of queries that got SERVFAIL, or that no server answered.
     pub failed: u64,
     /// The last few different names of failed queries, in lower case and with a final dot.
     pub failed_names: VecDeque<String>,

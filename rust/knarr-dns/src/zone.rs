@@ -4,7 +4,7 @@
 //!                        NAME.NAMESPACE.svc.ZONE      A/AAAA and SRV of a Service; CNAME of an ExternalName
 //!                  LABEL.NAME.NAMESPACE.svc.ZONE      A/AAAA and SRV of one endpoint
 //!        _PORT._PROTOCOL.NAME.NAMESPACE.svc.ZONE      the same for one port
-//!                     A-B-C-D.NAMESPACE.pod.ZONE      A of the address that the name says
+//!                     A-B-C-D.NAMESPACE.pod.ZONE      A with the address A.B.C.D
 //!                               dns-version.ZONE      TXT, the version of the specification
 //!                                    ns.dns.ZONE      A of the server
 //!                                           ZONE      SOA and NS
@@ -51,7 +51,7 @@ pub(crate) struct Zone<'a> {
     pub domain: &'a str,
     /// The offset by which a name's records are rotated, for load balancing.
     pub rotation: u32,
-    /// Caps the records built for a large Service, at slightly more than fit into a response.
+    /// The maximum number of records to build for a large Service. It is slightly more than a response can hold.
     pub records_max: usize,
     /// The address that the query came from.
     pub client: Option<IpAddr>,
@@ -236,7 +236,7 @@ fn alias_records(name: &Name, kind: RecordType, target: &str) -> Option<Records>
     Some(records_of_type(name, RecordType::CNAME, data.map(|target| RData::CNAME(CNAME(target)))))
 }
 
-/// The target of the last record, if that is an alias and the query asked for something else.
+/// Returns the target of the last record if that record is a CNAME and the query asked for another record type.
 pub(crate) fn unresolved_alias(answers: &[Record], kind: RecordType) -> Option<&Name> {
     match &answers.last()?.data {
         RData::CNAME(CNAME(target)) if kind != RecordType::CNAME => Some(target),
@@ -253,7 +253,7 @@ fn records_of_type(name: &Name, kind: RecordType, data: impl IntoIterator<Item =
     }
 }
 
-/// Calls `with` with the labels of a name in lower case.
+/// Passes the lower-case labels of a name to the callback `with`.
 fn with_labels<T>(name: &Name, with: impl FnOnce(&[&str]) -> T) -> T {
     let lower = name.to_lowercase();
     with(&lower.iter().map(|label| std::str::from_utf8(label).unwrap_or("\u{fffd}")).collect::<Vec<_>>())

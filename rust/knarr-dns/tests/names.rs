@@ -1,6 +1,6 @@
-//! Goal: every name of the specification has its records, every other name of the zone is denied as in RFC 2308, and no
-//! input makes the server panic. Method: the wire library encodes the questions and decodes the answers; each check is
-//! one line.
+//! Goal: every name in the specification has its records, and every other name in the zone gets a negative answer as in
+//! RFC 2308. No input makes the server panic. Method: the DNS library encodes the questions and decodes the answers;
+//! each check is one line.
 
 use hickory_proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_proto::rr::{Name, RData, RecordType};

@@ -30,7 +30,7 @@ impl<'a> Keyring<'a> {
         Self { current: std::str::from_utf8(id).unwrap_or("?"), handover }
     }
 
-    /// Encodes the record for `current`, with one copy of it encrypted under each of `others`.
+    /// Encodes the record for the key `current`. The record holds a copy of that key encrypted with each of `others`.
     pub(crate) fn encode(current: &Key, others: &[Key]) -> Result<Vec<u8>, Error> {
         let mut value = key_id(current).into_bytes();
         let mut keys = Keys::default();

@@ -38,7 +38,8 @@ pub fn key_id(key: &Key) -> String {
     derive_key("knarr encryption key id", key)[..ID_BYTES / 2].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Derives a handover key from a secret that all masters have, such as the CA's private key.
+/// Derives a key from a secret that all masters have, such as the CA's private key. The derived key encrypts a copy of
+/// the current key in the keyring record.
 #[must_use]
 pub fn derive_handover_key(secret: &[u8]) -> Key {
     derive_key("knarr encryption handover", secret)

@@ -60,7 +60,7 @@ fn to_store_error(path: &[u8], error: &Error) -> StoreError {
 }
 
 impl Cipher {
-    /// Looks up a key, first among the known ones and then in the keyring's handover.
+    /// Looks up a key among the known keys. If it is missing, tries to decrypt it from the keyring record.
     fn find_key(&self, id: &str) -> Option<Key> {
         if let Some(key) = self.keys.read().get(id) {
             return Some(key);
@@ -103,8 +103,8 @@ impl Cipher {
         (record.is_some() || previous.is_some()).then_some(Change { revision, key, record, previous })
     }
 
-    /// Decrypts the results of a transaction. Only a result of a read can cause an error. The writes are already
-    /// committed, so their results stay encrypted if decryption fails.
+    /// Decrypts the results of a transaction. Fails only if the result of a read cannot be decrypted. If the result of
+    /// a write cannot be decrypted, it is left encrypted, because the write is already committed.
     fn decrypt_results(&self, ops: &[Op], results: &mut [OpResult]) -> Result<(), StoreError> {
         let if_possible = |path: &[u8], record: &mut Arc<Record>| {
             if let Ok(plain) = self.decrypt(path, record) {
@@ -155,7 +155,7 @@ impl EncryptedStore {
         self.cipher.keys.write().add(key);
     }
 
-    /// Returns the key with this id, from the added keys or from the keyring's handover.
+    /// Returns the key with this id. If the key was not added, tries to decrypt it from the keyring record.
     #[must_use]
     pub fn key(&self, id: &str) -> Option<Key> {
         self.cipher.find_key(id)
@@ -167,7 +167,7 @@ impl EncryptedStore {
         self.cipher.decrypt(path, &Arc::new(record)).ok().map(|plain| plain.value.clone())
     }
 
-    /// Whether a stored value is encrypted with another key than the current one.
+    /// Whether a stored value is encrypted with a key other than the current one.
     #[must_use]
     pub fn has_retired_key(&self, value: &[u8]) -> bool {
         let is_current = |id| {

@@ -78,7 +78,8 @@ pub fn to_store_error(status: &Status) -> StoreError {
     }
 }
 
-/// Whether etcd denied permission. Some releases omit the status code for maintenance calls, so the text counts too.
+/// Whether etcd denied permission. Also checks the error text, because some releases omit the status code for
+/// maintenance calls.
 pub fn is_permission_denied(status: &Status) -> bool {
     status.code() == Code::PermissionDenied || status.message().ends_with(": permission denied")
 }

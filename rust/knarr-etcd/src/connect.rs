@@ -34,7 +34,7 @@ pub struct Options {
     pub address: String,
     /// The highest feature level that this build understands.
     pub level: u32,
-    /// The clock for the age of leases. It must include the time when the machine is suspended.
+    /// The clock for the age of leases. It must keep running while the machine is suspended.
     pub clock: Arc<dyn Clock>,
     /// How long history is kept, here and in etcd.
     pub history: Duration,

@@ -3,8 +3,8 @@
 //! Revisions should never decrease, because clients compare them. In a new etcd, every record keeps its revision. Each
 //! transaction adds one to etcd's revision, so the copy fills the gaps with transactions that only write the key
 //! `PREFIX/copy`. If other users have already moved etcd past the first record's revision, the records get new
-//! revisions, all greater than the source's. Revisions decrease only if the gap would take hours to fill, as with a
-//! restored backup. In that case clients list again, because their revisions are too large.
+//! revisions, all greater than the source's. The exception is a gap that would take hours to fill. Revisions then
+//! decrease, as after a restore from a backup. Clients list again, because their revisions are too large.
 
 use bytes::Bytes;
 use knarr_base::Revision;
@@ -23,7 +23,7 @@ use crate::txn::OPS_MAX;
 
 /// The number of concurrent filler transactions that advance etcd's revision.
 const FILL_CONCURRENCY: u64 = 256;
-/// The largest gap between the revisions of etcd and of the source that is filled.
+/// The copy fills the gap between etcd's revision and the source's revision only up to this size.
 const GAP_MAX: u64 = 500_000_000;
 /// Bytes of records in one transaction.
 const BATCH_BYTES: usize = 512 << 10;
@@ -51,7 +51,7 @@ pub enum CopyError {
     /// The source cannot be read, or etcd refuses a write.
     #[error(transparent)]
     Store(#[from] StoreError),
-    /// Others write to this etcd, so the revisions cannot be kept.
+    /// Other clients write to this etcd, so the records cannot keep their revisions.
     #[error("somebody else writes to this etcd during the copy")]
     Busy,
     #[error("the copy of {key} differs from the original")]
@@ -193,7 +193,8 @@ async fn write_records(records: Records, newest: Revision, options: &Options) ->
     let marker = encode_marker(&options.cluster, options.level);
     let finish = TxnRequest::unconditional(vec![put(&layout.cluster_key(), &marker)]);
     let revision = revision_of(client.txn(finish).await?.header.as_ref());
-    // Compact, so that watches from before the copy cannot resume: deletions were not copied.
+    // Deletions were not copied, so a watch that resumed from an older revision would miss them. Compacting prevents
+    // such a watch.
     client.compact(RESPONSE_TIMEOUT, revision).await?;
     Ok(CopyReport { records: records.len() as u64, revision, kept })
 }

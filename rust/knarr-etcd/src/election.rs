@@ -32,8 +32,8 @@ const RENEW_INTERVAL: Duration = Duration::from_millis(750);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Shared {
-    /// Registers this master. If it was killed and is starting again, its previous lease is ended first, so that it can
-    /// lead at once.
+    /// Registers this master. First revokes any lease that a killed process of this master left behind, so that the
+    /// master can lead at once.
     pub async fn register(&self) -> Result<(), CallError> {
         let key = self.layout.master_key(&self.options.name);
         let request = RangeRequest { key: key.clone(), ..RangeRequest::default() };

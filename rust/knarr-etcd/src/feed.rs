@@ -62,7 +62,7 @@ async fn open_etcd_watch(
 }
 
 impl Shared {
-    /// The first revision from `wanted` on that etcd has not compacted.
+    /// Returns the first uncompacted revision at or after `wanted`.
     async fn first_readable_revision(&self, wanted: Revision) -> Result<Revision, CallError> {
         // Try a read before a watch, because a watch is expensive: etcd decodes all history from the start revision,
         // and blocks writes meanwhile.
@@ -129,7 +129,7 @@ impl Shared {
             if self.barrier().await.is_ok() {
                 return Ok(());
             }
-            // Use a pager for its growing timeout, because the response may queue behind the watch's data.
+            // The response may queue behind the watch's data, so use a `Pager`, whose timeout grows after each failure.
             let marker = RangeRequest::count(self.layout.cluster_key());
             let answer = Pager::new().read(&self.client, marker).await.map_err(failed)?;
             revision = revision_of(answer.header.as_ref());
@@ -199,8 +199,8 @@ impl Shared {
             self.client.fail_over(member);
             return Ok(());
         };
-        // Set while a revision that a caller waits for has not arrived. Holds the start of the current stall, and the
-        // time of the next progress request.
+        // Set while a caller is waiting for a revision to arrive. Holds the start of the current stall, and the time of
+        // the next progress request.
         let mut behind: Option<(Instant, Instant)> = None;
         let mut queue = RevisionQueue::default();
         loop {
@@ -287,8 +287,8 @@ impl Shared {
                 let found = answer.kvs.first().map_or(0, |kv| kv.mod_revision);
                 if found == revision.0.cast_signed() { Ok(true) } else { Err(restored()) }
             }
-            // Accept a compacted revision. If the compaction has dropped history that is still needed, the watch
-            // reports that.
+            // The check passes if the revision is compacted. If the compaction has dropped history that is still
+            // needed, the watch will report the loss.
             Err(failure) => Ok(matches!(StoreError::from(failure), StoreError::Compacted { .. })),
         }
     }

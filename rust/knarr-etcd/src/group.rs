@@ -91,8 +91,8 @@ impl Group {
         }
     }
 
-    /// The feature level that all masters support, or None while a master is missing. A missing master may run an old
-    /// release, and may only be cut off from etcd. In that case it will write again when it reconnects.
+    /// The feature level that all masters support. None while a master is missing, because that master might still be
+    /// running an old release, merely cut off from etcd. It would then write again after reconnecting.
     pub fn supported_level(&self) -> Option<u32> {
         let is_complete = self.expected.as_ref()?.iter().all(|name| self.masters.contains_key(name));
         self.masters.values().map(|(_, level)| *level).min().filter(|_| is_complete)
@@ -113,7 +113,7 @@ impl Group {
         self.read_lease.owner.is_some_and(|(lease, _)| lease != self.lease)
     }
 
-    /// Decides whether to create or delete the key `sole`. Once it decides to delete the key, this master immediately
+    /// Decides whether to create or delete the key `sole`. After a decision to delete the key, this master immediately
     /// stops reading from memory.
     pub fn next_read_lease_step(&mut self, name: &str) -> Option<ReadLeaseStep> {
         let alone = self.is_alone(name);

@@ -109,14 +109,13 @@ impl Layout {
         self.join(&format!("/deleted/{}/", space.number()), folder)
     }
 
-    /// The key to write when a key (or, with `ranged`, any number of keys) is deleted.
+    /// Returns the marker key that records the deletion of `key`. With `ranged`, returns the marker for range deletes.
     pub fn deletion_marker(&self, space: KeySpace, key: &[u8], ranged: bool) -> Bytes {
         self.folder_marker(space, if ranged { b"" } else { parent_folder(key) })
     }
 
-    /// Returns the marker keys to check for deletions in a range: the range of folder markers, and the marker for
-    /// ranged deletions. If the range is not exactly one folder, these markers also change on deletions outside the
-    /// range.
+    /// Returns the marker keys that change when a key in `from..to` is deleted: a range of folder markers, and the
+    /// marker for range deletes. If `from..to` is not exactly one folder, deletions elsewhere change these markers too.
     pub fn deletion_markers(&self, space: KeySpace, from: &[u8], to: &[u8]) -> ((Bytes, Bytes), Bytes) {
         let single = self.folder_marker(space, b"");
         if from.ends_with(b"/") && to == prefix_end(from) {

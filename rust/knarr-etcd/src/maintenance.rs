@@ -53,7 +53,7 @@ impl Shared {
             if !self.standing.borrow().leads {
                 continue;
             }
-            // Compact etcd from the leader, as kube-apiserver does. This also affects etcd's other users.
+            // The leading master compacts etcd, as kube-apiserver does. This also affects etcd's other users.
             if let Some(revision) = due.filter(|_| compacted.elapsed() >= self.options.history) {
                 // If etcd does not respond, the next compaction makes up for this one.
                 if let Err(CallError::Refused(status)) = self.client.compact(COMPACT_TIMEOUT, revision).await {
@@ -128,7 +128,7 @@ impl Shared {
         if supported <= level {
             return Ok(());
         }
-        // The comparison keeps this write from lowering a level that another master has just raised.
+        // Write conditionally, so as not to lower the level if another master has just raised it.
         let (key, marker) = (self.layout.cluster_key(), |level| encode_marker(&self.options.cluster, level));
         let present = TargetUnion::Value(marker(level));
         let compare = vec![Compare::new(key.clone(), CompareResult::Equal, CompareTarget::Value, present)];

@@ -41,8 +41,8 @@ pub async fn fetch_member_statuses(client: &FailoverClient) -> Vec<Member> {
         members.extend(answer.await);
     }
     if client.is_full() {
-        // A rejected write has shown that the database is full. Only the role `root` sees etcd's alarm for that, so
-        // add the problem to the members that denied access to their status.
+        // A rejected write has shown that the database is full. Only the role `root` can see etcd's alarm for a full
+        // database. So if a member denied access to its status, report the problem here.
         for member in members.iter_mut().filter(|member| member.healthy && member.version.is_empty()) {
             (member.healthy, member.problem) = (false, "its database is full".into());
         }

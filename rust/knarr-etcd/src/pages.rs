@@ -11,7 +11,7 @@ use crate::client::{CallError, FailoverClient, require_leader};
 
 /// The maximum number of keys per read. etcd counts all remaining keys for each read, so small pages are expensive.
 const KEYS_MAX: i64 = 5_000;
-/// The timeout of a page starts at the minimum, and doubles after each failure.
+/// The initial timeout for reading a page. The timeout doubles after each failure.
 const TIMEOUT_MIN: Duration = Duration::from_secs(2);
 const TIMEOUT_MAX: Duration = Duration::from_secs(20);
 

@@ -15,7 +15,7 @@ use crate::layout::Layout;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(4);
 /// The oldest etcd whose watches report their progress correctly (etcd #15220, #17507).
 const VERSION_MIN: (u32, u32, u32) = (3, 5, 13);
-/// Directories by which the data of a Kubernetes cluster is recognized.
+/// A prefix that contains any of these directories is taken to hold the data of a Kubernetes cluster.
 const KUBERNETES_DIRECTORIES: [&str; 3] = ["/namespaces/", "/ranges/", "/apiregistration.k8s.io/"];
 
 /// Encodes a cluster's id or a master's address, followed by a feature level.
@@ -48,8 +48,8 @@ fn status_to_error(address: &str, status: &Status) -> ConnectError {
     ConnectError::Unreachable { address, why: cause.to_string() }
 }
 
-/// Checks that at least one member responds, and that no responding member is too old. If none responds, it returns the
-/// first member's error.
+/// Checks that at least one member responds, and that no responding member runs too old a version. Returns the first
+/// member's error if no member responds.
 async fn check_members(client: &FailoverClient) -> Result<(), ConnectError> {
     let mut first = None;
     let mut answered = false;
@@ -59,7 +59,8 @@ async fn check_members(client: &FailoverClient) -> Result<(), ConnectError> {
                 return Err(ConnectError::TooOld { address: address.clone(), version: status.version });
             }
             Ok(Ok(_)) => answered = true,
-            // A denial proves that the version is new enough: this call needs `root` only since 3.5.28 (etcd #21663).
+            // Only etcd 3.5.28 and later require the role `root` for this call (etcd #21663). So a denial proves that
+            // the version is new enough.
             Ok(Err(status)) if is_permission_denied(&status) => answered = true,
             failed => {
                 let error = match failed {
@@ -120,7 +121,7 @@ pub async fn claim_prefix(client: &FailoverClient, layout: &Layout, options: &Op
     let key = layout.cluster_key();
     let put = RequestOp::put(key.clone(), encode_marker(&options.cluster, options.level), 0);
     match client.txn(TxnRequest::if_created_at(key, 0, put)).await {
-        // Read the marker back: another cluster may have won the race, or the outcome is unknown.
+        // Read the marker back: another cluster may have claimed the prefix first, or our write may not have happened.
         Ok(_) | Err(CallError::Unknown) => {
             if check_prefix(client, layout, options).await? {
                 return Ok(());

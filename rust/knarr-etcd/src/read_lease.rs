@@ -34,7 +34,7 @@ mod simulation;
 
 /// How long the 3 s lease is trusted after a renewal was sent. The last second allows for clock drift.
 const LEASE_VALIDITY: Duration = Duration::from_secs(2);
-/// How long etcd may need to confirm a renewal.
+/// The timeout of the read that confirms a renewal.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Holds the revisions from etcd's watch, in order, until they may be applied.
@@ -112,7 +112,7 @@ impl Shared {
             if term(read.header.as_ref()) == term(answer.header.as_ref()) {
                 self.update_group(|group| group.read_lease.until = sent + LEASE_VALIDITY);
             }
-            // Request progress to detect a stuck watch, which would hide other masters.
+            // Request progress to detect a stuck watch. With a stuck watch, this master would not see others register.
             self.request_progress(revision_of(read.header.as_ref()));
         }
         Ok(())

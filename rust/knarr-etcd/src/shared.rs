@@ -40,7 +40,7 @@ pub(crate) struct Shared {
     pub writes: AtomicU64,
     pub revision_requests: AtomicU64,
     pub history_bytes_max: AtomicUsize,
-    /// Until when reads need not ask etcd, in nanoseconds of the clock.
+    /// Reads need not ask etcd until this time, in nanoseconds on the store's clock.
     read_lease_deadline: AtomicU64,
     open: AtomicBool,
     /// Whether the watch has finished replaying old history. Changes are logged only after that.
@@ -52,7 +52,7 @@ pub(crate) struct Shared {
     reads: Mutex<PendingBarriers>,
 }
 
-/// The callers that wait for the next linearizable read, which they share.
+/// The callers that wait for the next linearizable read. That one read serves all of them.
 #[derive(Default)]
 struct PendingBarriers {
     running: bool,
@@ -108,7 +108,7 @@ impl Shared {
         self.open.load(Ordering::SeqCst)
     }
 
-    /// Makes the watch catch up to `revision`, which etcd has and a caller will wait for.
+    /// Makes the watch catch up to `revision`, so that a caller can wait for it. etcd must already have that revision.
     pub fn request_progress(&self, revision: Revision) {
         if self.progress.raise_target(revision) {
             self.progress_requested.notify_one();

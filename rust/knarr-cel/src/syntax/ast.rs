@@ -123,7 +123,7 @@ pub enum MacroForm {
 /// `((a.b.c).d.e).f.g`.
 const HEIGHT_MAX: usize = 300;
 
-/// The accumulator's name, which no expression can contain.
+/// The accumulator's name. It is not a valid identifier, so it cannot clash with a variable in the source.
 pub const ACCUMULATOR: &str = "@result";
 
 #[derive(Clone, Debug, Default)]
@@ -169,7 +169,7 @@ impl Ast {
         }
     }
 
-    /// Whether the expression contains an identifier with this name. Variables that a macro declares count too.
+    /// Whether the expression contains an identifier with this name, even one that refers to a macro's variable.
     pub fn has_identifier(&self, name: &str) -> bool {
         self.nodes.iter().any(|(node, _)| matches!(node, Node::Ident(ident) if ident == name))
     }

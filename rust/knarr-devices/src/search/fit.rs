@@ -56,8 +56,8 @@ impl<'a> Search<'a> {
         Ok(Pick { request, candidate, consumed, consumes_counters })
     }
 
-    /// Looks ahead to see whether a device may fit. An error counts as a fit, because it only matters if the search
-    /// reaches the device.
+    /// Looks ahead to see whether a device may fit. A device whose check raises an error is treated as fitting, because
+    /// the error matters only if the search reaches that device.
     pub(super) fn may_fit(&mut self, request: &'a Request, candidate: Candidate<'a>) -> Result<bool, Failure> {
         let result = self.check_fit(request, candidate);
         self.budget.spend(0)?;
@@ -71,8 +71,8 @@ impl<'a> Search<'a> {
     fn check_free(&self, request: &Request, candidate: Candidate<'a>, usage: Option<&Usage>) -> Result<(), Misfit<'a>> {
         let is_admin = request.spec.has_admin_access;
         let is_exclusive = !candidate.device.is_shareable;
-        // Check both the allocations and the device, because a driver may change whether a device is shareable while
-        // it is in use.
+        // A driver may change whether a device is shareable while the device is in use. So check both whether an
+        // allocation is exclusive and whether the device is exclusive now.
         if !is_admin && usage.is_some_and(|usage| usage.exclusive_count > 0 || is_exclusive) {
             return Err(Misfit::InUse);
         }

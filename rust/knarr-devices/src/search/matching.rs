@@ -10,7 +10,7 @@ use super::Search;
 use crate::demand::Request;
 use crate::{Budget, Failure, HashMap, HashSet};
 
-/// The devices that a request needs exclusively: at least `count` out of `devices`, which holds their positions.
+/// A request needs exclusive use of at least `count` devices. `devices` holds the positions of the candidates.
 struct Need {
     count: usize,
     devices: BTreeSet<usize>,
@@ -77,7 +77,7 @@ struct Matching {
 }
 
 impl Matching {
-    /// Gives a request one more device: a free device, or a taken one whose owner can switch to another.
+    /// Gives a request one more device. The device is free, or belongs to a request that can switch to another device.
     fn add_device(&mut self, request: usize, needs: &[Need], budget: &mut Budget) -> Result<bool, Failure> {
         if !self.visited.insert(request) {
             return Ok(false);

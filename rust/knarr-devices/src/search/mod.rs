@@ -66,7 +66,7 @@ enum Outcome {
     Hopeless,
 }
 
-/// A position in the devices of a node. As an iterator, it yields the devices from there on.
+/// An iterator over a node's devices, starting at some position.
 #[derive(Clone)]
 struct Candidates<'a> {
     offers: &'a [Offer<'a>],
@@ -268,8 +268,8 @@ impl<'a> Search<'a> {
         Ok(Outcome::Stuck)
     }
 
-    /// Whether `rest` has at least `count` devices that fit individually. Without this check, a request for 17 of 16
-    /// devices would try all subsets.
+    /// Whether `rest` has at least `count` devices that fit individually. Without this check, a search for 17 devices
+    /// on a node with 16 would try all subsets.
     fn has_enough(&mut self, request: &'a Request, count: usize, rest: Candidates<'a>) -> Result<bool, Failure> {
         let mut found = 0;
         for candidate in rest {

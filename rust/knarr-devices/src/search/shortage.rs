@@ -12,7 +12,7 @@ use crate::{Cause, Failure, Shortage};
 /// A message shows at most this many characters of a selector.
 const SELECTOR_CHARS_MAX: usize = 120;
 
-/// For the furthest request that the search reached: the best attempt at each alternative, by the alternative's rank.
+/// The best attempt at each alternative of the furthest request reached. The key is the alternative's rank.
 pub type DeadEnds<'a> = BTreeMap<usize, DeadEnd<'a>>;
 
 pub struct DeadEnd<'a> {

@@ -35,8 +35,8 @@ pub struct KeyValue {
 pub struct RangeRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub key: Bytes,
-    /// The exclusive end of the range. If empty, the range is only `key`. A single zero byte means all keys from `key`
-    /// on.
+    /// The exclusive end of the range. If empty, the range is only `key`. A single zero byte means `key` and all later
+    /// keys.
     #[prost(bytes = "bytes", tag = "2")]
     pub range_end: Bytes,
     #[prost(int64, tag = "3")]

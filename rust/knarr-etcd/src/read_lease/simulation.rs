@@ -42,7 +42,7 @@ enum EtcdResponse {
 #[derive(Default)]
 struct Etcd {
     log: Vec<Change>,
-    /// The master of each lease, and when it ends.
+    /// The master and the expiry time of each lease.
     leases: BTreeMap<i64, (usize, u64)>,
     granted: i64,
     sole: Option<(i64, Revision)>,
@@ -137,7 +137,7 @@ struct World {
     validity: Duration,
     etcd: Etcd,
     masters: Vec<Master>,
-    /// The calls in flight: when etcd executes each, the master, and the master's number of starts.
+    /// The calls in flight, as (time of execution in etcd, calling master, that master's start count, call).
     calls: Vec<(u64, usize, u64, Call)>,
     starts: [u64; MASTERS],
     /// The newest revision that anybody has seen.
@@ -222,7 +222,7 @@ impl World {
         }
     }
 
-    /// Whether each master that reads from memory has applied the newest revision that anybody has seen.
+    /// Whether every master that reads from memory has applied the revision `seen`.
     fn reads_are_current(&mut self) -> bool {
         let now = Instant(self.now * 1_000_000);
         for (me, master) in self.masters.iter().enumerate() {
@@ -284,7 +284,7 @@ fn reads_from_memory_are_current() {
         for master in &world.masters {
             assert!(world.etcd.log.len() - master.applied < 50, "seed {seed}");
         }
-        // Pause all masters but one, which must then read from memory again.
+        // Pause all masters but one. The remaining master must then read from memory again.
         (1..MASTERS).for_each(|me| world.masters[me].paused_until = u64::MAX);
         let before = world.alone;
         assert!((0..500).all(|_| world.step(false)) && world.alone > before, "seed {seed}");

@@ -40,7 +40,7 @@ const AGGREGATOR_USER: &str = "system:kube-aggregator";
 /// The largest document that is read into memory. Kubernetes' own OpenAPI has 4 MB.
 const DOCUMENT_BYTES_MAX: usize = 32 << 20;
 
-/// Holds each APIService that has a Service. Also holds the client certificate for the aggregated servers.
+/// Holds each APIService that refers to a Service. Also holds the client certificate that the aggregated servers trust.
 #[derive(Default)]
 pub struct Aggregator {
     /// Indexed by the APIService's key in the store.

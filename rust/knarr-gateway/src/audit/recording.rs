@@ -52,7 +52,8 @@ impl Gateway {
         response.body_mut().attach_guard(StreamGuard { trail: Some(trail), ..StreamGuard::default() });
     }
 
-    /// Binds pods as `user`, who needs that permission in every namespace. Each binding is audited separately.
+    /// Binds pods as `user`, without an authorization check. The user must be allowed to bind pods in every namespace.
+    /// Each binding is audited as a separate request.
     pub fn bind_pods(&self, term: Term, user: &Arc<User>, bindings: Vec<Value>) -> BoxFuture<Vec<Result<(), Status>>> {
         let bind = |bindings| self.machinery.create_subresources(term, ("", "pods"), "binding", user, bindings);
         let Some(audit) = self.audit.get() else { return bind(bindings) };

@@ -168,7 +168,8 @@ impl AttributeSource {
                         claim_strings(claim).ok_or_else(|| format!("claim {name:?} is not a list of strings"))?;
                     Ok(found.iter().map(|one| format!("{prefix}{one}")).collect())
                 }
-                // Reject distributed claims. Ignoring them would drop groups, and bypass a rule that denies a group.
+                // Reject distributed claims. If they were ignored, the user would lack some groups, and could bypass
+                // a rule that denies one of those groups.
                 None if claims.path(&["_claim_names", name]).is_some() => {
                     Err(format!("claim {name:?} is distributed, which is not supported"))
                 }
