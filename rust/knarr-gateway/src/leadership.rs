@@ -6,9 +6,9 @@
 //!   ?known=7  ->  {"term":0,"revision":0}        as soon as its term is over; {"term":9,...} if it already leads again
 //! ```
 //!
-//! The client sends the term that it knows, and gets a response when that has changed. After [`POLL_TIMEOUT`] it gets a
-//! response in any case. The client sends the term with its writes, in the header `Knarr-Term`. The writes are refused
-//! once another master leads.
+//! The client sends the term that it knows. The server responds when the term has changed, or after [`POLL_TIMEOUT`] at
+//! the latest. The client sends the term with its writes, in the header `Knarr-Term`. The writes are refused once
+//! another master leads.
 
 use std::time::Duration;
 
@@ -77,8 +77,8 @@ impl Gateway {
         reply(200, JSON, ReplyBody::from_chunks(vec![body.into()]))
     }
 
-    /// The term in the header of a write. Errors: 403 for users who may not request the leadership, 400 for an invalid
-    /// number.
+    /// The term in a write's `Knarr-Term` header. Errors: 403 if the user may not get `/knarr/v1/leadership`, 400 for
+    /// an invalid number.
     pub(crate) fn required_term(&self, headers: &HeaderMap, user: &User) -> Result<Option<Term>, Status> {
         let Some(given) = headers.get(TERM) else { return Ok(None) };
         self.authorize(user, &Attributes { verb: "get", target: Target::Path(PATH) })?;

@@ -16,7 +16,7 @@ pub(crate) struct LongPolls {
 }
 
 impl LongPolls {
-    /// Counts a request until it is answered, or dropped with its connection.
+    /// Counts a request as open until it is answered or its connection closes.
     pub async fn track<T>(&self, request: impl Future<Output = T>) -> T {
         let _open = self.open.clone();
         let response = request.await;

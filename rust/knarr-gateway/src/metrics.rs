@@ -1,4 +1,4 @@
-//! What /metrics shows, in kube-apiserver's names where it has them.
+//! The metrics that /metrics shows. A metric that kube-apiserver also has keeps kube-apiserver's name.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -145,8 +145,8 @@ impl NodeServer {
     }
 }
 
-/// How long a session's client may go without reading. Only an attach without input has a limit. Its client is just a
-/// viewer and must not block the container, and any output that it misses is in the log too.
+/// How long a session's client may go without reading. Only an attach without input has a limit, because a mere viewer
+/// must not block the container. The viewer can find any missed output in the container's log.
 fn stall_limit(uri: &Uri) -> Duration {
     let query = Query::parse(uri.query().unwrap_or_default());
     let only_watches = uri.path().starts_with("/attach/") && !query.flag("input") && !query.flag("stdin");

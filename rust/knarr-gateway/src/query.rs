@@ -6,8 +6,8 @@ use std::collections::BTreeSet;
 /// The query parameters that may have several values, for both the API server and the kubelet.
 const REPEATABLE: [&str; 6] = ["command", "dryRun", "exclude", "port", "ports", "where"];
 
-/// A request's parameters. A repeated parameter that is not a list keeps only its first value, as in Kubernetes, so
-/// that all stages act on the same value.
+/// A request's parameters. If a single-valued parameter is repeated, only its first value is kept, as in Kubernetes. So
+/// all stages of the request act on the same value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Query<'a> {
     raw: &'a str,

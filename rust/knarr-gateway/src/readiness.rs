@@ -47,11 +47,11 @@ pub struct Readiness {
     pub ready: bool,
     /// The master's group and member id.
     pub member: Option<(Group, u64)>,
-    /// The factor by which the master wants the probe interval lengthened.
+    /// The master asks its clients to multiply their probe interval by this factor.
     pub poll_factor: u32,
     /// Whether the master is about to stop, but still serves.
     pub is_leaving: bool,
-    /// How often the master wants a node's Lease renewed. Releases up to 0.5 do not say.
+    /// The Lease renewal interval that the master asks nodes to use. Releases up to 0.5 do not send it.
     pub lease_interval_seconds: Option<u32>,
 }
 

@@ -1,5 +1,5 @@
 //! Parses a request's method and URL into a [`RequestInfo`]. Authorization, flow control, admission, audit, metrics and
-//! the handlers all use that value, so that what is done is what was authorized.
+//! the handlers all use that value, so that the server executes exactly the request that it authorized.
 //!
 //! ```text
 //! /api/v1/... and /apis/GROUP/VERSION/...  then  [watch/] [namespaces/NS/] RESOURCE [/NAME [/SUBRESOURCE [/REST]]]
@@ -27,7 +27,8 @@ pub struct RequestInfo<'a> {
     /// Set if a non-resource path is an alias for reading a resource. Authorization, flow control and audit then see
     /// that resource instead of the path.
     pub alias: Option<Box<ResourcePath<'static>>>,
-    /// The field selector of a request for a collection. An invalid one is empty here; the handler rejects it.
+    /// The field selector of a list or other collection request. An invalid selector is stored as empty, and the
+    /// handler rejects the request.
     fields: FieldSelector,
 }
 
@@ -109,7 +110,7 @@ impl<'a> RequestInfo<'a> {
         Self { verb, path, resource: Some(found), query, alias: None, fields: fields.unwrap_or_default() }
     }
 
-    /// The resource in the path, or the one that the path stands for.
+    /// The resource that the path names. If the path is an alias, this is the aliased resource.
     pub fn effective_resource(&self) -> Option<&ResourcePath<'a>> {
         self.resource.as_ref().or(self.alias.as_deref())
     }
@@ -198,7 +199,7 @@ fn parse_resource_path(path: &str) -> Option<ResourcePath<'_>> {
         let mut below = segments.clone();
         found.namespace = below.next().unwrap_or_default();
         if found.namespace.is_empty() {
-            // Some clients list all namespaces with `namespaces//pods`.
+            // Allow the empty segment, because some clients use `namespaces//pods` to list across all namespaces.
             below.malformed = segments.malformed;
         }
         if let Some(resource) = below.next().filter(|next| !NAMESPACE_SUBRESOURCES.contains(&next.as_ref())) {

@@ -37,7 +37,7 @@ pub fn find(kind: &CompiledKind, found: &ResourcePath<'_>, method: &Method, verb
         return subresource_route(kind, found, method);
     }
     match method.as_str() {
-        // Keep `?watch=true` from the cold route. That route would return a list, but only `watch` was authorized.
+        // Do not send `?watch=true` to the cold route. That route would return a list, but only `watch` was authorized.
         _ if kind.virtual_kind && (verb != "watch" || found.watch_prefix) => Route::Cold,
         _ if kind.custom.is_some() && all_namespaces && !matches!(verb, "list" | "watch") => Route::NotFound,
         _ if kind.virtual_kind || !kind.verbs.iter().any(|served| served == verb) => Route::WrongMethod,

@@ -19,7 +19,7 @@ use crate::wire::splice::{READ_BYTES, close_backend, close_client, write_and_flu
 pub const REPLY_TIMEOUT: Duration = Duration::from_secs(120);
 /// The runtime counts as idle when it has sent nothing for this long.
 const IDLE_AFTER: Duration = Duration::from_millis(100);
-/// How long a client that only views a container's output may go without reading. The container cannot write meanwhile.
+/// How long a view-only client may go without reading. While the client does not read, the container cannot write.
 pub const WATCHER_STALL_MAX: Duration = Duration::from_secs(60);
 
 /// Who ended a session.
@@ -111,7 +111,7 @@ impl Session<'_> {
         }
     }
 
-    /// Reads from the runtime, and marks it as idle if that takes a while.
+    /// Reads from the runtime. If the read takes longer than `IDLE_AFTER`, the runtime is marked as idle meanwhile.
     async fn read_output(&self, runtime: &mut (impl AsyncRead + Unpin), buffer: &mut [u8]) -> std::io::Result<usize> {
         if let Ok(read) = timeout(IDLE_AFTER, runtime.read(buffer)).await {
             return read;

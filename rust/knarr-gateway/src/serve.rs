@@ -283,7 +283,7 @@ impl Gateway {
             .unwrap_or_else(|status| reply::rejection(&status))
     }
 
-    /// Applies the user's limits and flow control to the route.
+    /// Applies the user's limits and flow control, and routes the request.
     async fn serve_with_limits(
         self: &Arc<Self>,
         call: &RequestContext<'_>,
@@ -331,7 +331,7 @@ impl Gateway {
 
     async fn route(self: &Arc<Self>, call: &RequestContext<'_>, body: Upload, upgrade: Option<OnUpgrade>) -> Reply {
         if call.info.resource.is_none() && call.parts.uri.path().starts_with("/apis") {
-            // Wait for pending CRDs, because a client that has just created one expects its kind in discovery.
+            // Wait until new CRDs are served. A client that has just created a CRD expects the kind in discovery.
             self.definitions.wait_until_served().await;
         }
         let mut registry = self.machinery.registry();
@@ -503,7 +503,8 @@ impl Gateway {
             name: found.name.as_ref().into(),
             subresource: found.subresource.as_ref().into(),
             user: call.user.clone(),
-            // Ignore the body of a GET, or anybody could hold a seat by slowly sending one to cluster-info.
+            // Ignore the body of a GET. Otherwise anybody could hold a flow control seat, by requesting cluster-info
+            // and sending the body slowly.
             body: if verb == Verb::Get { Bytes::new() } else { body.read(self.body_bytes_max).await? },
             content_type: header(headers, &CONTENT_TYPE).into(),
             accept,

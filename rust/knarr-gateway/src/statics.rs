@@ -61,8 +61,8 @@ impl StaticDocuments {
         let accept = headers.get(http::header::ACCEPT).and_then(|value| value.to_str().ok());
         let offers = forms.iter().filter_map(|form| form.content_type.to_str().ok());
         let chosen = match &forms[..] {
-            // Ignore the Accept header if there is only one representation, so that token verifiers always get the
-            // keys.
+            // Ignore the Accept header if there is only one representation. So a client that verifies tokens gets the
+            // document with the keys, whatever media type it asks for.
             [only] => Some(only),
             _ => negotiate::choose_media_type(accept, offers.clone()).and_then(|at| forms.get(at)),
         };

@@ -24,7 +24,7 @@ use crate::proxy::locate::{self, Address};
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of idle connections to all webhooks together.
 const IDLE_MAX: usize = 64;
-/// Maximum response size. It is enough for a base64-encoded patch that completely replaces an object of maximum size.
+/// Maximum response size. A base64-encoded patch fits even if it replaces all of the largest possible object.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 type Sender = SendRequest<outbound::OutgoingBody>;
@@ -56,7 +56,7 @@ pub(crate) struct WebhookClient {
 }
 
 impl WebhookClient {
-    /// Must be called on the runtime.
+    /// Creates the client. Must be called on the gateway's runtime.
     pub fn new(machinery: &Arc<Machinery>) -> Self {
         let shared = ConnectionPool { machinery: Arc::downgrade(machinery), idle: Mutex::default() };
         Self { shared: Arc::new(shared), runtime: Handle::current() }

@@ -215,7 +215,8 @@ async fn the_own_server_comes_first_while_it_is_ready() {
     until("the other is chosen", || forwarder.chosen() == Some(masters[0].address)).await;
     masters[1].code.store(200, Ordering::Relaxed);
     until("the own is chosen again", || forwarder.chosen() == Some(own)).await;
-    // If no master is ready, the forwarder still keeps one. An election ends soon, and the connections survive it.
+    // The forwarder stays with a master even if no master is ready. An election makes masters unready only briefly, and
+    // the connections should survive that.
     for master in &masters {
         master.code.store(500, Ordering::Relaxed);
     }

@@ -88,7 +88,7 @@ async fn connections_of_a_client_are_limited() {
     until(200, async || busy.response("GET", MAPS, &[], "").await).await;
 }
 
-/// Binds the role of `busy` to all users, and returns three ServiceAccounts of one namespace.
+/// Binds the ClusterRole `busy` to all users. Returns clients for three ServiceAccounts in one namespace.
 async fn service_accounts(world: &World) -> [Client; 3] {
     let binding = r#"{"metadata":{"name":"all"},"subjects":[{"kind":"Group","name":"system:authenticated"}],
         "roleRef":{"kind":"ClusterRole","name":"busy"}}"#;

@@ -1,5 +1,5 @@
-//! Goal: a server that is one of several masters refuses requests only on current state, says when it cannot serve, and
-//! tells its controllers whether it leads. Method: requests over real TLS.
+//! Goal: in a group of several masters, a master never refuses a request because of stale state. The master says when
+//! it cannot serve, and tells its controllers whether it leads. Method: requests over real TLS.
 
 #![allow(clippy::expect_used, clippy::unwrap_used)]
 

@@ -1,5 +1,6 @@
-//! Goal: exec and similar requests reach a container and back. Method: on loopback, a WebSocket client, the gateway, a
-//! node's server with mutual TLS, and a CRI streaming server (a SPDY echo with the same codec).
+//! Goal: exec and similar requests carry data to a container and back. Method: four parts run on loopback. They are a
+//! WebSocket client, the gateway, a node's server with mutual TLS, and a CRI streaming server. The streaming server
+//! echoes its input, and uses the same SPDY codec as the gateway.
 
 #![allow(clippy::expect_used, clippy::unwrap_used)]
 
@@ -78,7 +79,7 @@ async fn accept_upgrade(listener: &TcpListener) -> (TcpStream, String) {
     (tcp, String::from_utf8(head).expect("text"))
 }
 
-/// A command that echoes stdin to stdout until its end, and exits with 7.
+/// Simulates a command that copies stdin to stdout until EOF, and then exits with code 7.
 async fn cri_exec(listener: TcpListener) {
     let (mut tcp, head) = accept_upgrade(&listener).await;
     assert!(head.starts_with("POST /exec/default/p/c HTTP/1.1"), "{head}");

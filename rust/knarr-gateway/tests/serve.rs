@@ -327,8 +327,8 @@ async fn stopping_ends_connections_and_the_port() {
     assert!(tokio::net::TcpStream::connect(world.address).await.is_err(), "the port is free again");
 }
 
-/// A client requests large lists and reads none of them. Their memory is bounded, and is released after the request
-/// timeout. Then other clients are served again.
+/// A client requests large lists and reads none of them. The server limits the memory for these responses, and frees it
+/// after the request timeout. Then other clients are served again.
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_that_nobody_reads_are_let_go() {
     let flow = FlowLimits { unread_bytes: 2 << 20, wait: Duration::from_millis(20), ..FlowLimits::default() };

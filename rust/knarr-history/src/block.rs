@@ -66,7 +66,7 @@ impl Batch {
 pub(crate) struct BlockEncoder(Compressor<'static>);
 
 impl BlockEncoder {
-    /// The encoder for new changes. This level skips the entropy coding of literals, which is half of zstd's work here.
+    /// The encoder for new changes. Its zstd level skips the entropy coding of literals, and so saves half of the work.
     pub fn fast() -> Self {
         Self::with_level(-1)
     }
@@ -95,7 +95,7 @@ fn checksum(length: [u8; 4], payload: &[u8]) -> u32 {
 }
 
 pub(crate) struct Block {
-    /// Never empty. The changes share one buffer.
+    /// The block's changes, of which there is at least one. They share one buffer.
     pub changes: Vec<RecordedChange>,
     /// The block's size in its file.
     pub bytes: u64,

@@ -74,7 +74,7 @@ impl Version {
     }
 
     /// Returns the complete object as JSON. For a Secret whose encryption key is gone, only the name is known.
-    /// `version` is used if the record does not name its own.
+    /// `version` is the API version to use if the stored record names none.
     pub fn to_json(&self, object: &ObjectKey<'_>, kind: &str, version: &str) -> Vec<u8> {
         let header = stored::decode(&self.value).ok();
         let version = header.map(|header| header.version()).filter(|own| !own.is_empty()).unwrap_or(version);
@@ -171,7 +171,7 @@ impl RecordedChange {
         }
     }
 
-    /// Decodes a change, which shares the reader's buffer.
+    /// Decodes a change. The result shares the reader's buffer.
     pub(crate) fn decode(reader: &mut Reader) -> Result<Self, Malformed> {
         let revision = Revision(reader.read_counter()?);
         let time = WallTime(reader.varint()?.cast_signed());

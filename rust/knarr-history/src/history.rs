@@ -31,7 +31,7 @@ pub struct History {
     queue: Arc<Queue>,
     start: Point,
     was_store_complete: bool,
-    /// Holds an error until the directory has been opened, and again after the history has stopped.
+    /// The recorder. This is an `Err` before the directory is opened, and after the history has stopped.
     recorder: Mutex<Result<Recorder, Error>>,
 }
 
@@ -145,8 +145,8 @@ impl History {
         let Some((start, end)) = view.missing_part(&piece) else { return Ok(false) };
         let settings = &self.parts.settings;
         let expired_before = WallTime(self.parts.clock.wall().0.saturating_sub(settings.keep.as_micros() as i64));
-        // Near the size limit, skip changes from before the history's start. Otherwise the changes that the limit has
-        // removed would come back.
+        // If the history is near its size limit, skip changes from before its start. Otherwise this would restore the
+        // changes that were removed to stay within the limit.
         let is_over_cap = view.disk_bytes() + piece_bytes > settings.bytes_max / 4 * 3;
         if end.time < expired_before || (is_over_cap && end.revision <= view.begins().revision) {
             return Ok(false);

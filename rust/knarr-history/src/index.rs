@@ -18,7 +18,7 @@ const PAGE_ENTRIES: usize = 255;
 const CHECKSUM_BYTES: usize = 4;
 const PAGE_BYTES: usize = PAGE_ENTRIES * ENTRY_BYTES + CHECKSUM_BYTES;
 
-/// A hash of something that searches ask for. A collision only makes a search read one block more.
+/// The hash of a search criterion. A collision is harmless: it only makes a search read an extra block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Term(u32);
 

@@ -198,7 +198,7 @@ impl Log {
         })
     }
 
-    /// Writes one segment again, which may be the active one. `keep` may also alter a change.
+    /// Rewrites one segment, which may be the active segment. `keep` selects the changes to keep, and may alter them.
     pub fn edit(&mut self, segment: &Segment, keep: impl Fn(&mut RecordedChange) -> bool) -> Result<(), Error> {
         if self.active.as_ref().is_some_and(|active| active.head == segment.head) {
             self.finish_active();
@@ -272,8 +272,8 @@ fn open_segment(file: &Arc<SegmentFile>) -> Result<Option<Segment>, Error> {
     }
 }
 
-/// Finishes a segment. On a full disk the index stays in memory, and the next start finishes the segment. Removes an
-/// empty segment.
+/// Finishes a segment, or removes it if it is empty. If the disk is full, the index stays in memory, and the segment is
+/// finished at the next start.
 fn finish_or_keep_index(mut writer: SegmentWriter) -> Option<Segment> {
     let unfinished = writer.segment();
     if writer.end.revision <= writer.head.start.revision {

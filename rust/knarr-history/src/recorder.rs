@@ -30,12 +30,12 @@ const ETCD_FLUSH_DELAY: Duration = Duration::from_secs(1);
 /// minutes.
 const SYNC_DELAY: Duration = Duration::from_secs(30);
 const CATCH_UP_REVISIONS: u64 = 256;
-/// The history leaves this much of the disk to the store, or a tenth of a small disk.
+/// The disk space that the history leaves free for the store. On a small disk, it leaves a tenth of the disk instead.
 const RESERVE_BYTES: u64 = 256 << 20;
 
 #[derive(Clone)]
 pub(crate) struct Dependencies {
-    /// The store below the encryption.
+    /// The store below the encryption layer, so Secrets are read as they are stored.
     pub store: Arc<dyn Store>,
     pub host: Arc<dyn Host>,
     pub clock: Arc<dyn Clock>,
@@ -62,7 +62,7 @@ pub(crate) struct Recorder {
 
 impl Recorder {
     /// Opens the log. `start` is the point at which this process began to follow the store. `is_complete` says that the
-    /// store had all committed writes at that point. That need not be true for a member of a Raft group.
+    /// store had all committed writes at that point. A member of a Raft group may have been behind.
     pub fn open(parts: Dependencies, start: Point, is_complete: bool) -> Result<Self, Error> {
         let mut log = Log::open(parts.host.open_disk()?, start, parts.settings.segment_bytes())?;
         if is_complete && log.end().revision > start.revision {
@@ -199,7 +199,7 @@ impl Recorder {
         Some((change.key.clone(), (old.map(Version::of), new.map(Version::of))))
     }
 
-    /// Whether the disk has more room than the store's reserve.
+    /// Whether the disk's free space exceeds the space that is reserved for the store.
     pub fn has_room(&self) -> bool {
         let (free, total) = self.parts.host.space();
         free > RESERVE_BYTES.min(total / 10)

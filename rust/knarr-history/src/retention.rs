@@ -10,7 +10,8 @@ use crate::error::Error;
 use crate::log::Log;
 use crate::segment::{Head, Segment};
 
-/// The active segment is finished at this age. Only finished segments expire, so this limits how late details expire.
+/// The active segment is finished at this age. Only finished segments expire, so this age limits how long short-term
+/// changes can outlive their lifetime.
 const ACTIVE_AGE_MAX: Duration = Duration::from_secs(6 * 3600);
 /// Thinned segments are merged while the result is small and covers at most a day.
 const MERGED_BYTES_MAX: u64 = 512 << 10;
@@ -23,7 +24,7 @@ const EXPIRY_SPEED_MAX: u32 = 24;
 #[derive(Clone, Copy, Debug)]
 pub struct Settings {
     pub bytes_max: u64,
-    /// The lifetime of lasting changes.
+    /// The lifetime of lasting (long-term) changes.
     pub keep: Duration,
     /// The lifetime of all other changes.
     pub recent: Duration,
@@ -109,8 +110,8 @@ pub(crate) fn next_step(log: &Log, settings: &Settings, now: WallTime) -> Option
     }
     let thinned = segments.iter().filter(|segment| segment.head.is_thinned);
     let lasting_bytes: u64 = thinned.map(|segment| segment.disk_bytes()).sum();
-    // Reserve a part of the cap for details. Otherwise edits could fill the cap, and the cluster's state of even a few
-    // minutes ago could not be reconstructed exactly.
+    // Reserve a part of the cap for details (short-term changes). Otherwise edits could fill the cap, and even the
+    // cluster's state of a few minutes ago could not be reconstructed exactly.
     match oldest_with_details {
         Some(position) if lasting_bytes < settings.bytes_max / 8 * 5 => Some(Step::Thin(position)),
         _ => Some(largest_namespace_step(segments, lasting_bytes / 4).unwrap_or(Step::RemoveOldest)),

@@ -10,7 +10,8 @@ use crate::secrets::decrypt_change;
 use crate::segment::Blocks;
 use crate::view::View;
 
-/// A page ends after this many bytes of objects, or after reading this many blocks: about a fifth of a second.
+/// A page ends when it reaches either limit: the bytes of its objects, or the number of blocks read. Reaching a limit
+/// takes about a fifth of a second.
 const PAGE_BYTES_MAX: usize = 8 << 20;
 const PAGE_BLOCKS_MAX: usize = 1_500;
 
@@ -46,7 +47,7 @@ pub struct Search<'a> {
 pub struct Page {
     /// The changes that were found, with Secrets decrypted.
     pub changes: Vec<RecordedChange>,
-    /// The `before` of the next page.
+    /// The value to pass as `before` to get the next page.
     pub next: Option<Revision>,
     bytes: usize,
     /// The number of blocks that were read.

@@ -13,7 +13,7 @@ pub(crate) const SECRETS: &[u8] = b"core/secrets/";
 /// The record that names the current key.
 pub(crate) const KEYRING: &[u8] = b"knarr/encryption/keyring";
 
-/// Blanks the values of a Secret that the store has in plain text.
+/// Blanks a Secret's values if the store has the Secret in plain text.
 pub(crate) fn remove_plain_values(change: &mut RecordedChange) {
     if !change.key.starts_with(SECRETS) {
         return;
@@ -29,7 +29,7 @@ pub(crate) fn remove_plain_values(change: &mut RecordedChange) {
 
 fn without_values(secret: &stored::StoredRef<'_>) -> Option<Bytes> {
     let mut object = secret.to_value("").ok()?;
-    // Include the annotations, because tools keep a copy of the whole manifest in one.
+    // Blank the annotations too, because tools keep a copy of the whole manifest in an annotation.
     for path in [&["data"][..], &["stringData"], &["metadata", "annotations"]] {
         let values = object.path_mut(path).and_then(Value::as_map_mut).into_iter().flat_map(|map| map.values_mut());
         values.for_each(|value| *value = Value::from(""));

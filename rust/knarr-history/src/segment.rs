@@ -30,9 +30,9 @@ const FILE_OVERHEAD_BYTES: u64 = 4096;
 /// What is known about a segment before its first block.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Head {
-    /// The segment covers the revisions after this one.
+    /// The start of the segment, exclusive: the segment covers the revisions after this point.
     pub start: Point,
-    /// Whether the segment has only the lasting changes.
+    /// Whether the segment has only the lasting changes, that is, those that are kept long-term.
     pub is_thinned: bool,
     /// The namespaces whose changes were dropped to stay within the cap.
     pub dropped: BTreeSet<String>,
@@ -88,7 +88,7 @@ impl SegmentFile {
 impl Drop for SegmentFile {
     fn drop(&mut self) {
         if *self.is_obsolete.get_mut() {
-            // Ignore errors: after the next start, the file is found to be replaced or expired, and is removed then.
+            // Ignore errors. After the next start, the history removes the file as replaced or expired.
             let _ = self.disk.remove(&self.name());
         }
     }

@@ -1,5 +1,5 @@
-//! Fills a master's gaps from another master's history. The unit of transfer is a piece: a segment's end point, its
-//! number of blocks, and its file.
+//! Fills a master's gaps from another master's history. The unit of transfer is called a piece. A piece holds one
+//! segment's end point, block count and file.
 
 use std::sync::Arc;
 
@@ -18,7 +18,8 @@ use crate::segment::Head;
 use crate::view::View;
 
 impl View {
-    /// Returns the oldest segment that covers a revision after `after` and up to `upto`.
+    /// Returns a piece with the oldest segment that overlaps a range of revisions. The range excludes `after`, and
+    /// includes `upto`.
     pub fn export(&self, after: Revision, upto: Revision) -> Option<Vec<u8>> {
         self.segments.iter().filter(|segment| segment.overlaps(after, upto)).find_map(|segment| {
             segment.read(&[], |blocks| {
@@ -32,7 +33,7 @@ impl View {
         })
     }
 
-    /// Returns the first part of a piece that this history lacks.
+    /// Returns the first range of revisions that `piece` has and this history lacks.
     pub(crate) fn missing_part(&self, piece: &Piece) -> Option<(Point, Point)> {
         let before_begin = (Point::default(), self.begins());
         let gaps = self.gaps().into_iter().filter(|gap| gap.namespace.is_none()).map(|gap| (gap.start, gap.end));

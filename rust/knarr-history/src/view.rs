@@ -36,12 +36,12 @@ impl View {
         self.segments.iter().map(|segment| segment.disk_bytes()).sum()
     }
 
-    /// The history has the changes after this point.
+    /// The point at which the history begins. The first recorded change comes after this point.
     pub fn begins(&self) -> Point {
         self.segments.first().map_or(self.end, |first| first.head.start)
     }
 
-    /// The point after which the view also has the changes that are not lasting.
+    /// The point after which the view also has the details, that is, the changes that are not kept long-term.
     pub fn details_begin(&self) -> Point {
         let last_thinned = self.segments.iter().rfind(|segment| segment.head.is_thinned);
         last_thinned.map_or(self.begins(), |segment| segment.end)

@@ -121,7 +121,7 @@ impl Master {
         self.transact(vec![operation(key, value), author])
     }
 
-    /// Writes as an earlier release does.
+    /// Writes without recording an author, as earlier releases do.
     pub fn write_without_author(&self, key: &str, value: Option<Bytes>) -> Revision {
         self.transact(vec![operation(key, value)])
     }

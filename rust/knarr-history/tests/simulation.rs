@@ -1,5 +1,5 @@
 //! Goal: whatever fails, each change is either recorded with its user or covered by a gap. After the last gap, each
-//! reconstructed state equals the list of objects that the test took at that revision.
+//! reconstructed state equals the objects that the test listed at that revision.
 //!
 //! Method: seeded runs with power losses at any disk operation, full disks, flipped bits, compactions of the store, and
 //! days that pass. A second master without faults must then fill every gap.
@@ -87,7 +87,8 @@ impl Run {
         }
     }
 
-    /// Lets the history sync its blocks, and then compacts the store. A real store also compacts only minutes later.
+    /// Lets the history sync its blocks, and then compacts the store. This order is realistic, because a real store
+    /// waits for minutes before it compacts a write.
     fn compact_after_the_sync(&mut self) {
         for _ in 0..3 {
             self.master.history.step();

@@ -25,7 +25,7 @@ impl Clock {
         WallTime(i64::try_from(now.saturating_add(*self.offset.borrow()).as_micros()).unwrap_or(0))
     }
 
-    /// Waits until `delay` has passed or was skipped, counted from this call.
+    /// Waits for `delay`, counted from this call. Moving the clock forward shortens the wait.
     pub fn sleep(&self, delay: Duration) -> impl Future<Output = ()> + use<> {
         let began = Instant::now();
         let mut offset = self.offset.subscribe();

@@ -1,5 +1,5 @@
-//! Records the latest versions of the objects of any kind, each with the time at which it was seen. A caller can then
-//! tell when an object reached a condition that was not known in advance.
+//! Records the latest versions of objects of any kind, and when each version was seen. So a caller can choose a
+//! condition afterwards, and find out when an object reached it.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Instant;

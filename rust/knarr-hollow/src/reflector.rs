@@ -23,7 +23,7 @@ pub(crate) trait Cache: Send + 'static {
 
     fn revision_of(object: &Self::Object<'_>) -> Option<u64>;
     fn begin_list(&mut self);
-    /// Records an object. If it is new, it was created between `since` and `now`.
+    /// Records an object. An object that is new to the cache was created between `since` and `now`.
     fn put(&mut self, object: &Self::Object<'_>, since: Instant, now: Instant);
     fn delete(&mut self, object: &Self::Object<'_>, now: Instant);
     /// Forgets the objects that the list did not have.

@@ -114,8 +114,8 @@ impl RunState {
         for (turn, number) in self.plan.numbers.iter().enumerate() {
             let due = began + Duration::from_secs_f64(turn as f64 / self.plan.rate);
             tokio::time::sleep_until(due.into()).await;
-            // Wait here, not in the task, so that no tasks exist for requests that may not start yet. The semaphore is
-            // never closed.
+            // Acquire the permit before spawning the task, so that waiting requests do not each have a task. The
+            // semaphore is never closed.
             let Ok(permit) = self.permits.clone().acquire_owned().await else { return };
             self.begun.fetch_add(1, Ordering::Relaxed);
             *self.lag.lock() = due.elapsed();
@@ -157,8 +157,8 @@ impl RunState {
         done
     }
 
-    /// Waits until the server responds again, while the caller holds its permit. This keeps new requests from starting,
-    /// so an outage fails only the requests in progress.
+    /// Waits until the server responds again. The caller keeps its concurrency permit meanwhile, which stops new
+    /// requests from starting. So an outage fails only the requests in progress.
     async fn wait_for_server(&self, since: Instant) {
         self.down_since.lock().get_or_insert(since);
         let _guard = self.probe_lock.lock().await;

@@ -46,7 +46,7 @@ impl RequestFailure {
     }
 }
 
-/// The latest failure of work that goes on in the background, and its time.
+/// The latest failure of a background task, and when the failure happened.
 #[derive(Debug, Default)]
 pub struct LastError(Mutex<Option<(Instant, RequestFailure)>>);
 

@@ -1,4 +1,5 @@
-//! Measures how late this process runs its timers, because it has too much work or too little CPU time.
+//! Measures how late this process runs its timers. Timers are late when the process has too much work or too little CPU
+//! time.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -19,7 +20,7 @@ impl Ticks {
     }
 }
 
-/// Runs a timer until it is dropped.
+/// Measures the delays of a repeating timer. Dropping the meter stops the timer.
 pub struct StallMeter {
     ticks: Arc<Mutex<Ticks>>,
     task: AbortHandle,
@@ -32,7 +33,7 @@ impl Drop for StallMeter {
 }
 
 impl StallMeter {
-    /// Must be called inside a tokio runtime.
+    /// Starts measuring. Must be called inside a tokio runtime.
     pub fn start() -> Self {
         let ticks = Arc::new(Mutex::new(Ticks { last: Instant::now(), longest_stall: Duration::ZERO }));
         let own = ticks.clone();

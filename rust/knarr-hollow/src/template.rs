@@ -1,6 +1,6 @@
 //! Texts in which `$N` is replaced by a number.
 
-/// JSON or a path, split at the placeholders for the number.
+/// A JSON text or a path, split at each placeholder `$N`.
 #[derive(Clone, Debug)]
 pub struct Template(Box<[Box<str>]>);
 

@@ -1,4 +1,5 @@
-//! Follows a run's pods or nodes, of which there may be hundreds of thousands. For each it keeps a key and some flags.
+//! Tracks the pods or nodes of a load test. There may be hundreds of thousands, so only a key and some flags are kept
+//! for each object.
 
 use std::borrow::Cow;
 use std::time::Instant;
@@ -87,7 +88,7 @@ pub enum TargetState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartOutcome {
     Started,
-    /// It got the phase Failed without having been Ready.
+    /// The pod reached the phase Failed without having been Ready.
     Failed,
     /// The pod was deleted without having been Ready.
     Deleted,
@@ -138,7 +139,7 @@ struct TrackerState {
     namespaces: HashSet<String, FixedState>,
     node_prefix: String,
     entries: HashMap<String, TrackedObject, FixedState>,
-    /// The awaited keys that have not reached `until` yet, with the minimum revision that counts.
+    /// The awaited keys that have not reached `until` yet. Each maps to the first revision that may count as Ready.
     wanted: HashMap<String, u64, FixedState>,
     /// The awaited state; None until the first call of `count_missing`.
     until: Option<TargetState>,
@@ -249,7 +250,8 @@ impl TrackerState {
 pub struct Tracker(Reflector<TrackerState>);
 
 impl Tracker {
-    /// Starts tracking `path`, a collection's path. Nodes have the default scope. Must be called inside a tokio runtime.
+    /// Starts tracking the collection at `path`. To track nodes, pass the default `scope`. Must be called inside a
+    /// tokio runtime.
     pub fn new(client: Client, path: &str, scope: PodScope) -> Self {
         let namespaces = scope.namespaces.into_iter().collect();
         let state = TrackerState { namespaces, node_prefix: scope.node_prefix, ..TrackerState::default() };
@@ -269,7 +271,8 @@ impl Tracker {
         &self.0.last_error
     }
 
-    /// Sets the objects that `count_missing` counts, each as NAMESPACE/NAME with the minimum revision that counts.
+    /// Sets the objects that `count_missing` counts. Each entry is NAMESPACE/NAME and a minimum revision. The object
+    /// counts as Ready only from that revision on.
     pub fn set_awaited(&self, keys: Vec<(String, u64)>) {
         self.0.shared.lock().cache.set_awaited(keys);
     }

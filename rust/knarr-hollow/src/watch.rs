@@ -33,13 +33,13 @@ const AGENT_PODS_PAUSE_MAX: Duration = Duration::from_secs(2);
 /// An agent opens its pod watch first, and its other watches after a pause. The other watches wait at most this long,
 /// as in knarr.agent.connections.
 const AGENT_TURN_WAIT_MAX: Duration = Duration::from_secs(30);
-/// The pause before an agent's other watches is at most this multiple of the time that opening the pod watch took.
+/// If an agent's pod watch took the time T to open, the pause before its other watches is at most T times this factor.
 const AGENT_TURN_FACTOR: u32 = 20;
-/// The pause before an agent's other watches is at most one second per this many nodes in the cluster.
+/// The pause in seconds before an agent's other watches is at most the cluster's node count divided by this number.
 const AGENT_NODES_PER_SECOND: f64 = 300.0;
 
-/// Whose watch is simulated. The channel holds the time at which the agent's other watches may open, or None while its
-/// pod watch is closed.
+/// The type of watch that is simulated. An agent opens its pod watch first, and its watches share a channel. The
+/// channel holds the time at which the other watches may open, or None while the pod watch is closed.
 pub enum Role {
     /// A reflector of client-go.
     Reflector,
@@ -86,7 +86,7 @@ impl WatchStats {
     }
 }
 
-/// Counts an open watch until dropped.
+/// A guard that counts one watch as open until the guard is dropped.
 struct OpenGuard<'a>(&'a AtomicUsize);
 
 impl<'a> OpenGuard<'a> {
@@ -144,7 +144,7 @@ enum End {
     Expired,
 }
 
-/// The failure in the last line, if that is an ERROR event.
+/// If the last line is an ERROR event, returns the failure that it reports.
 fn final_error(lines: &[u8]) -> Option<RequestFailure> {
     RequestFailure::of_error_event(&lines[memchr::memrchr(b'\n', lines).map_or(0, |at| at + 1)..])
 }
@@ -265,7 +265,8 @@ fn pause_after(took: Duration, nodes: usize) -> Duration {
     (took * AGENT_TURN_FACTOR).min(by_size).min(AGENT_TURN_WAIT_MAX).mul_f64(random_below(1000) as f64 / 1000.0)
 }
 
-/// Lets an agent's other watches open at once. A real agent ends their pause when it gets a new pod.
+/// Ends the pause after an agent's pod watch, so that its other watches open at once. A real agent does the same when
+/// it gets a new pod.
 pub(crate) fn end_pause(turn: &watch::Sender<Option<Instant>>) {
     let now = Instant::now();
     turn.send_if_modified(|turn| turn.as_mut().filter(|turn| **turn > now).map(|turn| *turn = now).is_some());

@@ -1,4 +1,4 @@
-//! Opens many watches at a given rate and holds them until dropped.
+//! Opens many watches at a given rate, and keeps them open until the set of watches is dropped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -20,7 +20,7 @@ use tracing::{Event, Level, Metadata, Subscriber, span};
 
 const LEVELS: [(Level, &str); 4] =
     [(Level::ERROR, "ERROR"), (Level::WARN, "WARNING"), (Level::INFO, "INFO"), (Level::DEBUG, "DEBUG")];
-/// How long a line waits for a full pipe. It is far below an election timeout, because the Raft thread logs too.
+/// How long to wait for room in a full pipe. This is far below an election timeout, because the Raft thread logs too.
 const FULL_PIPE_TIMEOUT_MS: i32 = 50;
 
 /// The position in [`LEVELS`] of the most verbose level that is written.
@@ -138,7 +138,7 @@ fn quote_field_value(value: &str) -> String {
     format!("\"{}\"", value.chars().map(escape).collect::<String>())
 }
 
-/// Escapes the characters that Python's `str.isprintable` rejects, so that users' text cannot forge a line.
+/// Escapes the characters that Python's `str.isprintable` rejects, so that user input cannot forge a log line.
 fn escape_unprintable(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for c in text.chars() {

@@ -1,5 +1,5 @@
-//! Goal: members elect a leader, replicate, survive its loss, and accept members that are new or were away. Method:
-//! real sockets and directories.
+//! Goal: members elect a leader, replicate writes, survive the loss of the leader, and accept new and returning
+//! members. Method: real sockets and directories.
 
 #![allow(clippy::unwrap_used)]
 
@@ -14,7 +14,7 @@ use knarr_io::{LocalStore, MembershipError, Options, members};
 use knarr_raft::{Checkpoint, Identity};
 use knarr_store::{Compare, KeySpace, Standing, Store, StoreError, put};
 
-/// Members, each with its own directory. All are deleted when the test ends.
+/// A group of members, each with its own directory. The directories are deleted when the test ends.
 struct Group {
     dir: PathBuf,
     addresses: Vec<SocketAddr>,
@@ -81,7 +81,7 @@ impl Group {
         self.stores.iter().flatten().collect()
     }
 
-    /// Waits until all running members vote and know the leader.
+    /// Waits until all running members are voters and know the leader.
     async fn settled(&self) {
         until("all members vote", || {
             self.up().iter().all(|store| {
@@ -369,7 +369,7 @@ async fn all_members_move_at_once_if_they_are_told_where_one_is() {
     group.any().unwrap().txn(put(SPACE, "a", "before")).await.unwrap();
     group.stores.fill(None);
     group.addresses.fill_with(free_address);
-    // A mistyped address is corrected when that member calls, and is never committed.
+    // The address given for m2 is wrong. It is never committed, and m2 corrects it by connecting to the others.
     group.moved = [("m0".into(), group.addresses[0].to_string()), ("m2".into(), free_address().to_string())].into();
     (0..3).for_each(|at| group.open(at, None));
     group.addresses_committed().await;

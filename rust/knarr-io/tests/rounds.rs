@@ -1,6 +1,6 @@
 //! Goal: a write needs few messages, the members' deferrable writes share one round, their snapshots do not coincide,
-//! and a rolled-back member stops. Method: three replicas on one thread, whose ticks and messages the test delivers and
-//! counts.
+//! and a rolled-back member stops. Method: three replicas run on one thread. The test delivers and counts their ticks
+//! and messages.
 
 #![allow(clippy::unwrap_used)]
 
@@ -27,7 +27,7 @@ impl Net for Messages {
     }
 }
 
-/// Opens one of three founders.
+/// Opens the replica of one of the group's three initial members.
 fn open(dir: &Path, id: u64) -> Replica<()> {
     let mut founders = Identity::founder(1, "", "").founders;
     let member = |id| Member { id: MemberId(id), name: format!("m{id}"), address: String::new(), voter: true };

@@ -20,7 +20,7 @@ const DEADLINE: Duration = Duration::from_secs(120);
 
 const TYPES: &[u8] = include_bytes!("../../../python/knarr/api/_tables/types.json.zz");
 
-/// One master: a machinery and the scheduler beside it. The first `panics` bindings panic.
+/// One master: a machinery and its scheduler. The argument `panics` sets how many of the first bindings panic.
 struct Master {
     machinery: Arc<Machinery>,
     _scheduler: SchedulerThread,

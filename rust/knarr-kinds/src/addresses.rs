@@ -10,7 +10,7 @@ use knarr_value::Value;
 
 pub const NATIVES: Natives = Natives { rules: &[("cidrWarnings", Rule::Plain(warn_about_cidr))], ..Natives::NONE };
 
-/// Parses an address that all parsers read the same way: it has no leading zeros and is not IPv4-mapped IPv6.
+/// Parses an IP address. Returns None for forms that parsers disagree on: leading zeros and IPv4-mapped IPv6.
 pub fn parse_unambiguous_ip(text: &str) -> Option<IpAddr> {
     text.parse::<IpAddr>().ok().filter(|address| *address == address.to_canonical())
 }

@@ -78,7 +78,7 @@ fn field_or_null<'v>(of: &'v Value, name: &str) -> &'v Value {
     of.get(name).unwrap_or(&NULL)
 }
 
-/// Compiles a policy's conditions and variables, and returns the environment of its other expressions.
+/// Compiles a policy's conditions and variables. Returns the CEL environment for the policy's other expressions.
 fn validate_conditions_and_variables(
     scope: &Scope<'_>,
     is_mutating: bool,

@@ -23,7 +23,7 @@ const SMALL_WRITE_BYTES: usize = 4 << 10;
 const SLICE_NANOSECONDS: u64 = 1_000_000;
 /// A single poll that takes this long marks the user as slow.
 const SLOW_STEP: Duration = Duration::from_millis(10);
-/// How long all requests of a slow user count as expensive.
+/// After a user is marked as slow, all of the user's requests count as expensive for this long.
 const SLOW_SECONDS: u64 = 30;
 
 /// The connections and streams that a client or a user has open.

@@ -1,7 +1,9 @@
 //! Per-client limits on connections, on watches and other streams, and on requests per second.
 //!
-//! A client is a user on one host or, with a pod's token, in one pod. So the pods of a DaemonSet each have their own
-//! limits, although they are one user. Resources that users compete for are limited per user ([`UserLimiter`]).
+//! A client is one user on one host. If the request has a pod's token, the client is that pod instead. So the pods of a
+//! DaemonSet each have their own limits, although they are one user. Resources that users compete for are limited per
+//! user ([`UserLimiter`]).
+//!
 //! Anyone who can create pods or ServiceAccounts can have any number of clients, so the total over a user's clients is
 //! limited too. That limit grows with the number of Nodes, which no tenant controls.
 
@@ -27,7 +29,7 @@ use crate::query::Query;
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
 /// A watch keeps its selectors in memory, so this many bytes of selector text count as one additional watch.
 const SELECTOR_BYTES_PER_WATCH: usize = 256;
-/// A user gets the limits of this many clients, plus an allowance for each Node.
+/// A user's limits are a client's limits times this number, plus an allowance for each Node.
 const CLIENTS_PER_USER: usize = 2;
 const CONNECTIONS_PER_NODE: usize = 32;
 /// Additional streams for each Node: enough to follow the logs of all its containers.

@@ -90,7 +90,7 @@ impl OffloadPool {
     }
 }
 
-/// Whether a body is large, or can become large through YAML aliases or the copies of a JSON patch.
+/// Whether a body is large, or can become large through YAML aliases or a JSON patch's `copy` operations.
 pub fn is_expensive_body(content_type: &str, body: &[u8]) -> bool {
     let is =
         |format: &[u8]| content_type.as_bytes().windows(format.len()).any(|part| part.eq_ignore_ascii_case(format));

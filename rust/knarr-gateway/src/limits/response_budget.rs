@@ -1,8 +1,8 @@
 //! Limits the memory of large responses that clients have not read yet, and the time that clients get to read them.
 //!
 //! Without this, a client could request large lists, read none of them, and keep each in memory as long as its
-//! connection lasts. So these responses share a budget, of which one user gets a quarter. If a client has not read its
-//! response when the request times out, the response is dropped and the stream is aborted.
+//! connection lasts. So these responses share a budget, and each user gets at most a quarter of it. If a client has not
+//! read its response when the request times out, the response is dropped and the stream is aborted.
 
 use std::time::Duration;
 
@@ -62,7 +62,7 @@ impl ResponseBudget {
             return self.budget_exceeded_reply();
         };
         let reply = build().await;
-        // Accept a rebuilt response of up to twice the reserved size, or a growing list might never fit.
+        // Accept a rebuilt response of up to twice the reserved size. Otherwise a growing list might never fit.
         if self.units_needed(&reply).unwrap_or(0) as usize > 2 * reservation.units() {
             self.budget_exceeded_reply()
         } else {

@@ -1,4 +1,5 @@
-//! Resource pools with waiting. [`FairSharePool`] caps each user's part of a pool, so that some is left for the others.
+//! Resource pools in which callers wait for free units. [`FairSharePool`] caps each user's share of a pool, so that
+//! units are left for other users.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, Hash};
@@ -26,7 +27,7 @@ pub async fn wait_unless_stalled<T>(
     }
 }
 
-/// Forgets unused entries before a table grows.
+/// Removes the unused entries if the table is at its capacity.
 pub fn prune_if_full<K: Eq + Hash, V>(table: &mut HashMap<K, V, impl BuildHasher>, is_used: impl Fn(&V) -> bool) {
     if table.len() == table.capacity() {
         table.retain(|_, value| is_used(value));

@@ -29,7 +29,7 @@ const STATUS: ObjectType = ObjectType { api_version: "v1", older: &[], kind: "St
 const ATTEMPTS_MAX: usize = 20;
 /// The longest pause after a conflict over a budget.
 const PAUSE_MS_MAX: u64 = 500;
-/// Maximum number of a budget's evictions that the disruption controller has not confirmed yet.
+/// Maximum number of evictions per budget that may await confirmation by the disruption controller.
 const DISRUPTED_MAX: usize = 2000;
 const PATCH: &str = "application/strategic-merge-patch+json";
 
@@ -123,7 +123,7 @@ async fn evict(client: &NamespaceClient<'_>, name: &str, options: Value) -> Resu
     }
 }
 
-/// Budgets do not protect pods that have not started or have ended.
+/// Whether the pod may be evicted regardless of budgets: it is pending, has ended, or is already being deleted.
 fn ignores_budgets(pod: &Value) -> bool {
     matches!(pod.str_at(&["status", "phase"]), "Pending" | "Succeeded" | "Failed")
         || !pod.str_at(&["metadata", "deletionTimestamp"]).is_empty()
@@ -322,7 +322,7 @@ impl NamespaceClient<'_> {
             let revision = pod.str_at(&["metadata", "resourceVersion"]);
             options.set_path(&["preconditions", "resourceVersion"], revision);
         }
-        // Check the preconditions before any write, so that a failure leaves the pod unchanged.
+        // Start with a dry run. It checks the preconditions before any write, so a failure leaves the pod unchanged.
         if options.path(&["dryRun"]).is_some_and(|given| !given.is_empty()) {
             return self.write(Verb::Delete, (PODS, name, ""), JSON, &options).await.map(drop);
         }

@@ -91,8 +91,8 @@ fn reject_table(request: &ColdRequest) -> Result<(), Status> {
     Ok(())
 }
 
-/// Parses `dryRun`. An unknown value is rejected with 422 instead of being ignored, because the client does not expect
-/// the request to take effect.
+/// Parses `dryRun`, and rejects an unknown value with 422. Ignoring the value would execute a request that the client
+/// meant as a dry run.
 fn is_dry_run(request: &ColdRequest) -> Result<bool, Status> {
     let values = || request.query.iter().filter(|(name, _)| name == "dryRun").map(|(_, value)| value.as_str());
     if values().all(|value| value == "All") {

@@ -1,6 +1,7 @@
 //! The common part of exec and port-forward: WebSocket channels to the client, SPDY streams to the kubelet.
 //!
-//! The two directions are independent, so a command that writes output while it receives input blocks neither.
+//! The two directions are independent. So a command can write output while it receives input, and neither direction
+//! blocks the other.
 
 use bytes::{Bytes, BytesMut};
 use futures_util::stream::SplitSink;
@@ -217,8 +218,8 @@ impl<C: Channels> Relay<'_, C> {
     }
 }
 
-/// Sends messages, and pongs between them (RFC 6455, 5.5.3). Only clients of v5 get pongs, since client-go uses no
-/// other version.
+/// Sends messages to the client, with unsolicited pongs in between (RFC 6455, 5.5.3). The pongs are meant for
+/// client-go, which always uses v5. So only v5 clients get them.
 struct ClientWriter {
     sink: SplitSink<Socket, Message>,
     wants_pongs: bool,

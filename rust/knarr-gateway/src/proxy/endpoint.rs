@@ -73,7 +73,8 @@ pub async fn proxy_to_pod(
         address: &address,
         path: target.query.append_to(&format!("/{}{slash}", info.rest)),
         host: client_host.to_owned(),
-        // We cannot verify a pod's certificate. A client that needs to verify it must encrypt end to end.
+        // Accept any certificate, because we cannot verify the certificates of pods. A client that needs verification
+        // must use end-to-end encryption.
         tls: name.https.then(tls::insecure_config).transpose().map_err(Status::internal)?,
         unreachable: |why| Status::unavailable(format!("error trying to reach service: {why}")),
     };

@@ -19,10 +19,10 @@ use crate::conn::outbound::{self, OutgoingBody, start_http1};
 
 /// The TCP connect timeout. It can be short, because the kernel accepts connections however busy the host is.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The timeout for the TLS handshake, and for the response to an upgrade. It is long, because both need a process to
-/// run on a host that may be busy.
+/// The timeout for the TLS handshake, and for the response to an upgrade. It is long, because both steps wait for a
+/// process on the other host, and that host may be busy.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Maximum number of bytes that are read of an error message.
+/// Maximum number of bytes to read from an error message.
 const ERROR_BYTES_MAX: usize = 50_000;
 
 /// The settings for connections to kubelets.

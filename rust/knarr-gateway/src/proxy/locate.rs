@@ -86,7 +86,7 @@ pub fn pick_endpoint(
         .ok_or_else(|| Status::unavailable(format!("no endpoints available for service {name:?}")))
 }
 
-/// The number of a port of an EndpointSlice, or of a subset of an Endpoints object.
+/// Looks up a port number by name. `owner` is an EndpointSlice, or a subset in an Endpoints object.
 fn port_number(owner: &Value, name: &str) -> Option<u16> {
     let port = owner.list_at(&["ports"]).iter().find(|port| port.str_at(&["name"]) == name)?;
     port.get("port")?.as_i64()?.try_into().ok()
@@ -150,7 +150,8 @@ pub fn pod_kubelet_address(machinery: &Machinery, pod: &Value) -> Result<Option<
 /// The address of a node's kubelet.
 pub fn kubelet_address(machinery: &Machinery, name: &str) -> Result<Address, Status> {
     let node = read_core_object(machinery, "nodes", "", name)?;
-    // Reject only hollow nodes that state no port. A real agent with the hollow runtime has a server and a port.
+    // Reject a hollow node only if it states no port. A real agent can use the hollow runtime too, but has a server and
+    // states its port.
     let is_hollow = node.str_at(&["status", "nodeInfo", "containerRuntimeVersion"]).starts_with("hollow:");
     if is_hollow && stated_port(&node).is_none() {
         let lacks = "it runs no containers, so it has no logs, exec, attach, port-forward or proxy";

@@ -16,14 +16,14 @@ use crate::query::Query;
 
 /// The pause after a watch has sent all its events. A new leader's controllers start at most this much later.
 const WATCH_PAUSE: Duration = Duration::from_millis(250);
-/// The pause before each further page of a list, per requested object. Server and client need about half this time to
-/// process one pod.
+/// A list pauses between pages for this long, multiplied by the page's `limit`. Server and client need about half this
+/// time to process one pod.
 const OBJECT_PAUSE: Duration = Duration::from_micros(40);
 const PAGE_PAUSE_MAX: Duration = Duration::from_millis(100);
 
 /// The pace of one request.
 pub struct Background {
-    /// If set, there are no pauses while this store's member leads.
+    /// If set, the request does not pause while this master is the store's leader.
     unless_leading: Option<Arc<dyn Store>>,
     pause: Option<Pin<Box<Sleep>>>,
 }

@@ -29,8 +29,8 @@ const JOINED_BYTES_MAX: usize = 64 << 10;
 /// Maximum frame size. HTTP/2 buffers a whole frame, however large, while the client is not reading.
 const FRAME_BYTES_MAX: usize = 128 << 10;
 
-/// Takes the next frame. The frames of a large body are copies, not slices. A slice that waits in HTTP/2's buffer would
-/// keep the whole body in memory, even after the body is no longer charged to the response budget.
+/// Takes the next frame. The frames of a large body are copies, not slices. A slice in HTTP/2's buffer would keep the
+/// whole body in memory, even after the body's share of the response budget is released.
 fn take_frame(bytes: &mut Bytes) -> Bytes {
     if bytes.len() <= FRAME_BYTES_MAX {
         return std::mem::take(bytes);

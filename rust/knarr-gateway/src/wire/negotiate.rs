@@ -20,7 +20,7 @@ fn supported_media_types(protobuf: bool, stream: bool, suffix: &str) -> String {
 }
 
 /// Negotiates the response format, by quality and then by order in the header. `protobuf` says whether the kind
-/// supports protobuf; metadata-only responses always do. Errors: 406 if nothing is acceptable.
+/// supports protobuf. Metadata-only responses can use protobuf for any kind. Errors: 406 if nothing is acceptable.
 pub fn accept(header: Option<&str>, verb: Verb, protobuf: bool) -> Result<Accept, Status> {
     let stream = verb == Verb::Watch;
     let header = header.unwrap_or_default().trim();
@@ -108,7 +108,7 @@ pub fn choose_media_type<'a>(header: Option<&str>, offers: impl Iterator<Item = 
     })
 }
 
-/// A media type with its parameters sorted, without spaces, quality and charset.
+/// Normalizes a media type: sorts its parameters, and removes spaces, the quality and the charset.
 fn normalize_media_type(text: &str) -> String {
     let mut parts = text.split(';').map(|part| part.replace(' ', ""));
     let media = parts.next().unwrap_or_default();

@@ -1,4 +1,4 @@
-//! Responses: a code, headers and a body, and the conversion of a Status into one.
+//! Builds responses from a code, headers and a body, or from a Status.
 
 use std::cell::RefCell;
 use std::time::{Duration, UNIX_EPOCH};

@@ -1,4 +1,4 @@
-//! The body of a response that a handler writes while it is sent. It ends when the writer is dropped.
+//! A streamed response body: a handler writes it piece by piece. The body ends when the writer is dropped.
 
 use bytes::Bytes;
 use futures_util::stream;
@@ -25,13 +25,14 @@ pub fn stream_pair() -> (StreamWriter, StreamReader) {
 }
 
 impl StreamWriter {
-    /// Writes a piece, and blocks while the client reads slowly. False: the client is gone. Must not be called on a
-    /// runtime's thread.
+    /// Writes a piece, and blocks while the client reads slowly. Returns false if the client is gone. Must not be
+    /// called on a runtime's thread.
     pub fn write_blocking(&self, bytes: Bytes) -> bool {
         self.0.blocking_send(bytes).is_ok()
     }
 
-    /// Writes without blocking. None: the client reads too slowly, try again later; Some(false): it is gone.
+    /// Writes without blocking. Returns Some(false) if the client is gone. Returns None if the client reads too slowly;
+    /// try again later in that case.
     pub fn try_write(&self, bytes: Bytes) -> Option<bool> {
         match self.0.try_send(bytes) {
             Ok(()) => Some(true),

@@ -32,7 +32,7 @@ const WEBSOCKET_GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 /// The prefix of a subprotocol that contains a token; the rest is the token in base64url.
 const BEARER: &str = "base64url.bearer.authorization.k8s.io.";
 
-/// The items of a header that is a list.
+/// The items of a list-valued header.
 pub fn header_items(headers: &HeaderMap, name: http::HeaderName) -> impl Iterator<Item = &str> {
     headers
         .get_all(name)
@@ -131,8 +131,8 @@ pub fn failure_message(reason: &'static str) -> Message {
     Message::Close(Some(CloseFrame { code: CloseCode::Error, reason: reason.into() }))
 }
 
-/// Flushes the buffer, and ends the connection. If the client has sent a Close frame, the flush sends the response to
-/// it (RFC 6455, 5.5.1). Otherwise this waits for the client's Close frame; `splice.rs` explains why.
+/// Flushes the buffer, and ends the connection. If the client has sent a Close frame, the flush answers that frame
+/// (RFC 6455, 5.5.1). Otherwise this function waits for the client's Close frame; `splice.rs` explains why.
 pub async fn flush_and_close(to_client: SplitSink<Socket, Message>, from_client: SplitStream<Socket>) {
     let Ok(mut socket) = to_client.reunite(from_client) else { return };
     // Ignore errors: the client may have disconnected.

@@ -50,7 +50,7 @@ impl Framing {
     }
 }
 
-/// The response to a log request, over a WebSocket if requested and if there is a log.
+/// Builds the response to a log request. It uses a WebSocket if the client asked for one and there is a log.
 pub fn upgrade_log(headers: &HeaderMap, client: Option<OnUpgrade>, reply: Reply) -> Reply {
     let offers = upgrade::subprotocols(headers);
     let chosen = offers.iter().find_map(|offer| [BINARY, BASE64].into_iter().find(|known| known == offer));
@@ -65,13 +65,13 @@ pub fn upgrade_log(headers: &HeaderMap, client: Option<OnUpgrade>, reply: Reply)
     }
 }
 
-/// The response to a watch, over a WebSocket if requested and if the watch has started.
+/// Builds the response to a watch. It uses a WebSocket if the client asked for one and the watch has started.
 pub fn upgrade_watch(headers: &HeaderMap, client: Option<OnUpgrade>, reply: Reply) -> Reply {
     let (true, Some(client)) = (wants_websocket(headers, &reply), client) else { return reply };
     let kind = reply.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let framing = if kind.contains("protobuf") { Framing::PrefixedEvent } else { Framing::Event };
-    // The framing does not depend on the subprotocol, but a client that offers some expects one of them in the
-    // response.
+    // The subprotocol does not affect the framing. Echo the first offer anyway, because the client expects the response
+    // to name one of its subprotocols.
     let protocol = upgrade::subprotocols(headers).first().copied().unwrap_or_default().to_owned();
     upgrade_reply(headers, client, reply, &protocol, framing)
 }

@@ -11,7 +11,7 @@ use super::{Fleet, Node, USUAL_RENEWAL};
 use crate::watch::random_below;
 
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// Renewals replace at most this many probes in a row, as in an agent's forwarder.
+/// A Lease renewal can take the place of a probe, but at most this many times in a row, as in an agent's forwarder.
 const REPLACED_PROBES_MAX: u32 = 5;
 /// If the probe interval is long, each probe is delayed by this much. A Lease renewal with the same interval then comes
 /// first, and replaces the probe.
@@ -64,8 +64,8 @@ async fn keep_renewing(fleet: &Arc<Fleet>, node: &Arc<Node>, renewed: &Notify) {
     }
 }
 
-/// Returns a random pause before the next renewal, for use after a failure or a change of the interval. All nodes may
-/// just have renewed at nearly the same time, so this spreads them over a long interval.
+/// Returns a random pause before the next renewal. After a failure or a change of the interval, all nodes may have
+/// renewed at nearly the same time. If the interval is long, the random pauses spread the renewals out again.
 fn first_pause(interval: Duration) -> Duration {
     let shortest = interval.min(USUAL_RENEWAL);
     shortest + random_part(interval.saturating_sub(shortest))

@@ -20,7 +20,7 @@ const LEASE_INTERVAL: &str = "knarr-lease-interval";
 
 /// The header of /readyz in which a master announces the seconds between two probes.
 const POLL_FACTOR: &str = "knarr-poll-factor";
-/// A master with 1,800 nodes or more announces at least this interval.
+/// The shortest probe interval of a hollow node. A master with 1,800 nodes or more announces at least this interval.
 const PROBE_SECONDS_MIN: u64 = 10;
 
 /// The connections of one or more nodes, which all lead to the same API server.
@@ -36,7 +36,7 @@ pub struct Connection {
     pub moved: Arc<Notify>,
     /// Whether a task waits to return to the first master.
     returning: Arc<AtomicBool>,
-    /// Whether a task looks for a master to replace one that is stopping.
+    /// Whether a task is looking for another master, because the current master is stopping.
     leaving: Arc<AtomicBool>,
 }
 
@@ -93,7 +93,7 @@ impl Connection {
         self.moved.notify_waiters();
     }
 
-    /// Moves to another master if this one is handing over its nodes.
+    /// Moves to another master if the current master is handing over its nodes.
     pub fn follow_handover(&self) {
         if !self.client.is_server_leaving() || self.leaving.swap(true, Ordering::Relaxed) {
             return;

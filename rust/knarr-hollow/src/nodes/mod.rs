@@ -28,7 +28,7 @@ use crate::Template;
 use crate::sample::{RequestFailure, Sample, json_call, last_resource_version, send};
 use crate::watch::{NullListener, Role, Watch, WatchStats};
 
-/// Maximum number of concurrent requests of all nodes, and of watches being opened.
+/// Maximum number of concurrent requests, over all nodes. The same limit applies to watches that are being opened.
 const CONCURRENCY_MAX: usize = 256;
 /// The interval of the loop that visits the nodes.
 const TICK_INTERVAL: Duration = Duration::from_millis(10);
@@ -45,8 +45,8 @@ pub struct NodeOptions {
     pub name: Template,
     /// The labels of each node's Lease, as a JSON object.
     pub labels: String,
-    /// The interval of Lease renewals. If None, agents use the interval that their master announces, and the fallback
-    /// is 10 s.
+    /// The interval of Lease renewals. If None, agents use the interval that their master announces. Without an
+    /// announced interval, a node uses 10 s.
     pub renewal: Option<Duration>,
     /// The time from a pod's binding until it is Ready.
     pub pod_start: Duration,
@@ -54,7 +54,7 @@ pub struct NodeOptions {
     pub own_pods: Option<OwnPods>,
     /// The IPv4 addresses for pods, which are used in turn.
     pub pod_addresses: Range<u32>,
-    /// A node's IPv4 address is this plus its number.
+    /// A node's IPv4 address is this base address plus the node's number.
     pub node_address_base: u32,
     /// The paths that each node watches in addition to its pods.
     pub watches: Vec<Template>,
@@ -133,7 +133,7 @@ impl Drop for Nodes {
 }
 
 impl Nodes {
-    /// Creates an empty set of nodes. Must be called inside a tokio runtime, which renews the Leases.
+    /// Creates an empty set of nodes. Must be called inside a tokio runtime, because a task on it renews the Leases.
     pub fn new(client: Client, plan: NodeOptions) -> Self {
         let pods = plan.name.with_prefix("/api/v1/pods?fieldSelector=spec.nodeName%3D");
         let watches = std::iter::once(pods).chain(plan.watches.iter().cloned()).map(Arc::new).collect();
@@ -172,7 +172,7 @@ impl Nodes {
     }
 
     /// Registers `count` nodes, numbered from `first`, from the JSON template `object`. Their watches are opened in the
-    /// background. Returns the first failure, which does not stop the other registrations.
+    /// background. A failed registration does not stop the others. Returns the first failure.
     pub fn add(
         &self,
         object: Template,
@@ -365,8 +365,8 @@ impl Fleet {
         }
     }
 
-    /// Advances the cursor by a fraction of a round. Returns the nodes that the cursor passed, each at most once, with
-    /// the fraction of the round at which the cursor reached it.
+    /// Advances the cursor by a fraction of a round. Returns the nodes that the cursor passed, each at most once. Each
+    /// node comes with the fraction of a round that the cursor needed to reach that node.
     fn advance_cursor(&self, cursor: &mut f64, part: f64) -> Vec<(Arc<Node>, f64)> {
         let nodes = self.nodes.read();
         let to = *cursor + part.min(1.0) * nodes.len() as f64;

@@ -37,7 +37,7 @@ pub struct OwnPods {
 }
 
 impl OwnPods {
-    /// The pods of these namespaces, and those whose node selector names the run.
+    /// Selects the pods in `namespaces`, and also the pods whose node selector names `run`.
     pub fn new(run: String, namespaces: Vec<String>) -> Self {
         Self { run, namespaces: namespaces.into_iter().collect() }
     }

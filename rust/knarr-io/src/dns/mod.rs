@@ -29,7 +29,8 @@ const QUEUED_MAX: usize = 4096;
 const FORWARDED_MAX: usize = 1536;
 /// How many TCP connections may be open at the same time.
 const TCP_CONNECTIONS_MAX: usize = 768;
-/// If an answer takes longer than this, its task yields, so that the socket is read and other tenants are served.
+/// A task yields after it has spent longer than this on one answer, so that the socket is read and other tenants are
+/// served.
 const SLOW_ANSWER_THRESHOLD: Duration = Duration::from_micros(200);
 /// The size of the UDP receive buffer. The kernel grants at most `net.core.rmem_max`.
 const RECEIVE_BUFFER_BYTES: usize = 4 << 20;
@@ -63,7 +64,7 @@ pub struct DnsServer {
 }
 
 impl DnsServer {
-    /// A server for names below `zone` ("cluster.local") that does not listen yet.
+    /// Creates a server for the names below `zone`, such as "cluster.local". The server does not listen yet.
     pub fn new(zone: &str) -> Self {
         let shared = Shared {
             index: RwLock::new(Index::default()),
@@ -119,7 +120,7 @@ impl DnsServer {
         change(&mut self.shared.index.write());
     }
 
-    /// The numbers of answered and of forwarded queries since the start.
+    /// How many queries were answered, and how many were forwarded, since the start.
     pub fn query_counts(&self) -> (u64, u64) {
         (self.shared.answered.load(Ordering::Relaxed), self.shared.forwarded.load(Ordering::Relaxed))
     }

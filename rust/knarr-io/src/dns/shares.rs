@@ -39,8 +39,8 @@ impl Clients {
     }
 }
 
-/// A pool that grants a slot only if `free > held by the client + held by its tenant`. So a client gets at most a third
-/// of the slots that others leave free, and a tenant gets at most half.
+/// A pool that grants a slot only if `free > held by the client + held by its tenant`. A client's slots count in both
+/// terms. So a client gets at most a third of the slots that others leave free, and a tenant gets at most half.
 #[derive(Clone)]
 pub(super) struct SlotPool(Arc<Mutex<SlotCounts>>);
 

@@ -11,9 +11,9 @@ use knarr_raft::{Change, Member, Membership};
 
 struct AddressOverride {
     address: String,
-    /// If `address` was configured at startup, this is the committed address that it overrides. None if the member
-    /// announced `address` itself. A configured address may be mistyped, so it is never committed. It is dropped when
-    /// the committed address changes.
+    /// The committed address that `address` overrides. Set if `address` was configured at startup, and None if the
+    /// member announced `address` itself. A configured address may be mistyped, so it is never committed. The override
+    /// is dropped when the committed address changes.
     replaces: Option<String>,
 }
 

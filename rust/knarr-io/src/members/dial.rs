@@ -1,4 +1,4 @@
-//! The client side of a connection between members: it connects, sends Hello, and then the messages of the Raft thread.
+//! The client side of a connection between members. It connects, sends Hello, and then sends the Raft messages.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -132,7 +132,7 @@ fn close_reason(refusal: Option<Refusal>) -> &'static str {
     }
 }
 
-/// Sends a snapshot file in pieces, over a separate connection, then the message that offers it.
+/// Sends a snapshot over a separate connection: first the file in pieces, then the snapshot's Raft message.
 pub async fn send_snapshot(
     context: Arc<TransportContext>,
     to: MemberId,

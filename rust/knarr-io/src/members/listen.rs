@@ -23,7 +23,7 @@ const HELLO_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay after a failed accept (too many open files), which gives other tasks time to close files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// The number of open connections from each member, and the address that it gave.
+/// For each member, the number of open connections from it and the address that the member announced.
 type OpenConnections = Arc<Mutex<HashMap<MemberId, (usize, String)>>>;
 
 /// Accepts connections until the runtime ends.
@@ -40,13 +40,13 @@ pub async fn accept(context: Arc<TransportContext>, listener: TcpListener) {
 }
 
 async fn serve(context: Arc<TransportContext>, open: OpenConnections, stream: TcpStream) {
-    // Detect callers whose host was cut off. Otherwise they would count as connected forever, and nobody would notice
-    // when they disconnect later.
+    // Make the connection fail if the caller's host is cut off. Otherwise the dead connection would stay registered
+    // forever, and would hide the caller's later disconnects.
     let _ = super::configure_socket(&stream);
     let greeted = timeout(HELLO_TIMEOUT, handshake(&context, &open, stream)).await;
     // Drop the connection if the caller could not be authenticated, or was rejected.
     let Ok(Ok((Connection { stream, trust }, from))) = greeted else { return };
-    // Ignore the error: the connection must be unregistered however it ends.
+    // Ignore the error, because the connection must be unregistered no matter how it ends.
     let _ = trust.run_while_trusted(unconstrained(receive_frames(&context, stream))).await;
     let last = {
         let mut open = open.lock();

@@ -1,5 +1,5 @@
-//! The connections between the members of a store. Each member opens one connection to each other member, and only the
-//! member that opened it sends messages on it.
+//! The connections between the members of a store. Each member opens one connection to every other member. Messages
+//! flow in one direction only, from the member that opened the connection.
 //!
 //! ```text
 //! Raft thread --send--> route of a member --> dial, TLS, Hello, frames --> accept, check Hello, frames --> Raft thread
@@ -41,7 +41,8 @@ pub use tls::{TlsError, TlsFiles};
 
 /// How many messages to one member may wait for its connection; further ones are dropped.
 const ROUTE_MESSAGES_MAX: usize = 1_024;
-/// A connection fails if its data is unacknowledged for this long, so that a returning host is reconnected quickly.
+/// A connection fails if its data is unacknowledged for this long. The timeout is short, so that a member reconnects
+/// quickly when an unreachable host comes back.
 #[cfg(target_os = "linux")]
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The interval of keep-alive probes on a silent connection.
@@ -72,14 +73,14 @@ pub struct Options {
     pub legacy_tls: Option<TlsFiles>,
     /// The identity that an existing group has assigned to this joining member. None creates a new group.
     pub invitation: Option<Identity>,
-    /// Where other members are now, by name. Needed only if most members have new addresses at once.
+    /// The current addresses of other members, by name. Needed only if most members change their addresses at once.
     pub addresses: BTreeMap<String, String>,
 }
 
 /// Events from the connections for the Raft thread.
 pub(crate) enum TransportEvent {
     Message(Bytes),
-    /// A snapshot arrived, with the message that offers it. The channel is signalled once it has been processed.
+    /// A snapshot arrived, together with its Raft message. The channel is signalled after the snapshot is processed.
     Snapshot(Bytes, ReceivedSnapshot, oneshot::Sender<()>),
     /// A member connected, with its highest feature level and its address.
     Connected {
@@ -161,7 +162,8 @@ impl Transport {
     }
 
     fn update_routes(&mut self, membership: &Membership) {
-        // Announce this member's address again, because replaying an old membership may have dropped its override.
+        // Record this member's own address as an override again. Replaying an old membership may have dropped the
+        // override.
         self.addresses.announce(self.context.member, &self.context.address);
         self.addresses.prune(membership);
         self.routes.retain(|id, route| match membership.get(*id) {

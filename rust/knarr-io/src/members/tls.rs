@@ -1,6 +1,6 @@
 //! Mutual TLS between members. The certificate files are read for each new connection, so renewed certificates apply at
-//! once. That is cheap, because new connections are rare. Removing a CA from the CA file ends all connections that
-//! trusted that CA when they were opened.
+//! once. That is cheap, because new connections are rare. Removing a CA from the CA file ends every connection that was
+//! opened while the file contained that CA.
 //!
 //! A member may have a second, legacy certificate from another CA, for peers that have no current one yet. The legacy
 //! certificate and its CA are used only while the certificate's file exists. Deleting the file also closes the
@@ -73,7 +73,7 @@ impl TlsFiles {
         Ok(KeyMaterial { roots: Arc::new(roots), chain: chain_of(&self.certificate)?, key })
     }
 
-    /// Checks that the files are usable. The error names the file that is not.
+    /// Checks that the files are usable. The error names the unusable file.
     pub fn check(&self) -> Result<(), TlsError> {
         self.client_config().and(self.server_config()).map(|_| ())
     }
@@ -132,7 +132,8 @@ fn read_authorities(path: &Path) -> Option<Vec<CertificateDer<'static>>> {
 }
 
 impl PeerTrust {
-    /// Reads the trusted CAs. Call it before the handshake, so that a CA removed meanwhile ends the connection.
+    /// Reads the trusted CAs. Call this before the handshake, so that the connection also ends if a CA is removed
+    /// during the handshake.
     fn from_files(files: &TlsFiles) -> Self {
         Self::Authorities(files.ca.clone(), read_authorities(&files.ca).unwrap_or_default())
     }
@@ -162,7 +163,7 @@ impl PeerTrust {
     }
 }
 
-/// The certificates with which this member connects and accepts.
+/// The certificates that this member uses for outgoing and incoming connections.
 pub struct Credentials {
     /// The current certificates; None disables TLS.
     pub current: Option<TlsFiles>,

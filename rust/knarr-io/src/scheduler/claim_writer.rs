@@ -14,7 +14,8 @@ use super::{Action, Cluster, Write, WriteError, WriteResult, status_patch};
 
 /// Maximum number of concurrent writes. They share the server's fsyncs.
 const WRITES_MAX: usize = 128;
-/// How often the results are collected. A successful write wakes the thread earlier, because the thread watches claims.
+/// The interval for collecting the results of writes. A successful write wakes the scheduler's thread earlier, because
+/// that thread watches claims.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[derive(Default)]

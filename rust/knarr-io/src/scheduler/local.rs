@@ -5,8 +5,8 @@
 //!   store --sink--> pending (newest change per object) --take--> SchedulerDriver --bind, write--> machinery --> store
 //! ```
 //!
-//! Every master has a scheduler, but only the leader's scheduler places pods. Every write contains the term in which it
-//! was decided.
+//! Every master has a scheduler, but only the leader's scheduler places pods. Every write contains the leadership term
+//! in which the scheduler made its decision.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -34,7 +34,7 @@ use crate::system::parallel::run_in_parallel;
 
 /// The page size of the initial load, in objects.
 const LOAD_PAGE_OBJECTS: usize = 4096;
-/// The pods of a page that one thread parses at a time.
+/// How many pods one thread parses at a time.
 const PARSE_JOB_PODS: usize = 64;
 
 /// Binds many pods as the scheduler's user, after authorization. The term is the one in which the decision was made.
@@ -197,7 +197,7 @@ impl Cluster for LocalCluster {
         }
     }
 
-    /// Parses on all processors, because no pod is placed until all are read.
+    /// Parses the pods on all processors, because scheduling cannot start until every pod is read.
     fn load_parsed_pods(&self, each: &mut dyn FnMut(Pod)) {
         let Some((_, kind)) = self.feed.kinds.iter().find(|(watched, _)| *watched == WatchedKind::Pod) else { return };
         let templates = PodTemplates::default();

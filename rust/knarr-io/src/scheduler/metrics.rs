@@ -64,7 +64,7 @@ impl Metrics {
     }
 }
 
-/// The attempts of a pod that is not bound yet, and when the first and the last one began.
+/// The scheduling attempts of an unbound pod, with the start times of the first and the last attempt.
 struct Attempts {
     uid: Str,
     profile: Str,

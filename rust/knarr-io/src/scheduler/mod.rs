@@ -4,11 +4,11 @@
 //!   Cluster --load, take--> Scheduler --> bindings, status patches, Events --bind, write--> Cluster
 //! ```
 //!
-//! A [`Cluster`] is the API server in the same process (`local.rs`) or any other one, over HTTP (the crate
+//! A [`Cluster`] is either the API server in this process (`local.rs`) or a remote API server over HTTP (the crate
 //! `knarr-remote`). A cluster queues only the newest change of each object, so its queue never has more entries than
 //! there are objects. The thread sleeps while there is nothing to schedule.
 //!
-//! A scheduler that does not lead follows all changes, so that it can take over at once.
+//! A standby scheduler also tracks all changes, so that it can take over at once when it becomes the leader.
 
 mod claim_writer;
 mod local;
@@ -54,8 +54,8 @@ pub trait Cluster: Send + Sync {
     /// Calls `each` for every existing object, pods last. `take` continues from there.
     fn load(&self, each: ObjectHandler<'_>);
 
-    /// Delivers pods that are already parsed. An implementation that can parse pods faster than the caller delivers
-    /// them here, and leaves them out of `load`.
+    /// Delivers pods that are already parsed. If an implementation parses pods faster than the caller can, it delivers
+    /// the pods here and leaves them out of `load`.
     fn load_parsed_pods(&self, _each: &mut dyn FnMut(Pod)) {}
 
     /// Calls `each` for the changes since the last call. If there are none, waits for up to `limit`. The wait also ends
@@ -65,11 +65,11 @@ pub trait Cluster: Send + Sync {
     /// Makes current and later calls of `load` and `take` return promptly.
     fn stop(&self);
 
-    /// The term in which this scheduler leads; None if it does not lead. The next `take` must deliver every change of
-    /// a ResourceClaim from before that term.
+    /// The term in which this scheduler leads; None if it does not lead. The next `take` must deliver all ResourceClaim
+    /// changes that were made before that term.
     fn term(&self) -> Option<Term>;
 
-    /// Binds pods. Returns for each of them whether it succeeded.
+    /// Binds pods. Returns whether each binding succeeded.
     fn bind(&self, term: Term, assignments: &[Assignment]) -> BoxFuture<Vec<bool>>;
 
     /// Executes a write. A write that fails may still take effect.
@@ -90,7 +90,7 @@ pub enum Action {
     PatchStatus(Value),
     MergePatch(Value),
     Create(Value),
-    /// A graceful deletion, if the object still has this uid.
+    /// A graceful deletion. It takes effect only if the object still has this uid.
     Delete(Str),
 }
 
@@ -272,7 +272,8 @@ impl SchedulerDriver {
         }
     }
 
-    /// Sets the pod's nominated node, `claimRef` on the chosen volumes, and the selected node on the other claims.
+    /// Sets the pod's nominated node, and `claimRef` on the chosen volumes. A claim without a chosen volume gets the
+    /// selected node instead.
     fn write_reservations(&mut self, term: Term, choice: PendingAssignment) {
         let PendingAssignment { assignment, reservations } = choice;
         if !self.scheduler.is_binding(&assignment) {
@@ -381,7 +382,7 @@ impl SchedulerDriver {
         self.evict(term, victims, "preempting to accommodate a higher priority pod", &event)
     }
 
-    /// Evicts pods and returns whether all evictions succeeded. The feed then shows them as terminating, so their
+    /// Evicts pods and returns whether all evictions succeeded. The feed then shows the pods as terminating, so their
     /// resources are not used twice. `event` returns the Event's type, reason, action and message.
     fn evict(
         &self,

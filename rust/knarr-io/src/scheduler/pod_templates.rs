@@ -20,8 +20,8 @@ use parking_lot::RwLock;
 
 /// The cache is emptied when its texts reach this size, which is some 40,000 small templates.
 const CACHED_BYTES_MAX: usize = 64 << 20;
-/// The JSON that follows the revision in a pod whose spec was never changed. Only such pods use a template, because the
-/// status of any other pod may hold resized resources.
+/// The JSON after the revision, if the pod's spec was never changed. A pod with a changed spec cannot use a template,
+/// because its status may hold resized resources.
 const FIRST_GENERATION: &[u8] = br#"","generation":1,"creationTimestamp":""#;
 
 static MANAGED_FIELDS: LazyLock<Finder<'_>> = LazyLock::new(|| Finder::new(r#","managedFields":["#));
@@ -107,7 +107,7 @@ fn split_json(record: StoredRef<'_>) -> Option<[&[u8]; 3]> {
     Some([&metadata[..MANAGED_FIELDS.find(metadata).unwrap_or(metadata.len())], spec, status])
 }
 
-/// Builds the JSON of a pod without what differs between replicas.
+/// Builds a pod's JSON without the fields that differ between replicas.
 fn template_text(namespace: &str, metadata: &[u8], spec: &[u8], is_bound: bool, phase: &str) -> Option<Vec<u8>> {
     let mut text = Vec::with_capacity(metadata.len() + spec.len() + 256);
     text.extend_from_slice(br#"{"metadata":{"generation":1,"namespace":"#);

@@ -1,4 +1,4 @@
-//! Snapshots for administrators: saves a running store to a file, and starts a new store from one.
+//! Snapshots for administrators: saves a running store to a file, and creates a new store from a saved file.
 
 use std::fs::File;
 use std::os::unix::fs::OpenOptionsExt;
@@ -62,8 +62,8 @@ impl LocalStore {
         Ok(founder.founders.cluster)
     }
 
-    /// Makes the member in `dir` the only one of a new group, after a majority of the old one is lost for good. Its
-    /// store must not be open. Returns the new group's id.
+    /// Starts a new group that has only the member in `dir`. Use this when the old group has lost a majority of its
+    /// members for good. The store in `dir` must not be open. Returns the new group's id.
     pub fn recover(dir: &Path, name: &str, address: &str) -> Result<u64, OpenError> {
         let failed = |source: knarr_replica::OpenError| OpenError::Data { dir: dir.to_owned(), source };
         let (disk, _lock) = lock_directory(dir)?;

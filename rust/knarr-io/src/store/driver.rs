@@ -56,7 +56,7 @@ pub(crate) struct RaftWorkQueue {
     pub changes: Vec<Change>,
     /// This member should hand over the leadership, if it has it.
     pub step_down: bool,
-    /// Accepted commands without an outcome yet, and their bytes.
+    /// The number and total size of the accepted commands that have no outcome yet.
     pub waiting: usize,
     pub bytes: usize,
     pub closed: bool,
@@ -66,7 +66,7 @@ pub(crate) struct RaftWorkQueue {
     pub recheck_history: bool,
     /// A request for a new log segment. The channel receives the segment's number.
     pub roll: Option<std::sync::mpsc::Sender<Option<u32>>>,
-    /// A finished snapshot and its file size, which is None if the disk was full.
+    /// A finished snapshot and its file size. The size is None if the disk was full.
     pub finished_snapshot: Option<(Snapshot, SnapshotPin, Option<u64>)>,
 }
 
@@ -367,7 +367,7 @@ impl RaftDriver {
         let standing = self.replica.standing();
         let leads = standing.leads && !self.shared.standing.borrow().leads;
         if leads {
-            // A new leader resets all lease deadlines, because only its predecessor knew the keep-alives.
+            // A new leader resets all lease deadlines, because only the previous leader received the keep-alives.
             self.shared.lessor.lock().reset_deadlines(&self.shared.machine.leases(), self.shared.clock.now());
         }
         let changed = self.shared.standing.send_if_modified(|known| std::mem::replace(known, standing) != standing);

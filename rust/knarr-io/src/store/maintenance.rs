@@ -19,7 +19,7 @@ const DISK_FULL_PAUSE: Duration = Duration::from_secs(1);
 const COMPACTION_PAUSE: Duration = Duration::from_millis(20);
 /// A compaction is postponed if it would remove fewer revisions than this, because each compaction costs a log write.
 const COMPACTION_REVISIONS_MIN: u64 = 1_000;
-/// A small compaction is postponed by at most the history's duration divided by this: one minute by default.
+/// A small compaction is postponed by at most `history / COMPACTIONS_PER_HISTORY`, which is one minute by default.
 const COMPACTIONS_PER_HISTORY: u32 = 5;
 
 /// When each revision of a key space was current, oldest first.
@@ -57,8 +57,8 @@ impl RevisionSamples {
     }
 }
 
-/// Whether maintenance can be tried again later: the disk is full, or somebody is deleting the directory. The state in
-/// memory may then be the last copy, so the process must not end.
+/// Whether to retry after this error instead of ending the process. True if the disk is full, or somebody is deleting
+/// the directory. In those cases, the state in memory may be the last copy.
 fn is_temporary(error: &knarr_base::DiskError) -> bool {
     matches!(error.kind, DiskErrorKind::Full | DiskErrorKind::NotFound)
 }
@@ -121,8 +121,8 @@ impl Maintenance {
         }
     }
 
-    /// Compares the state with the digest that is updated with each change. A difference means damaged memory. It is
-    /// reported, and counted in the metrics. The data on disk has its own checksums.
+    /// Compares the state in memory with its digest, which each change updates. A mismatch means damaged memory, and is
+    /// reported and counted in the metrics. The data on disk has its own checksums.
     fn verify_digests(&self) {
         for space in KeySpace::ALL {
             let Some(is_intact) = self.shared.machine.verify_digest_concurrently(space) else { continue };

@@ -50,7 +50,7 @@ impl LocalStore {
         self.shared.machine.applied()
     }
 
-    /// An entry that this member has provably lost. If there is one, the member does not serve.
+    /// A log entry that this member once confirmed but no longer has. A member that has lost an entry does not serve.
     #[must_use]
     pub fn lost_entry(&self) -> Option<LogIndex> {
         self.shared.group.lock().lost_entry

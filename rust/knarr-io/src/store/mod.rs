@@ -42,7 +42,7 @@ pub struct Options {
     pub snapshot_log_bytes_min: u64,
     /// How long history is kept.
     pub history: Duration,
-    /// Bytes of superseded versions beyond which history is compacted early.
+    /// History is compacted early once its superseded versions take more than this many bytes.
     pub history_bytes_max: usize,
     /// Time between two checks of history and leases.
     pub maintenance: Duration,
@@ -52,7 +52,7 @@ pub struct Options {
     pub level: u32,
     /// The settings for a group of several members; None for a standalone store.
     pub member: Option<members::Options>,
-    /// The checkpoint that the directory must have reached. None allows a new directory.
+    /// The member identity and log position that the directory must contain. If None, the directory may be new.
     pub checkpoint: Option<Checkpoint>,
 }
 
@@ -82,7 +82,7 @@ pub enum OpenError {
     /// The files are damaged, unreadable, or from a newer version.
     #[error("{}: {source}", .dir.display())]
     Data { dir: PathBuf, source: knarr_replica::OpenError },
-    /// The directory belongs to another member or cluster than the invited one.
+    /// The directory belongs to a different member or cluster than the invitation names.
     #[error("{} holds the data of another member or cluster", .dir.display())]
     Foreign { dir: PathBuf },
     #[error("the other members know this one as {name}: start it with that name")]
@@ -124,10 +124,10 @@ pub struct LocalStore {
 
 impl LocalStore {
     /// Opens or creates the store in `dir` and reads its log. The directory belongs to this process until
-    /// [`LocalStore::close`]. A single member leads when this returns; one of several may have to wait for the others,
-    /// see [`Store::standing_after`].
+    /// [`LocalStore::close`]. A sole member is the leader when this call returns. A member of a larger group may have
+    /// to wait for the other members; see [`Store::standing_after`].
     ///
-    /// Errors: [`OpenError`]. In that case nothing has changed, except for an incomplete batch at the log's end.
+    /// Errors: [`OpenError`]. A failed call changes nothing, except possibly an incomplete batch at the log's end.
     pub fn open(dir: impl AsRef<Path>, options: Options) -> Result<Arc<Self>, OpenError> {
         let dir = dir.as_ref();
         let (disk, lock) = lock_directory(dir)?;

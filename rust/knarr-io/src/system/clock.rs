@@ -8,7 +8,7 @@ use knarr_base::{Clock, Instant, WallTime};
 /// Nanoseconds by which this process is ahead of the machine.
 static OFFSET_NANOS: AtomicU64 = AtomicU64::new(0);
 
-/// The monotonic clock that also counts during a suspend, so that leases expire meanwhile.
+/// A monotonic clock that keeps running while the machine is suspended, so that leases still expire.
 #[cfg(target_os = "linux")]
 const MONOTONIC: libc::clockid_t = libc::CLOCK_BOOTTIME;
 #[cfg(not(target_os = "linux"))]

@@ -13,8 +13,8 @@ use std::time::Instant;
 use knarr_base::{Disk, DiskError, DiskErrorKind, File};
 use knarr_metrics::{Histogram, exponential_bounds, write_header};
 
-/// How many zero bytes are written at once. It is small, because Linux caches a file in pieces as large as the writes
-/// that first filled it. Each later write or sync walks all blocks of the piece that it touches.
+/// How many zero bytes are written at once. Linux caches a file in chunks, and the first write to a chunk sets its
+/// size. Each later write or sync walks all blocks of the affected chunk, so this value is small.
 const ZERO_FILL_BYTES: usize = 64 << 10;
 
 /// The buckets of the fsync histogram: etcd's, plus three finer buckets.

@@ -1,4 +1,4 @@
-//! An event loop without a thread of its own, for a thread that also does blocking work.
+//! An event loop that runs on its caller's thread. That thread may also do blocking work.
 //!
 //! The loop's tasks run only while that thread drives the loop. So an incoming packet wakes only the thread that
 //! handles the packet.
@@ -15,7 +15,7 @@ use tokio::time::{Sleep, sleep_until};
 /// How long a dropped loop waits for the disk operations of its tasks.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A runtime that may be dropped anywhere, also inside another runtime. Its tasks and their sockets end with it.
+/// A runtime that may be dropped anywhere, even inside another runtime. Dropping it ends its tasks and their sockets.
 pub(crate) struct OwnedRuntime(Option<Runtime>);
 
 impl OwnedRuntime {

@@ -2,8 +2,8 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Calls `work` with each number below `count`. The threads also handle the page faults of new memory in parallel.
-/// Page faults take more than half of the time needed to restore a store.
+/// Calls `work` with each number below `count`, on several threads. This also spreads the page faults of new memory
+/// over the threads. That matters, because page faults take more than half of the time needed to restore a store.
 pub(crate) fn run_in_parallel(count: usize, work: &(dyn Fn(usize) + Sync)) {
     let next = AtomicUsize::new(0);
     let run = || {

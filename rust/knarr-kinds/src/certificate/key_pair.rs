@@ -11,7 +11,7 @@ use x509_parser::oid_registry::{OID_KEY_TYPE_EC_PUBLIC_KEY, OID_PKCS1_RSAENCRYPT
 use super::pem::{self, Block, CERTIFICATE};
 
 const PRIVATE_KEY: &str = "PRIVATE KEY";
-/// The maximum number of fields to read from a DER sequence. It is enough for an RSA key, which has the most.
+/// The maximum number of fields to read from a DER sequence. RSA keys have the most fields, and fit within this limit.
 const FIELDS_MAX: usize = 10;
 const LABELS_SHOWN_MAX: usize = 16;
 
@@ -83,7 +83,7 @@ fn fields(der: &[u8]) -> Vec<Any<'_>> {
         .collect()
 }
 
-/// A private key's algorithm, and its modulus or public point. Ed25519 keys contain neither.
+/// A private key's algorithm, and the key's modulus or public point. The second part is None for an Ed25519 key.
 type KeyParts<'a> = (Oid<'a>, Option<&'a [u8]>);
 
 fn parse_key(der: &[u8]) -> Option<KeyParts<'_>> {

@@ -28,7 +28,7 @@ const ANNOTATIONS_BYTES_MAX: usize = 256 << 10;
 const STUB_BYTES_MAX: usize = 10 << 10;
 const CHAIN_BYTES_MAX: usize = 100 << 10;
 const HOUR_SECONDS: i64 = 3600;
-/// The least distance of `beginRefreshAt` from both ends of the certificate's lifetime.
+/// `beginRefreshAt` must be at least this long after the certificate becomes valid, and this long before it expires.
 const REFRESH_MARGIN_SECONDS: i64 = 600;
 const P224: &str = "1.3.132.0.33";
 /// The object identifiers of P-256, P-384 and P-521.
@@ -38,7 +38,8 @@ fn invalid_without_value(path: &str, detail: &str) -> FieldError {
     FieldError { reason: Reason::Invalid, ..FieldError::forbidden(path, detail) }
 }
 
-/// Validates the annotations that a pod passes to its signer. Unlike an object's annotations, each key needs a domain.
+/// Validates the annotations that a pod passes to its signer. Each key needs a domain prefix, unlike the keys of
+/// ordinary annotations.
 pub fn validate_user_annotations(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let mut bytes = 0;
     for (key, value) in scope.value.entries() {
@@ -118,7 +119,7 @@ fn check_key_type(key: &SubjectPublicKeyInfo<'_>) -> Result<(), FieldError> {
     }
 }
 
-/// The whole spec is immutable.
+/// Rejects any change to the spec.
 pub fn validate_spec_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     if scope.old.is_none_or(|old| semantic_eq(scope.value, old)) {
         return;
@@ -252,7 +253,7 @@ fn check_alternative_names(leaf: &X509Certificate<'_>, errors: &mut Vec<FieldErr
     }
 }
 
-/// Whether a text is a mailbox of RFC 5322 without comments: an address, perhaps in angle brackets after a name.
+/// Whether `name` is an RFC 5322 mailbox: either `address` or `Name <address>`. RFC 5322 comments are not accepted.
 fn is_mailbox(name: &str) -> bool {
     static MAILBOX: LazyLock<Regex> = LazyLock::new(|| {
         let atom = "[-A-Za-z0-9!#$%&'*+/=?^_`{|}~]+";

@@ -1,6 +1,6 @@
 //! Validates `spec.conversion` of a CustomResourceDefinition.
 //!
-//! Kubernetes validates its internal form of the CRD, so its errors name `webhookClientConfig`.
+//! Errors name the field `webhookClientConfig`, because Kubernetes validates an internal form of the CRD.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -85,7 +85,7 @@ fn decode_pem_certificates(text: &str) -> Vec<Vec<u8>> {
 }
 
 /// Checks the outer DER structure of a certificate: signed data, algorithm and signature. The TLS client checks the
-/// rest. Errors have Go's text.
+/// rest. The error messages are the same as in Go.
 fn check_certificate(der: &[u8]) -> Result<(), &'static str> {
     const SEQUENCE: u8 = 0x30;
     const BIT_STRING: u8 = 0x03;

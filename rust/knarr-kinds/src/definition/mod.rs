@@ -94,7 +94,7 @@ fn set_defaults(definition: &mut Value) {
     record_storage_version(definition, None);
 }
 
-/// Adds the storage version to `status.storedVersions`, where it stays until its objects are migrated.
+/// Adds the storage version to `status.storedVersions`. A version stays in that list until its objects are migrated.
 fn record_storage_version(definition: &mut Value, _old: Option<&Value>) {
     let Some(name) = storage_version(definition).map(str::to_owned) else { return };
     let stored_versions = definition.list_at(&["status", "storedVersions"]);
@@ -139,7 +139,8 @@ fn validate_stored_versions(new: &Value, errors: &mut Vec<FieldError>) {
     }
     let stored =
         versions(new).iter().filter(|version| is_true(version, "storage")).map(|version| text(version, "name"));
-    // Cap the errors, because each prints the whole list. Only one storage version is valid anyway.
+    // Cap the number of errors, because each error prints all of `storedVersions`. A valid CRD has only one storage
+    // version anyway.
     for name in stored.take(8).filter(|name| !all.iter().any(|version| version.as_str() == Some(name))) {
         errors.push(FieldError::invalid(
             path,
