@@ -1,5 +1,5 @@
-//! The fields and values that masters of an earlier release drop, reject or do not know. These fields are gated until
-//! the upgrade is finished: they are rejected if a user wrote them, and dropped if a component or a default set them.
+//! Fields and values that are gated until an upgrade is finished, because older masters drop, reject or do not know
+//! them. A gated field is rejected if a user wrote it, and dropped if a component or a default set it.
 
 use knarr_schema::Natives;
 use knarr_schema::gates::Action::{self, Drop, Reject, RejectValue};

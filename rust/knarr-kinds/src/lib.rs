@@ -1,9 +1,9 @@
 //! The Rust code of the kinds: rules, defaults, preparation, table cells and admission that a declaration cannot
 //! express.
 //!
-//! Each kind or family of kinds has one file or folder. Its `NATIVES` lists its functions under the names that
-//! declarations (python/knarr/api) use. `python -m tools generate natives` adds a new file to the list below; no other
-//! code has to know it.
+//! Each kind or family of kinds has one module. The module's `NATIVES` lists its functions under the names that
+//! declarations (python/knarr/api) use. `python -m tools generate natives` adds a new module to the list below. No
+//! other code has to change.
 //!
 //! Knows: objects as values, and Kubernetes' rules for them. Does not know: requests, stores, HTTP, which kinds are
 //! served.

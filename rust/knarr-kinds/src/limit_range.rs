@@ -30,8 +30,8 @@ fn quantity_entries<'v>(item: &'v Value, field: &str) -> impl Iterator<Item = (&
     map.filter_map(|(name, value)| Some((name, parse_quantity(value)?)))
 }
 
-/// Fills in a LimitRange item of type Container. The default limit falls back to the maximum, and the default request
-/// to the default limit or else the minimum.
+/// Fills in a LimitRange item of type Container. A missing default limit is set to the maximum. A missing default
+/// request is set to the default limit, or else to the minimum.
 fn default_container_limits(item: &mut Value) {
     if text(item, "type") != "Container" {
         return;
@@ -227,7 +227,7 @@ fn apply_defaults(range: &Value, pod: &mut Value) {
     }
 }
 
-/// Adds the missing resources of a container; returns their names.
+/// Copies `defaults` to a container's requests or limits, for the resources that it omits. Returns the added names.
 fn add_missing_resources(container: &mut Value, which: &str, defaults: &Map) -> Vec<Str> {
     let resources = container.make_map().entry("resources").make_map();
     let has = |name: &str| resources.get(which).is_some_and(|amounts| amounts.get(name).is_some());

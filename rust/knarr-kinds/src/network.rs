@@ -61,7 +61,7 @@ impl Network {
         Self::parse(text).filter(|network| network.family == Family::Ipv6 || (8..=30).contains(&network.prefix))
     }
 
-    /// The distance from the first address to the last. The number of addresses may not fit into 128 bits.
+    /// The distance from the first address to the last. Unlike the number of addresses, it always fits into 128 bits.
     pub fn last_offset(self) -> u128 {
         u128::MAX.checked_shr(u32::from(128 - self.family.bits() + self.prefix)).unwrap_or(0)
     }

@@ -98,7 +98,7 @@ impl Plugin for ServiceAccount {
         self.validate(request, pod, reads)
     }
 
-    /// Checks the pod's references to Secrets. It runs again after webhooks, which may have added some.
+    /// Checks the pod's references to Secrets. The check runs again after webhooks, which may have added references.
     fn validate(&self, request: &AdmissionRequest<'_>, pod: &Value, reads: Reads<'_>) -> Result<(), Denial> {
         if !request.creates_object() && !adds_ephemeral_containers(request) {
             return Ok(());

@@ -35,7 +35,8 @@ pub const NATIVES: Natives = Natives {
 /// The prefix of the allocation keys that reserve ServiceCIDR ranges.
 pub const KEY_PREFIX: &str = "servicecidrs/";
 
-/// The key of an address. It has the canonical text, so that two spellings of an address cannot both be allocated.
+/// The allocation key of an address. The key uses the canonical spelling, so that an address cannot be allocated twice
+/// under different spellings.
 pub fn ip_key(address: IpAddr) -> String {
     let family = if address.is_ipv4() { Family::Ipv4 } else { Family::Ipv6 };
     format!("{}{address}", address_prefix(family))

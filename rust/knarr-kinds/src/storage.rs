@@ -109,7 +109,7 @@ fn validate_lifecycle_modes(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Replaces an empty list of drivers with null, as Kubernetes returns it.
+/// Replaces an empty list of drivers with null, because Kubernetes returns null in that case.
 fn clear_empty_drivers(node: &mut Value, _: Option<&Value>) {
     if node.path(&["spec", "drivers"]).and_then(Value::as_list).is_some_and(<[Value]>::is_empty) {
         node.set_path(&["spec", "drivers"], Value::Null);

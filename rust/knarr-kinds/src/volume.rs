@@ -208,7 +208,9 @@ fn validate_affinity_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Checks an updated claim: its volume can be set once, and after that the claim can only grow.
+/// Checks an updated claim. Its volume and StorageClass can each be set once. Once the claim is bound, its storage
+/// request and VolumeAttributesClass may change. A lowered request must stay above the capacity in the status. The rest
+/// of the spec is immutable.
 fn validate_claim_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let Some(old) = scope.old else { return };
     let before = old.get("spec").unwrap_or(&NULL);
@@ -339,7 +341,7 @@ impl Behavior for StorageClassBehavior {
     }
 }
 
-/// Gives a claim without a class the default StorageClass, or the newest of several defaults.
+/// Sets the default StorageClass on a claim that has no class. If there are several defaults, the newest wins.
 struct DefaultStorageClass;
 
 fn has_class(claim: &Value) -> bool {
@@ -400,7 +402,8 @@ impl Plugin for PersistentVolumeClaimResize {
     }
 }
 
-/// Keeps claims and volumes while they are in use, with a finalizer that the protection controllers remove.
+/// Adds a finalizer that protects claims and volumes from deletion while they are in use. The protection controllers
+/// remove the finalizer.
 struct StorageObjectInUseProtection;
 
 impl Plugin for StorageObjectInUseProtection {

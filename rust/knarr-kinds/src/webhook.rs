@@ -106,8 +106,8 @@ fn validate_resource_patterns(rule: &Value, path: &Path<'_>, errors: &mut Vec<Fi
         errors.push(FieldError::required(path.text(), ""));
     }
     let (mut with_any_subresource, mut of_any_resource) = (BTreeSet::new(), BTreeSet::new());
-    // Whether the last pattern without a subresource names a specific resource. As in Kubernetes, the check against `*`
-    // ignores the earlier patterns.
+    // Among the patterns without a subresource, whether the last one is a name rather than `*`. As in Kubernetes, only
+    // that last pattern is checked for an overlap with `*`.
     let mut names_resource = false;
     for (index, one) in given.iter().enumerate() {
         let place = || path.index(index).text();

@@ -101,7 +101,7 @@ fn validate_template_labels(given: &TemplateLabelOptions, scope: &Scope<'_>, err
     }
     let Ok(parsed) = LabelSelector::from_value(selector) else { return };
     let unset = |field: &str| is_unset(selector.get(field).unwrap_or(&NULL));
-    // A missing selector matches nothing; an empty one matches everything.
+    // Skip only an empty selector, which matches everything. A missing selector matches nothing.
     if selector.is_null() || !unset("matchLabels") || !unset("matchExpressions") {
         validate_selects_template(scope, &parsed, errors);
     }
@@ -125,7 +125,7 @@ fn validate_template_meta(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct SelectorOptions {
-    /// Kubernetes' name for the kind in the error about an empty selector.
+    /// The name that Kubernetes uses for this kind when it reports an empty selector.
     #[serde(default = "default_kind")]
     of: String,
     /// Kubernetes' text for an invalid selector.

@@ -22,7 +22,7 @@ static KINDS: LazyLock<BTreeMap<String, CompiledKind>> = LazyLock::new(|| {
         .collect()
 });
 
-/// The valid objects that a real server accepted, as it returned them.
+/// The valid objects that a real server accepted, in the form in which they were sent.
 static SEEDS: LazyLock<Vec<(String, Value)>> = LazyLock::new(|| {
     let verdicts: serde_json::Value = serde_json::from_str(include_str!("../testdata/verdicts.json")).unwrap();
     let good = verdicts["create"].as_array().unwrap().iter().filter(|case| case.get("object").is_some());
@@ -76,7 +76,7 @@ fn arbitrary() -> impl Strategy<Value = Value> {
     })
 }
 
-/// Puts `value` at the place that `steps` select, by walking over whatever exists there.
+/// Puts `value` somewhere inside `into`. Each of `steps` chooses which existing child to descend into.
 fn graft(into: &mut Value, steps: &[u8], value: Value) {
     let Some((step, rest)) = steps.split_first() else {
         *into = value;

@@ -42,7 +42,7 @@ fn user() -> User {
     User { name: "admin".into(), uid: String::new(), groups: vec!["system:masters".into()], extra: Vec::new() }
 }
 
-/// Runs the server's steps before it stores a new object. An error holds the message or the causes.
+/// Runs the steps that the server takes before it stores a new object. An error holds the message or the causes.
 fn create(kind: &CompiledKind, given: &serde_json::Value) -> Result<Value, Verdict> {
     let mut given = value(given);
     for field in ["apiVersion", "kind"] {
@@ -117,7 +117,7 @@ fn text(value: &Value) -> String {
 fn causes(errors: &[FieldError]) -> Vec<(String, String, String)> {
     let mut all: Vec<_> = errors.iter().map(|e| (e.reason.cause().to_string(), e.path.clone(), e.message())).collect();
     all.sort();
-    // Kubernetes repeats a cause that several of its functions find; the message of the Status names it once.
+    // Ignore duplicates. Kubernetes repeats a cause if several checks find it, but its Status message names it once.
     all.dedup();
     all
 }
@@ -127,7 +127,7 @@ fn expected_causes(case: &serde_json::Value) -> Vec<(String, String, String)> {
     let mut all: Vec<_> =
         case["causes"].as_array().unwrap().iter().map(|c| (text(&c[0]), text(&c[1]), text(&c[2]))).collect();
     all.sort();
-    // Kubernetes repeats a cause that several of its functions find; the message of the Status names it once.
+    // Ignore duplicates. Kubernetes repeats a cause if several checks find it, but its Status message names it once.
     all.dedup();
     all
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::line::Source;
 
-/// A namespace's time slice, which is about as long as the collector spends on a busy log in one turn.
+/// A namespace's time slice. One turn of the collector on a busy log takes about this long.
 const TIME_SLICE: Duration = Duration::from_millis(20);
 
 #[derive(Default)]

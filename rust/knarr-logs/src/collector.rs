@@ -24,7 +24,7 @@ use crate::writer::SegmentWriter;
 const SEGMENTS_PER_STORE: u64 = 128;
 const SEGMENT_BYTES_MIN: u64 = 16 << 10;
 const SEGMENT_BYTES_MAX: u64 = 4 << 20;
-/// A segment's lines span at most the retention time divided by this.
+/// The retention time is divided by this to get the longest time span of a segment.
 const SEGMENTS_PER_AGE: i64 = 8;
 const EIO: i32 = 5;
 
@@ -279,7 +279,8 @@ impl SegmentOutput {
         let writer = match log.writer.take() {
             Some(writer) => writer,
             None => {
-                // Base the id on the time, so that it is not reused after all segments with higher ids were removed.
+                // Base the id on the time. A plain counter could reuse an id after the segments with the highest ids
+                // were removed.
                 self.last_log = (self.last_log + 1).max(now().unsigned_abs());
                 let (source, path, cursor) = (log.source.clone(), path.to_owned(), Cursor::default());
                 let preamble = Preamble { source, path, format: log.format, first_line: 0, cursor };

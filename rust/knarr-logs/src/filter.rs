@@ -27,7 +27,7 @@ pub struct Query {
     pub component: String,
     /// A regular expression in Go's syntax.
     pub grep: String,
-    /// `KEY=VALUE` or `KEY!=VALUE`, for the fields of a line in JSON.
+    /// Conditions on the fields of lines that are JSON: `KEY=VALUE` or `KEY!=VALUE`.
     pub conditions: Vec<String>,
     /// The start of the time range, inclusive.
     pub since: Option<i64>,

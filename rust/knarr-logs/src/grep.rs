@@ -29,7 +29,7 @@ pub(crate) struct Grep {
     dfa: DFA,
     /// Maximum number of bytes matched in one step.
     pub step_bytes: usize,
-    /// Whether the pattern can run over many lines at once with the same result.
+    /// Whether searching many lines at once gives the same result as searching them one by one.
     pub can_scan_blocks: bool,
     /// Lines are matched without their color codes, unless the pattern contains the escape character.
     pub ignores_colors: bool,

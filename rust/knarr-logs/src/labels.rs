@@ -1,4 +1,4 @@
-//! The labels of a pod, packed into one text that its containers share.
+//! The labels of a pod, packed into one string. The pod's containers share that string.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -97,7 +97,7 @@ impl<'de> Deserialize<'de> for Labels {
 #[derive(Default)]
 pub(crate) struct Interner {
     known: HashSet<Labels>,
-    /// The number of entries after the last removal of unused ones.
+    /// The size of `known` right after its unused entries were last removed.
     used: usize,
 }
 

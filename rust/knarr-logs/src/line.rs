@@ -10,7 +10,7 @@ use crate::labels::Labels;
 /// Lines are truncated to this many bytes, which bounds the size of a block and the memory for partial lines.
 pub const LINE_BYTES_MAX: usize = 1 << 20;
 pub(crate) const NANOS_PER_SECOND: i64 = 1_000_000_000;
-/// The length limit of an image's or owner's name. The API accepts longer names, but no such image or owner exists.
+/// The length limit of an image's or owner's name. The API accepts longer names, but no real image or owner has one.
 const NAME_BYTES_MAX: usize = 1024;
 /// A source's summary keeps image, owners and labels only if they total at most this many bytes.
 const DETAILS_BYTES_MAX: usize = 1024;

@@ -12,7 +12,7 @@ use crate::files::write_atomically;
 use crate::line::{Source, Span};
 
 const FILE: &str = "losses.json";
-/// Maximum number of detailed losses. Beyond it, the namespace with the most losses drops its oldest entry.
+/// At most this many losses are recorded in detail. Beyond that, the namespace with the most entries drops its oldest.
 const LOSSES_MAX: usize = 256;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

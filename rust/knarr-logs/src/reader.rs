@@ -20,7 +20,7 @@ use crate::store::Store;
 
 /// A search yields after this long, so that concurrent searches take turns.
 pub(crate) const READ_TIME_MAX: Duration = Duration::from_millis(30);
-/// The time limit for reading a receiver's batch, which is usually full long before.
+/// The time limit for reading a batch for a receiver. The batch is usually full long before this limit.
 const BATCH_TIME_MAX: Duration = Duration::from_secs(10);
 /// The memory for buffered lines, divided among the logs of a round. If a block's matching lines exceed the log's
 /// share, the block is scanned again later.
@@ -247,8 +247,8 @@ impl Reader {
                 if segment.end_line > part.end_line {
                     if known.is_some() && segment.first_line > part.end_line {
                         if !part.segments.is_empty() {
-                            // Lines are missing before this segment. End the log's round before the gap, because the
-                            // reader may never get that far. The next round reports the gap.
+                            // Lines are missing before this segment. Do not report the gap yet, because the reader may
+                            // never get that far. This round stops reading the log at the gap, and the next reports it.
                             continue;
                         }
                         gaps.push(loss_notice(segment, Reason::Retention, segment.first_line - part.end_line));
@@ -341,7 +341,8 @@ impl LogReader {
         let Some(open) = &mut self.open else { return };
         let Some(block @ (_, header)) = open.next_block else { return };
         let segment = &self.segments[0];
-        // Restrict the range: compaction may have merged in lines that were already read or are newer than the round.
+        // Restrict the range of lines. After a compaction, the block may also contain lines that were already read, or
+        // that were stored after the round began.
         let lines = self.next_line..header.end_line().min(segment.end_line);
         let mut hits = match scanner.scan(&open.blocks, &block, filter, deadline) {
             ScanResult::Hits(hits) => hits,

@@ -1,4 +1,4 @@
-//! Parses one record of a log file. A line that is long, or was cut by a rotation, has several.
+//! Parses one record of a log file. A line consists of several records if it is long, or if a rotation split it.
 //!
 //! ```text
 //! 2026-11-23T20:15:00.123456789Z stdout F text                        CRI; P instead of F: the line goes on
@@ -38,7 +38,8 @@ struct DockerRecord<'a> {
 /// The length of `2026-11-23T20:15:00`.
 const SECOND_BYTES: usize = 19;
 
-/// Parses records. It caches the last timestamp's seconds, so most records need only their fraction parsed.
+/// Parses records. It caches the last timestamp up to its whole second, so for most records it parses only the
+/// fractional seconds.
 #[derive(Default)]
 pub(crate) struct Parser {
     second_and_zone: Vec<u8>,
@@ -66,8 +67,8 @@ impl Parser {
         memchr(b'\n', &text).is_none().then(|| Record { time, stream, partial, text: text.into() })
     }
 
-    /// Parses a line of knarr or containerd. If it has no time, an indented line gets the previous line's time, as in a
-    /// traceback. Any other line gets the file's modification time.
+    /// Parses a line of knarr's or containerd's own log. A line without a timestamp gets the previous line's time if it
+    /// is indented, as in a traceback. Otherwise it gets the file's modification time.
     pub fn parse_plain<'a>(&mut self, bytes: &'a [u8], before: i64, modified: i64) -> Record<'a> {
         let first = split_word(bytes).0;
         let stamp = first.strip_prefix(b"time=\"").and_then(|rest| rest.strip_suffix(b"\"")).unwrap_or(first);

@@ -25,7 +25,8 @@ use crate::tail::ReadMode;
 pub const TAIL_LINES_MAX: u64 = 1_000_000;
 /// One call of `read` stops adding lines at this size.
 const CHUNK_BYTES: usize = 256 << 10;
-/// Maximum collector turns per log before a search. A log that is further behind is searched as far as it is stored.
+/// Before a search, the collector spends at most this many turns on each log. If a log still has uncollected lines
+/// after that, the search covers only its stored lines.
 const CATCH_UP_TURNS: usize = 4;
 
 pub struct Search {
@@ -47,7 +48,7 @@ enum SearchStage {
     /// Scanning the segments backwards for the time at which the tail begins.
     Tail {
         segments: Vec<Segment>,
-        /// The last segment, and its blocks that are left.
+        /// The reader of the last segment, and the blocks that are still to be scanned.
         open: Option<(BlockReader, Vec<(u64, Header)>)>,
         times: Vec<i64>,
         count: usize,

@@ -64,7 +64,7 @@ pub(crate) struct Preamble {
 #[derive(Clone, Debug)]
 pub(crate) struct Segment {
     pub id: SegmentId,
-    /// The summary of the source.
+    /// The source without its large details (`Source::summary`).
     pub source: Arc<Source>,
     pub first_line: u64,
     pub end_line: u64,
@@ -171,7 +171,7 @@ fn checksum(version: u32, preamble: &[u8]) -> u32 {
     hasher.finalize()
 }
 
-/// Reads the blocks of a segment. Its open file is unaffected if the segment is compacted or removed.
+/// Reads the blocks of a segment. The reader keeps the file open, so compaction or removal does not affect it.
 pub(crate) struct BlockReader {
     pub file: File,
     /// The offset of the next block.

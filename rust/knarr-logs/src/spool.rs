@@ -1,5 +1,5 @@
-//! Buffers an unfinished line. Long lines are spilled to a file, because each container can have two unfinished lines,
-//! one per stream.
+//! Buffers an unfinished line. Each container can have two unfinished lines, one per stream. Together they could take
+//! too much memory, so long lines are spilled to a file.
 
 use std::fs::{self, OpenOptions};
 use std::os::unix::fs::FileExt;
@@ -26,7 +26,7 @@ impl Spool {
         self.rest.extend_from_slice(text);
     }
 
-    /// Moves a long text to a file in `directory`. If the disk is full, it stays in memory.
+    /// Moves a long text to a file in `directory`. If the disk is full, the text stays in memory.
     pub fn spill(&mut self, directory: &Path) {
         static FILES: AtomicU64 = AtomicU64::new(0);
         if self.rest.len() <= MEMORY_BYTES_MAX {

@@ -24,7 +24,7 @@ use crate::tail::{ContainerPhase, ReadMode};
 
 /// How often the files are polled, with one stat(2) each. A search polls its own logs immediately.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// How often exited containers are checked, old segments removed and the losses saved.
+/// How often the store checks exited containers, removes old segments and saves the record of lost lines.
 const MAINTENANCE_INTERVAL: Duration = Duration::from_secs(10);
 /// Maximum number of chunks read from one log before the next log has its turn.
 const STEPS_PER_TURN: usize = 8;
@@ -99,7 +99,7 @@ impl Store {
         self.collector.lock().take().map_or(Ok(()), |(mut collector, _lock)| collector.save_losses())
     }
 
-    /// Follows the file at `path`, which need not exist yet. Calling it again for the same path sets the `Source` of
+    /// Follows the file at `path`, which need not exist yet. Another call for the same path changes the `Source` of
     /// the lines that are stored from then on.
     pub fn track(&self, path: &Path, format: Format, source: Source, running: bool) -> io::Result<()> {
         let phase = if running { ContainerPhase::Running } else { ContainerPhase::Exited };

@@ -1,4 +1,4 @@
-//! Follows the files of one log, and joins their records to lines.
+//! Follows the files of one log, and assembles their records into lines.
 //!
 //! No file stays open. Every read resumes from a [`Position`], just like the first read after a crash.
 
@@ -312,7 +312,8 @@ fn truncate_line(time: i64, stream: Stream, text: &[u8]) -> Line<'_> {
     Line { time, stream, truncated: true, text: &text[..boundary.unwrap_or(LINE_BYTES_MAX)] }
 }
 
-/// Finds the file of a position. A truncated file can have the same id as its copy; the length tells them apart.
+/// Finds the file that contains `position`. A file that was copied and then truncated can have the same id as its copy,
+/// so a file that is long enough for the position is preferred.
 fn find_file_index(files: &[LogFile], position: Position) -> Option<usize> {
     let long_enough = files.iter().rposition(|file| file.id == position.file && file.len >= position.offset);
     long_enough.or_else(|| files.iter().position(|file| file.id == position.file))

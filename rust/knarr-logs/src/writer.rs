@@ -1,7 +1,7 @@
 //! Appends to the last segment of a log, and compacts it.
 //!
-//! Lines are stored at once, so a quiet container makes many small blocks, which hardly compress. Compaction writes
-//! the segment again with those blocks merged. Lines keep their numbers.
+//! Lines are stored without delay, so a quiet container makes many small blocks, which hardly compress. Compaction
+//! rewrites the segment with those blocks merged. Lines keep their numbers.
 
 use std::fs::OpenOptions;
 use std::io::{self, Write};

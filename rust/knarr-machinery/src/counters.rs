@@ -66,7 +66,7 @@ async fn publish_object_usage(
     Ok(())
 }
 
-/// Returns the usage that terminating pods have released from this object's counters.
+/// Returns the part of this object's counters that terminating pods have already released.
 fn released_usage_of(
     machinery: &Machinery,
     reporter: &KindEntry,

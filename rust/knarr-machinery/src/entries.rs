@@ -11,13 +11,13 @@ use parking_lot::Mutex;
 
 use crate::author::{AUTHORS, Author, stable_hash};
 
-/// Without a session header, the writes of one user and program form one entry until they pause this long.
+/// Without a session header, writes by the same user and program share one history entry. A pause this long ends it.
 const BURST_PAUSE: Duration = Duration::from_secs(3);
 const BURST_DURATION_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of remembered bursts. A limit is needed because a client can invent any number of program names.
 const BURSTS_MAX: usize = 10_000;
 
-/// Writes of one user and program that follow each other closely.
+/// A series of writes in quick succession, by the same user and program.
 struct Burst {
     entry: u64,
     first: Instant,
@@ -53,7 +53,7 @@ impl Authors {
         self.keys[usize::from(self.next_key.fetch_add(1, Ordering::Relaxed)) % self.keys.len()].clone()
     }
 
-    /// Returns the hash that names the entry of a write.
+    /// Returns the hash that identifies the history entry to which a write belongs.
     pub fn entry(&self, author: &Author<'_>, session: &str, now: Instant) -> u64 {
         if !session.is_empty() {
             return session_hash(author.user, session);

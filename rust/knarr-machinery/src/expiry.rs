@@ -24,8 +24,8 @@ pub(crate) async fn remove_expired(machinery: &Arc<Machinery>) {
         || registry.iter().filter(|entry| entry.compiled.lifetime_seconds > 0 && entry.compiled.storage.is_none());
     let lifetimes: BTreeSet<u64> = expiring().map(|entry| entry.compiled.lifetime_seconds).collect();
     let due = machinery.ages.expired_revisions(second, revision, &lifetimes);
-    // Every member records the revisions, so that a new leader knows the ages immediately; only the leader removes
-    // objects.
+    // Only the leader removes objects. But every member samples the revision above, so that a new leader knows the
+    // objects' ages immediately.
     let standing = machinery.store.standing();
     if !standing.leads {
         return;

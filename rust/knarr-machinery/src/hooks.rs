@@ -68,7 +68,8 @@ pub trait Webhooks: Send + Sync {
 pub trait Guard: Send + Sync {
     fn may_write(&self, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), Status>;
 
-    /// Whether an update or apply may create its object. The request was authorized only for its own verb.
+    /// Checks that an update or apply may create its object. So far the request is authorized only for its own verb,
+    /// not for `create`.
     fn may_create(&self, request: &Request) -> Result<(), Status>;
 
     /// Runs an authorization check for a match condition or a policy.

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 /// The key prefix of Events, shared by both of their API groups.
 pub(crate) const EVENTS: &[u8] = b"core/events/";
 pub(crate) const EVENTS_END: &[u8] = b"core/events0";
-/// The most that a deletion adds to an object: a timestamp, a grace period and a finalizer.
+/// The most that an object grows when it is marked for deletion: by a timestamp, a grace period and a finalizer.
 const DELETION_MARK_BYTES: isize = 128;
 
 /// The namespace in a key `GROUP/PLURAL/NAMESPACE/NAME`. Empty for cluster-scoped objects and internal keys.
@@ -109,7 +109,7 @@ impl LiveBytes {
         self.state.lock().1.namespaces.get(namespace).map_or(0, |sum| usize::try_from(sum.bytes).unwrap_or(0))
     }
 
-    /// The bytes that marking all objects of a namespace for deletion may add.
+    /// The most bytes that a namespace can grow by if all of its objects are marked for deletion.
     pub fn deletion_mark_bytes(&self, namespace: &[u8]) -> usize {
         self.state.lock().1.namespaces.get(namespace).map_or(0, |sum| usize::try_from(sum.mark_bytes).unwrap_or(0))
     }

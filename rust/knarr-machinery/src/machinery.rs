@@ -140,8 +140,8 @@ impl Machinery {
         added
     }
 
-    /// Stops serving a kind: its watches end, and its paths are unknown. Current requests are completed. Its stored
-    /// objects remain, and are available again when the kind returns. Returns whether it was served.
+    /// Stops serving a kind: its watches end, and its paths are unknown. In-flight requests still finish. The stored
+    /// objects remain, and are available if the kind is added again. Returns whether the kind was being served.
     pub fn remove_kind(&self, group: &str, version: &str, plural: &str) -> bool {
         let _changing = self.registry_lock.lock();
         let registry = self.registry();
@@ -217,8 +217,8 @@ impl Machinery {
         self.guard.get().map(|guard| guard.authorize(user, access)).unwrap_or_default()
     }
 
-    /// Replaces the webhooks and policies from manifests. `by_plural` has lists of valid objects with defaults and
-    /// without a uid.
+    /// Replaces the webhooks and policies that come from manifests. `by_plural` maps each plural to a list of objects.
+    /// The objects must be valid, have their defaults set, and have no uid.
     pub fn set_admission_manifests(&self, by_plural: &Value) {
         let objects = |list: &Value| list.items().iter().cloned().map(Arc::new).collect::<Vec<_>>();
         let manifests = by_plural.entries().map(|(plural, list)| (plural.to_string(), objects(list)));
@@ -372,7 +372,7 @@ impl Machinery {
         self.renewals.count.load(Ordering::Relaxed)
     }
 
-    /// The number of pods that the fast path created from the cached result of an earlier create.
+    /// The number of pods created on the fast path, which reuses the cached result of an earlier create.
     pub fn fast_create_count(&self) -> u64 {
         self.replicas.count.load(Ordering::Relaxed)
     }

@@ -81,7 +81,7 @@ impl Quota {
     /// Updates and returns the usage at which the reserve begins.
     pub fn update_reserve_floor(&self, usage: &QuotaUsage) -> usize {
         let known = self.floor.load(Ordering::Relaxed);
-        // Raise the floor if usage is beyond the whole reserve. A member without a quota can write that much.
+        // Raise the floor if usage is beyond the whole reserve. This can happen if another member has no quota.
         let outgrown = usage.used > known.saturating_add(5 * reserve_step_bytes(usage.quota));
         let floor = if outgrown { usage.used } else { known.min(usage.used) }.max(usage.quota);
         if floor != known {

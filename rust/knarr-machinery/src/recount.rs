@@ -1,5 +1,5 @@
 //! Corrects counters that can go stale. A counter goes stale if an object's contribution depends on another object,
-//! and that other object changes. The leader visits the objects that report such counters (ResourceQuotas) in turn.
+//! and that other object changes. ResourceQuotas report such counters, so the leader recounts them one after another.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,7 +19,7 @@ use crate::write::count::synthetic_create_request;
 /// The average number of objects that are counted again in a second. That takes a few hundredths of a core.
 const OBJECTS_PER_SECOND: usize = 1_000;
 
-/// Recounts the next few reporting objects, starting where the previous call stopped. Call it once a second.
+/// Recounts the usage of the next few ResourceQuotas, starting where the previous call stopped. Call it once a second.
 pub(crate) async fn recount(machinery: &Machinery) {
     let standing = machinery.store.standing();
     if !standing.leads || standing.level < LEVEL_COUNTERS {

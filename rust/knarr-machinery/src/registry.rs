@@ -47,7 +47,7 @@ impl KindEntry {
         Self { compiled, resource, api_version, prefix, serial, head, served_versions: forms }
     }
 
-    /// The key prefix for objects of a kind. If the kind is another form of a stored kind, it is that kind's prefix.
+    /// The key prefix for objects of a kind. A kind that is stored as another kind shares that kind's prefix.
     pub(crate) fn prefix_of(compiled: &CompiledKind) -> Bytes {
         let (group, plural) = match &compiled.storage {
             Some(storage) => (storage.group.as_str(), storage.plural.as_str()),
@@ -71,19 +71,19 @@ impl KindEntry {
         self.compiled.custom.as_ref().filter(|custom| custom.webhook().is_some())
     }
 
-    /// Returns the selectable fields to store in a record. The name is not among them.
+    /// Returns the selectable fields to store in a record. They exclude metadata, such as the object's name.
     pub(crate) fn selectable_fields(&self, value: &Value) -> Vec<(Str, Str)> {
         let mut fields = self.compiled.selectable_values(value);
         fields.retain(|(field, _)| !field.starts_with("metadata."));
         fields
     }
 
-    /// Passes the kind's schema, which can convert to its other versions, to a closure.
+    /// Calls `with` with the kind's schema. The schema can convert objects to the kind's other versions.
     pub fn with_schema<T>(&self, with: impl FnOnce(Schema<'_>) -> T) -> T {
         self.served_versions.with_schema(&self.compiled, with)
     }
 
-    /// The group and kind of the storage version, which validation errors name.
+    /// The group and kind of the storage version. Validation errors use these names.
     pub(crate) fn stored_kind(&self) -> (&str, &str) {
         match &self.compiled.storage {
             Some(storage) => (&storage.group, &storage.kind),

@@ -116,7 +116,7 @@ pub struct Options {
     pub pretty: bool,
     /// `includeObject` of a Table: None, Metadata (default) or Object.
     pub include_object: Str,
-    /// The Raft term of the leader that decided on this write. The write fails in any other term. Set by a header,
+    /// The Raft term of the leader that decided to make this write. The write fails in any other term. Set by a header,
     /// never by the query.
     pub term: Option<Term>,
     /// Whether to skip webhooks and policies, because the write is a step of a request that they have already admitted,
@@ -137,12 +137,13 @@ pub struct Caller {
     pub session: Str,
     /// The header Kubectl-Command, such as `kubectl apply`.
     pub command: Str,
-    /// The user and User-Agent for whom the server makes this write, as in an eviction. Only the server sets this.
+    /// The client's user and User-Agent, if the server makes this write for a client, as in an eviction. Only the
+    /// server sets this.
     pub on_behalf_of: Option<Arc<(Arc<User>, Str)>>,
 }
 
 impl Caller {
-    /// Reads the headers. `header` takes a name in lower case, and returns an empty text if it is missing.
+    /// Reads the headers. `header` looks up a header by its lowercase name, and returns "" for a missing header.
     pub fn from_headers<'a>(header: impl Fn(&'static str) -> &'a str) -> Self {
         let session = header("kubectl-session").into();
         Self { session, command: header("kubectl-command").into(), on_behalf_of: None }

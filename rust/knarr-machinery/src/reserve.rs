@@ -1,16 +1,16 @@
 //! Which writes a full store still accepts.
 //!
-//! The quota counts live records except Events. Deleting, marking for deletion and writes that add no bytes always
-//! pass. Other writes may use a reserve above the quota. A write's [`Priority`] decides how much of it:
+//! The quota counts live records except Events. A write always passes if it deletes an object, marks one for deletion,
+//! or adds no bytes. Other writes may use a reserve above the quota. Their [`Priority`] decides how much they may use:
 //!
 //! ```text
 //!   0                      quota       +1             +2          +3          +4 steps, each a 16th of the quota
 //!   |------ Ordinary --------|--Update--|--Components--|--Cleanup--|--Masters--|
 //! ```
 //!
-//! If a lowered quota leaves the store beyond all levels, the reserve begins at the store's size and moves down as the
-//! store shrinks. Events get an extra quarter of the quota. None of this is replicated: each member checks the writes
-//! that it proposes.
+//! If the quota is lowered so far that the store exceeds all four steps, the reserve begins at the store's size and
+//! moves down as the store shrinks. Events get an extra quarter of the quota. None of this is replicated: each member
+//! checks the writes that it proposes.
 //!
 //! Before the store is full, a namespace's size is limited to `SHARE_FACTOR` times the free space. So a single
 //! namespace can fill eight ninths of the quota, and the largest namespace is refused first. The free space excludes
@@ -55,7 +55,7 @@ const SHARE_FACTOR: usize = 8;
 const HISTORY_FILL_SECONDS: usize = 10;
 /// Bytes per second that each namespace may write while the history awaits compaction.
 const OVERDRAFT_BYTES_MAX: usize = 256 << 10;
-/// A tenant's writes up to this size, such as Leases, are limited only by its request rate.
+/// Writes up to this size, such as Leases, do not count against a tenant's write rate, only against its request rate.
 pub(crate) const UNMETERED_BYTES_MAX: usize = 2 << 10;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -117,7 +117,8 @@ impl Put<'_> {
         is_deleting(self.value) && self.old.is_some_and(|old| !is_deleting(&old.value))
     }
 
-    /// The namespace whose share the put counts against; None for the cluster's own objects and for deletion marks.
+    /// The namespace that is charged for the put. None if the object is the cluster's own, or if the put marks the
+    /// object for deletion.
     fn charged_namespace(&self) -> Option<&[u8]> {
         let namespace = namespace_of(self.key);
         let is_exempt = matches!(namespace, b"" | b"kube-system" | b"kube-node-lease") || self.begins_deletion();
@@ -191,8 +192,9 @@ impl Machinery {
         StoreLimits::for_quota(self.quota.bytes.load(Ordering::Relaxed)).history_bytes_max
     }
 
-    /// Limits a namespace's write rate (429), so that it cannot flush the history from which other watches resume. The
-    /// limit applies once the history is a quarter full, and allows a burst of another quarter.
+    /// Limits a namespace's write rate (429). Otherwise its writes could push out the history that other clients need
+    /// to resume their watches. The limit applies once the history is a quarter full, and allows a burst of another
+    /// quarter.
     fn charge_write_rate(&self, put: &Put<'_>) -> Result<(), Status> {
         let unmetered_bytes = match put.writer {
             WriterClass::Server | WriterClass::Administrator => usize::MAX,
@@ -283,7 +285,8 @@ impl Machinery {
         }
     }
 
-    /// Fails if the put's namespace would exceed its share. `adding` includes the other in-flight writes.
+    /// Fails if the put's namespace would exceed its share. `adding` is the bytes that all in-flight writes add,
+    /// including this put.
     fn check_namespace_share(&self, put: &Put<'_>, used: usize, adding: usize, max: usize) -> Result<(), Status> {
         let Some(namespace) = put.charged_namespace() else { return Ok(()) };
         let free = max.saturating_sub(used + adding);

@@ -86,7 +86,7 @@ pub fn compile_schema_rules(schema: &Value, path: &Path<'_>, errors: &mut Vec<Fi
 struct SchemaContext {
     /// The CEL declaration, if it has been built yet.
     decl: Option<Arc<Decl>>,
-    /// How many values of one object this schema can apply to. None if unbounded.
+    /// The most values that this schema can apply to within one object. None if unbounded.
     count: Option<u64>,
     /// The path below which old and new values cannot be correlated.
     uncorrelated: Option<String>,

@@ -197,8 +197,8 @@ fn validate_combinator_subschema(schema: &Value, skip: bool, path: &Path<'_>, er
     }
 }
 
-/// Checks that `structure` declares every field that combinators mention. `at` is the path in the structure, and `by`
-/// the path in the combinator.
+/// Checks that every field mentioned in a combinator is also declared in `structure`. `at` is the path in the
+/// structure, and `by` is the path in the combinator.
 fn validate_completeness(
     schema: &Value,
     structure: &Value,

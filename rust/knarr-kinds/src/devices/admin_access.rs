@@ -1,5 +1,6 @@
-//! The plugin DeviceAdminAccess. Admin access reaches devices that other claims use, so a claim may request it only in
-//! a namespace with the admin-access label. Kubernetes makes this check during validation, so the refusal is a 422.
+//! The plugin DeviceAdminAccess. With admin access, a claim can reach devices that other claims use. So a claim may
+//! request admin access only if its namespace has the admin-access label. Kubernetes makes this check during
+//! validation, so the refusal is a 422.
 
 use knarr_schema::FieldError;
 use knarr_schema::admission::{AdmissionRequest, Denial, ObjectQuery, Operation, Pass, Plugin, Reads, find_object};

@@ -14,8 +14,8 @@ use crate::list;
 /// one scheduling attempt.
 const COMPILE_WORK_MAX: u64 = DEVICE_SEARCH_STEPS_MAX / 2;
 
-/// Compiles the selectors in the spec of a class or the `devices` of a claim. Selectors that are already in the old
-/// object are accepted without a check.
+/// Compiles the selectors in a class's spec or in a claim's `devices`. Selectors that are already in the old object are
+/// accepted without a check.
 pub fn validate(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let stored = scope.old.into_iter().flat_map(|old| expressions(old, ""));
     let mut valid: BTreeSet<&str> = stored.map(|(_, source)| source).collect();

@@ -32,7 +32,7 @@ pub fn validate_attribute_count(scope: &Scope<'_>, errors: &mut Vec<FieldError>)
     }
 }
 
-/// Checks that no condition of a device means both success and failure.
+/// Checks that no condition is in both a device's `bindingConditions` and its `bindingFailureConditions`.
 pub fn validate_distinct_conditions(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let successes: BTreeSet<_> = list(scope.value, "bindingConditions").iter().map(Value::as_str).collect();
     let path = scope.path.field("bindingFailureConditions");

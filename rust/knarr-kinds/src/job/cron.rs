@@ -6,7 +6,7 @@
 
 use knarr_value::duration;
 
-/// Every name in the IANA time zone database, like in Go's copy of it.
+/// Every name in Go's copy of the IANA time zone database.
 const TIME_ZONES: &str = include_str!("time_zones.txt");
 
 /// A parsed cron schedule.

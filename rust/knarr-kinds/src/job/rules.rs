@@ -143,7 +143,7 @@ pub fn validate_template_update(scope: &Scope<'_>, errors: &mut Errors) {
     }
 }
 
-/// Checks that a Job's generated selector and labels match only this Job.
+/// Checks a Job's generated selector and labels, so that the selector matches only this Job's pods.
 pub fn validate_generated_selector(scope: &Scope<'_>, errors: &mut Errors) {
     let (metadata, spec) = (scope.get("metadata"), scope.get("spec"));
     let selector = spec.get("selector").unwrap_or(&NULL);

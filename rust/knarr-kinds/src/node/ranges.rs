@@ -35,12 +35,12 @@ const ADDED_RANGES_ANNOTATION: &str = "knarr.dev/pod-ranges";
 const IPV6_RANGES_ANNOTATION: &str = "knarr.dev/pod-ranges-ipv6";
 const IPV6_NODE_PREFIX_ANNOTATION: &str = "knarr.dev/node-cidr-mask-size-ipv6";
 const IPV6_NODE_PREFIX_DEFAULT: u8 = 64;
-/// The annotation of a Node that says "ready" if its host can give pods IPv6 addresses.
+/// A Node annotation. Its value is "ready" if the Node's host can give IPv6 addresses to pods.
 const IPV6_STATE_ANNOTATION: &str = "knarr.dev/ipv6";
 const UNCHANGEABLE: &str = r#"node updates may not change podCIDR except from "" to valid"#;
 /// The runtime of a hollow node (in `status.nodeInfo.containerRuntimeVersion`).
 const HOLLOW_RUNTIME: &str = "hollow://";
-/// The number of recent range offers to remember, far more than the Nodes that a master creates at once.
+/// How many recently offered ranges to remember. A master creates far fewer Nodes than this at once.
 const OFFERS_MAX: usize = 4096;
 const RANDOM_TRIES: usize = 32;
 
@@ -95,7 +95,7 @@ fn allocation_key(range: Network) -> String {
     format!("{PREFIX}{}/{}", full_address(range), range.prefix)
 }
 
-/// The first address of a range. IPv6 is written in full, so that the keys of neighbouring ranges start alike.
+/// The first address of a range. IPv6 is written in full, so that the keys of neighbouring ranges share a prefix.
 fn full_address(range: Network) -> String {
     match range.address(0) {
         IpAddr::V4(address) => address.to_string(),
@@ -103,7 +103,7 @@ fn full_address(range: Network) -> String {
     }
 }
 
-/// The text with which [`full_address`] starts for every range inside this range.
+/// The common prefix of [`full_address`] for all ranges inside `range`.
 fn shared_start(range: Network) -> String {
     let (address, prefix) = (full_address(range), usize::from(range.prefix));
     match range.family {
@@ -279,9 +279,9 @@ impl Behavior for PodCidrAllocator {
 }
 
 impl RangePicker {
-    /// Picks the next free range round-robin, so that a released range is not reused at once and concurrent Nodes try
-    /// different ones. If the Node has just lost a race for a range, another master is trying the same ranges in the
-    /// same order, so the search starts at a random range.
+    /// Picks the next free range round-robin. So a released range is not reused at once, and concurrent Nodes try
+    /// different ranges. If the Node has just lost a race for a range, the search starts at a random range instead,
+    /// because another master is trying the same ranges in the same order.
     fn next_free_range(&self, cluster: &dyn Cluster, all: Network, size: u8, uid: &str) -> Option<Network> {
         let count = all.subnet_count(size);
         let at = |index: u64| all.subnet(size, index % count);

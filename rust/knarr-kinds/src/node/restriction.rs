@@ -26,7 +26,7 @@ const EXPANSION_FIELDS: [[&str; 2]; 6] = [
     ["metadata", "managedFields"],
 ];
 
-/// Maps each volume or projection type that reads API objects to the resource name shown in errors.
+/// The volume and projection types that read API objects, each with the resource name to show in errors.
 const API_SOURCES: [(&str, &str); 10] = [
     ("configMap", "configmaps"),
     ("secret", "secrets"),
@@ -339,7 +339,7 @@ fn admit_pod_certificate(
     let qualified = |field: &str| quote(&format!("{}/{}", request.namespace, spec(field)));
     let pod_name = qualified("podName");
     let subject = format!("PodCertificateRequest for pod {pod_name}");
-    // A missing or replaced object gives 500 and not 403, which tells a kubelet that a retry may succeed.
+    // A missing or replaced object gives 500 instead of 403, because a 500 tells a kubelet that a retry may succeed.
     let outdated = |message: String| Denial { code: 500, reason: "", message, ..not_found("", "") };
     let find = |singular: &str, field: &str, shown: String| {
         find_object(reads, &format!("{singular}s"), spec(field)).ok_or_else(|| {

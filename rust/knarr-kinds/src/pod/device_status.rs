@@ -14,7 +14,7 @@ const HEALTH: &str = "allocatedResourcesStatus";
 const UNKNOWN_CLAIM: &str = "must match one of the container's resource claims as 'claim:<claimName>/<requestName>' when container.resources.claims[*].request is set or 'claim:<claimName>' when it is empty";
 
 type Containers<'v> = BTreeMap<&'v str, &'v Value>;
-/// Pairs of a container's name and a `claim:` name that its status may list.
+/// The `claim:` names that each container's status may list, as pairs of container name and `claim:` name.
 type ClaimNames<'v> = BTreeSet<(&'v str, String)>;
 
 /// Validates the claim for extended resources, and the names in the health reports of a Pod's containers.

@@ -10,8 +10,8 @@ use knarr_schema::rules::{NULL, Scope};
 use super::update::format_spec_diff;
 use crate::{index_by_field, list, text};
 
-/// Checks a PodSpec on an update through the subresource: names are unique within the pod, targets exist, existing
-/// containers do not change.
+/// Checks a PodSpec on an update through the subresource. Container names must be unique within the pod, and each
+/// target container must exist. Existing ephemeral containers must not change.
 pub fn validate_containers_update(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let containers = ["containers", "initContainers"].into_iter().flat_map(|field| list(scope.value, field));
     let others: BTreeSet<&str> = containers.map(|container| text(container, "name")).collect();

@@ -42,7 +42,8 @@ fn merge_label_keys_into_term(term: &mut Value, labels: &Map) {
     add_requirements(term, labels, "mismatchLabelKeys", "NotIn");
 }
 
-/// Adds a selector requirement for each label key in `field`. A term without a selector is left to match nothing.
+/// Adds a selector requirement for each label key in `field`. A term without a selector stays unchanged, so it still
+/// matches nothing.
 fn add_requirements(term: &mut Value, labels: &Map, field: &str, operator: &str) {
     let keys = term.list_at(&[field]).to_vec();
     for key in keys.iter().filter_map(Value::as_str) {

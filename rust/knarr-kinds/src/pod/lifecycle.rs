@@ -35,8 +35,8 @@ impl Behavior for PodBehavior {
         }
     }
 
-    /// Refuses a binding if the node runs an old agent that lacks a feature which the pod needs. The Node is parsed
-    /// only if the pod needs any feature.
+    /// Refuses a binding if the pod needs a feature that the node's old agent lacks. The Node is parsed only if the pod
+    /// needs at least one feature.
     fn validate_parent(&self, cluster: &dyn Cluster, pod: &Value) -> Result<(), Refusal> {
         let required = pod.get("spec").map(NodeFeatures::required_to_run).unwrap_or_default();
         if required.is_empty() {
@@ -136,7 +136,7 @@ fn validate_binding(binding: &Value) -> Result<(), Refusal> {
     }
 }
 
-/// Checks the pod's annotations after a Binding's were merged in, by the same rules as for an update of the pod.
+/// Checks the pod's annotations after the Binding's annotations were added. The rules are those for a pod update.
 fn validate_merged_annotations(pod: &Value, before: &Value) -> Result<(), Refusal> {
     let parent = Path::ROOT.field("metadata");
     let path = parent.field("annotations");
@@ -146,7 +146,7 @@ fn validate_merged_annotations(pod: &Value, before: &Value) -> Result<(), Refusa
     if errors.is_empty() { Ok(()) } else { Err(Refusal::Invalid(errors)) }
 }
 
-/// Sets labels or annotations. They stay sorted, so that an update without a change is recognized as such.
+/// Sets labels or annotations, and keeps them sorted, so that a later no-op update does not look like a change.
 fn merge_metadata(object: &mut Value, field: &str, entries: impl Iterator<Item = (Str, Value)>) {
     let mut entries = entries.peekable();
     if entries.peek().is_some() {

@@ -17,8 +17,8 @@ const RESIZABLE_LISTS: [&str; 2] = ["initContainers", "containers"];
 const RESOURCE_LISTS: [&str; 2] = ["requests", "limits"];
 const RESIZABLE: [&str; 2] = ["cpu", "memory"];
 
-/// Keeps a resize request's changes to resources and resize policies, and reverts its other changes. Adding, removing
-/// or renaming a container is not reverted, so that validation rejects the request.
+/// Reverts all changes in a resize request, except those to resources and resize policies. Adding, removing or renaming
+/// a container is not reverted either, so that validation rejects the request.
 pub fn prepare_resize(pod: &mut Value, old: Option<&Value>) {
     let Some(old) = old else { return };
     let was = old.get("spec").unwrap_or(&NULL);

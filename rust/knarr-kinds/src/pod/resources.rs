@@ -250,7 +250,8 @@ pub fn validate_overhead(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     validate_as_container_resources(&Scope { value: &limits, old: None, ..*scope }, errors);
 }
 
-/// Checks that the containers fit within the pod-level resources. The calling rule group's root must be the PodSpec.
+/// Checks that the containers fit within the pod-level resources. Use this rule only in a rule group whose root is the
+/// PodSpec.
 pub fn validate_containers_fit_pod(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let spec = scope.frame.value;
     let of_pod = |which: &str, name: &str| scope.get(which).get(name).and_then(parse_quantity);

@@ -124,8 +124,8 @@ pub fn validate_os_name(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Rejects a sysctl that belongs to a kernel namespace which the pod shares with the host. The calling rule group's
-/// root must be the PodSpec.
+/// Rejects a sysctl if the pod shares the sysctl's kernel namespace with the host. Use this rule only in a rule group
+/// whose root is the PodSpec.
 pub fn validate_host_sysctls(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     const IPC_SYSCTLS: [&str; 10] =
         ["sem", "shm", "shmall", "shmmax", "shmmni", "shm_rmid_forced", "msg", "msgmax", "msgmnb", "msgmni"];

@@ -1,5 +1,5 @@
-//! Rules that a template stored by an earlier release may violate. Objects that a workload creates from its template
-//! are exempt, or else the workload could not replace its pods.
+//! Rules that exempt the objects which a workload creates from its template. An earlier release may have stored a
+//! template that violates these rules. Without the exemption, such a workload could not replace its pods.
 
 use knarr_schema::rules::Scope;
 use knarr_schema::{FieldError, check_format, formats};

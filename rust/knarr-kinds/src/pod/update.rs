@@ -168,7 +168,7 @@ fn validate_gated_affinity(out: &mut Value, old: &Value, scope: &Scope<'_>, erro
     }
 }
 
-/// Whether a term begins with the requirements of the old one. An empty term matches no node, so it must stay empty.
+/// Whether the new term only appends requirements to the old one. An empty term matches no node, so it must stay empty.
 fn only_adds_requirements(new: &Value, old: &Value) -> bool {
     let lists = ["matchExpressions", "matchFields"].map(|field| (list(new, field), list(old, field)));
     let was_empty = lists.iter().all(|(_, old)| old.is_empty());

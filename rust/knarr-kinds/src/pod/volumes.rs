@@ -11,13 +11,13 @@ use knarr_value::Value;
 use super::references::{ReferenceOptions, validate_field_ref, validate_resource_field_ref};
 use crate::{index_by_field, list, text};
 
-/// The maximum number of earlier errors to search for invalid volumes. Volumes are validated before containers, so
-/// their errors are already in the list. The search is bounded because it is repeated for each container.
+/// Volumes are validated before containers, so invalid volumes can be found by searching the list of errors. The search
+/// is repeated for each container, so it looks at no more than this many errors.
 const ERRORS_SEARCHED_MAX: usize = 32;
 /// The search for invalid volumes skips errors with a longer path than this. Such paths contain huge map keys.
 const PATH_SEARCHED_BYTES_MAX: usize = 256;
 
-/// Maps names to the pod's volumes that the mounts or devices use. As in Kubernetes, invalid volumes count as missing.
+/// Returns the volumes that the mounts or devices use, by name. As in Kubernetes, invalid volumes count as missing.
 fn referenced_volumes<'a>(scope: &Scope<'a>, errors: &[FieldError]) -> BTreeMap<&'a str, &'a Value> {
     let Some(spec) = scope.frame.parent else { return BTreeMap::new() };
     let names = scope.value.items().iter().map(|mount| text(mount, "name"));

@@ -127,8 +127,8 @@ pub fn collect_pod_warnings(scope: &Scope<'_>, warnings: &mut Warnings) {
         if annotations.get(&key).is_some() && !has_seccomp_profile(container) {
             warn(annotations_path.key(&key).text(), SECCOMP, warnings);
         }
-        // Skip the AppArmor warning if a template also sets the `appArmorProfile` field. In a Pod, a set field proves
-        // nothing, because the server has copied the annotation to it.
+        // Skip the AppArmor warning if a template also sets the `appArmorProfile` field. A Pod gets the warning anyway,
+        // because the server itself fills in that field from the annotation.
         let given = scope.value.get("status").is_none()
             && profiles::find_profile(container, profiles::APPARMOR_FIELD).is_some();
         if let Some((key, _)) = profiles::container_apparmor_override(annotations, spec, container).filter(|_| !given) {
@@ -346,7 +346,7 @@ fn warn_about_volumes(spec: &Value, path: &Path<'_>, warnings: &mut Warnings) {
     }
 }
 
-/// The path of a file in a volume. In a projected volume, it also names the file's source.
+/// A file in a volume: its path and, in a projected volume, its source.
 struct VolumeFile<'a> {
     path: &'a str,
     source: String,

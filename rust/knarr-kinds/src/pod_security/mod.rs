@@ -220,7 +220,8 @@ fn invalid_namespace_denial(namespace: &Value, errors: &[FieldError]) -> Denial 
     }
 }
 
-/// Warns about existing pods that violate a new level. One pod of each controller is checked before the others.
+/// Warns about existing pods that violate a new level. At most `PODS_MAX` pods are checked, so one pod of each
+/// controller is checked before any further replicas.
 fn check_existing_pods(namespace: &str, standard: LevelVersion, pods: Vec<&Value>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     let (first, others): (Vec<&Value>, Vec<&Value>) = pods.into_iter().partition(|pod| {

@@ -45,8 +45,8 @@ pub struct Policy {
     pub warn: LevelVersion,
 }
 
-/// The policy of a namespace without labels. In the plugin's settings, the keys are the label keys without their
-/// prefix.
+/// The policy for a namespace that has no labels. The plugin's settings use the same keys as the labels, but without
+/// the prefix.
 #[derive(Default, Deserialize)]
 #[serde(try_from = "BTreeMap<String, String>")]
 pub struct Defaults(pub Policy);

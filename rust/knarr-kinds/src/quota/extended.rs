@@ -24,7 +24,7 @@ pub fn is_extended(resource: &str) -> bool {
     resource.starts_with("requests.") && resource.contains('/') && !is_limit_of_class(resource)
 }
 
-/// A claim's owner reference to its pod. None unless the claim is annotated as created for extended resources.
+/// A claim's owner reference to its pod. None unless an annotation says that the claim is for extended resources.
 pub fn owner(claim: &Value) -> Option<&Value> {
     if claim.str_at(&["metadata", "annotations", ANNOTATION]) != "true" {
         return None;

@@ -202,7 +202,8 @@ fn counter_prefix(quota: &Value) -> String {
     format!("quota/{}/{}/", metadata::text(quota, "namespace"), metadata::text(quota, "uid"))
 }
 
-/// The counter of ResourceClaims that shares its limit with a counter of pods.
+/// Given the counter for what pods use of a resource, returns the counter for what ResourceClaims use of it. The two
+/// counters share one limit.
 fn claims_counter(of_pods: &str) -> KindCounter {
     KindCounter { name: format!("{of_pods}{CLAIMS_SUFFIX}"), group: extended::GROUP, resource: extended::CLAIMS }
 }
@@ -435,7 +436,7 @@ fn usage_to_quota_counts(
     counts.collect()
 }
 
-/// The limits of a quota that a write would exceed, by name.
+/// Returns the quota's limits that a write would exceed, sorted by name.
 fn exceeded_limits<'v>(quota: &'v Value, full: &'v [ExceededLimit]) -> Vec<(&'v Str, Quantity, &'v ExceededLimit)> {
     let prefix = counter_prefix(quota);
     let of = |name: &Str| {

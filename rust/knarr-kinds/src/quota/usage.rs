@@ -72,7 +72,7 @@ pub fn is_limit_of_class(resource: &str) -> bool {
     resource.contains(STORAGE_CLASS_INFIX) || resource.ends_with(DEVICE_CLASS_SUFFIX)
 }
 
-/// What a pod uses, without its object count.
+/// A pod's quota usage, except for the object count.
 pub fn pod_usage(pod: &Value) -> Usage {
     let mut usage = Usage::new();
     if !has_ended(pod) {
@@ -90,7 +90,8 @@ pub fn expired_usage(pod_object: &Value, now: WallTime) -> Usage {
     if end.is_some_and(|end| now.0 > end.saturating_mul(1_000_000)) { pod_usage(pod_object) } else { Usage::new() }
 }
 
-/// Whether a pod must be checked for the resources that its quotas require: it is new, resized, or changes scope.
+/// Whether to check that a pod specifies the resources that its quotas require. True if the pod is new, is resized, or
+/// moves to another quota scope.
 pub fn must_specify_resources(request: &AdmissionRequest<'_>, object: &Value) -> bool {
     (request.group, request.resource) == ("", "pods")
         && match (request.operation, request.subresource) {
@@ -249,8 +250,8 @@ fn has_cross_namespace_affinity(spec: &Value) -> bool {
     })
 }
 
-/// Lists the containers that omit a CPU or memory value which the quota limits: `limits.cpu for: a,b; memory for: b`.
-/// Containers may omit these values if the pod has pod-level resources.
+/// For each CPU or memory resource in a quota, lists the containers that do not specify it:
+/// `limits.cpu for: a,b; memory for: b`. Containers may omit these values if the pod has pod-level resources.
 pub fn describe_missing_resources<'q>(pod: &Value, bounded: impl Iterator<Item = &'q str>) -> String {
     let spec = pod.get("spec").unwrap_or(&NULL);
     if ["requests", "limits"].iter().any(|which| resource_quantities(spec, which).next().is_some()) {

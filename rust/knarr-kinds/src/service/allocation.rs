@@ -29,7 +29,7 @@ use crate::service_cidr::{self, address_prefix, ip_key};
 
 /// Number of random attempts before the range is searched from its start.
 const RANDOM_ATTEMPTS: usize = 32;
-/// A namespace may hold at most this multiple of the addresses, or node ports, that remain free.
+/// A namespace may hold at most this many times as many addresses as remain free. The same applies to node ports.
 const SHARE_FACTOR: usize = 16;
 /// The minimum share of a namespace, which lets it use all of a tiny range.
 const SHARE_MIN: usize = 16;
@@ -189,8 +189,8 @@ impl Allocation<'_> {
         self.claims.take.contains(key) || self.cluster.holder(key).is_some()
     }
 
-    /// Whether this is the DNS address and the Service is outside kube-system. Such a Service must not get the address,
-    /// because it would receive the DNS queries of all pods.
+    /// Whether this is the DNS address and the Service is outside kube-system. With that address, such a Service would
+    /// receive the DNS queries of all pods.
     fn is_reserved(&self, address: IpAddr) -> bool {
         self.allocator.service_cidr.offset_of(address) == Some(DNS_OFFSET)
             && !self.claims.holder.starts_with("kube-system/")
@@ -234,8 +234,8 @@ impl Allocation<'_> {
         count(&self.claims.take).saturating_sub(count(&self.claims.release))
     }
 
-    /// How many more addresses of `family` the namespace may take, or node ports if `family` is None. If the share is
-    /// far above `added`, the result is only a lower bound, which is cheaper to compute.
+    /// How many more addresses of `family` the namespace may take. If `family` is None, counts node ports instead. If
+    /// the share is far above `added`, the result is only a lower bound, which is cheaper to compute.
     fn remaining_share(&self, namespace: &str, family: Option<Family>, added: usize) -> usize {
         let size = if let Some(family) = family {
             let ranges = outermost_ranges(self.ranges_of(family).collect());
@@ -257,15 +257,16 @@ impl Allocation<'_> {
         share_headroom(holders.filter(|holder| holder.split('/').next() == Some(namespace)).count(), free)
     }
 
-    /// Estimates by sampling whether half of a range is free; counting for each new Service would take quadratic time.
-    /// A range with less than an eighth free passes with a probability below 10^-7.
+    /// Estimates by sampling whether half of a range is free. An exact count for each new Service would take quadratic
+    /// time. If less than an eighth of the range is free, the probability of returning true is below 10^-7.
     fn looks_half_free(&self, range: Network) -> bool {
         let offsets = (0..RANDOM_ATTEMPTS).map(|_| 1 + self.cluster.random() % usable_count(range));
         let samples = offsets.map(|offset| range.address(offset.into()));
         samples.filter(|address| !self.is_taken(&ip_key(*address))).nth(RANDOM_ATTEMPTS / 2).is_some()
     }
 
-    /// Allocates an address for each of the Service's families that had none. Validation rejects other changes later.
+    /// Allocates an address for each IP family in which the Service had no address. Validation rejects other changes to
+    /// the addresses later.
     fn allocate_cluster_ips(&mut self, service: &mut Value, old: Option<&Value>) -> Result<(), Refusal> {
         let is_headless = |service: &Value| service.str_at(&["spec", "clusterIP"]) == "None";
         let kept_count = old.map_or(0, |old| cluster_ips(old).count());
@@ -352,8 +353,8 @@ impl Allocation<'_> {
         if !needs_node_ports(service) {
             return Ok(());
         }
-        // Prefer the Service port as the node port. The built-in load balancer listens on that port on the nodes, so
-        // no other Service should get it.
+        // The built-in load balancer listens on the Service's port on the nodes. So prefer that number as the node
+        // port, to keep other Services from getting it.
         let listens_on_nodes =
             service_type(service) == "LoadBalancer" && service.str_at(&["spec", "loadBalancerClass"]).is_empty();
         // Ports with the same number and different protocols share a node port, just like they share an address.

@@ -92,7 +92,8 @@ pub fn to_list(texts: &[impl AsRef<str>]) -> Value {
     Value::List(texts.iter().map(|each| each.as_ref().into()).collect())
 }
 
-/// Whether the Service is headless and has no selector. It may have endpoints of any family, in any cluster.
+/// Whether the Service is headless and has no selector. Such a Service may have endpoints of any IP family, even if the
+/// cluster lacks that family.
 fn allows_any_family(spec: &Value) -> bool {
     text(spec, "clusterIP") == "None" && spec.get("selector").is_none_or(Value::is_empty)
 }

@@ -215,7 +215,8 @@ pub fn validate_unique_ports(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Validates `loadBalancerSourceRanges`, ignoring surrounding spaces. Kubernetes capitalizes the field in errors.
+/// Validates `loadBalancerSourceRanges`, ignoring spaces around each range. As in Kubernetes, errors capitalize the
+/// field's name.
 pub fn validate_source_ranges(scope: &Scope<'_>, errors: &mut Vec<FieldError>) {
     let path = scope.path.field("LoadBalancerSourceRanges");
     for (index, range) in string_list(scope.value, "loadBalancerSourceRanges").iter().enumerate() {

@@ -73,8 +73,8 @@ impl MessagePackWriter {
         self.header(text.len(), (0xa0, 31), 0xda).bytes(text.as_bytes())
     }
 
-    /// Writes a type marker and length. `short` is the marker that embeds the length, and its maximum length. `long` is
-    /// the marker for 16-bit lengths, and `long + 1` the marker for 32-bit lengths.
+    /// Writes a type marker and a length. A length up to `short.1` is embedded in the marker `short.0`. `long` is the
+    /// marker for 16-bit lengths, and `long + 1` the marker for 32-bit lengths.
     fn header(&mut self, length: usize, short: (u8, usize), long: u8) -> &mut Self {
         if length <= short.1 {
             self.bytes(&[short.0 | length as u8])

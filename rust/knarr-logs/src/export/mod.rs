@@ -50,7 +50,7 @@ pub struct Export {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchSummary {
     pub lines: usize,
-    /// Lines that the store has lost before they were read.
+    /// The number of lines that the store lost before they could be read.
     pub lost: u64,
     pub progress: Progress,
 }

@@ -29,7 +29,7 @@ struct Request {
 struct ResourceLogs {
     #[prost(message, required, tag = "1")]
     resource: Resource,
-    /// A repeated field in OTLP. A single message has the same encoding as a list of one.
+    /// OTLP declares this field as repeated, but a single message has the same encoding as a list with one item.
     #[prost(message, required, tag = "2")]
     scope_logs: ScopeLogs,
 }
@@ -177,7 +177,7 @@ pub(super) fn to_log_record(_number: u64, line: Line<'_>) -> LogRecord {
     LogRecord::new(line, &text, base64, vec![KeyValue::text("log.iostream", line.stream.name())])
 }
 
-/// The number of rejected lines that a successful response reports; 0 if it cannot be decoded.
+/// Returns how many lines the receiver rejected, according to a successful response. 0 if the response is undecodable.
 pub fn rejected_lines(response: &[u8]) -> u64 {
     let partial = Response::decode(response).ok().and_then(|response| response.partial_success);
     partial.map_or(0, |partial| partial.rejected_log_records.max(0).unsigned_abs())

@@ -26,12 +26,14 @@ use crate::search::SearchOutput;
 
 /// The value of `knarr.format`, which also distinguishes knarr's rows from those of other senders.
 const FORMAT: &str = "1";
-/// Text limit for a line that is also sent in base64 (up to 1.4 MiB). VictoriaLogs silently drops rows over 2 MiB.
+/// The limit on a line's text if the line is also sent in base64. The base64 takes up to 1.4 MiB, and VictoriaLogs
+/// silently drops rows over 2 MiB.
 const LOSSY_TEXT_BYTES_MAX: usize = 256 << 10;
 
 pub(super) fn to_resource(source: &Source) -> Resource {
     let mut resource = Resource::new(source, &["kubernetes.labels"]);
-    // Repeat all labels in one field, because VictoriaLogs cannot tell an empty field from a missing one.
+    // Repeat all labels in one JSON field. Otherwise labels with an empty value would be lost, because VictoriaLogs
+    // cannot tell an empty field from a missing one.
     resource.attributes.extend([
         KeyValue::text("knarr.format", FORMAT),
         KeyValue::text("knarr.labels", json!(source.labels).to_string()),

@@ -37,7 +37,7 @@ impl Node {
         Node { store: open(&root), root, time: now() - DAY }
     }
 
-    /// Closes and reopens the store. Closing writes only the losses, so this also simulates a crash.
+    /// Closes and reopens the store. This also simulates a crash, because closing saves nothing but `losses.json`.
     fn restart(&mut self) {
         self.store.close().unwrap();
         self.store = open(&self.root);

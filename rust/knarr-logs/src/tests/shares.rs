@@ -190,7 +190,7 @@ fn a_receiver_gets_new_lines_before_the_backlog_of_another_namespace() {
     assert_eq!(sent, (0..1000).map(|number| number.to_string()).collect::<Vec<_>>());
 }
 
-/// A query whose pattern has 20,000 states, so that one step matches about 200 bytes.
+/// A query whose pattern has 20,000 states, so that one step of matching covers only about 200 bytes.
 fn expensive(grep: &str) -> Query {
     Query { grep: format!("{grep}|{}", "[xy]{1000}".repeat(20)), ..Query::default() }
 }

@@ -1,7 +1,7 @@
 //! Finds old objects without parsing them. Once a minute the store's revision is recorded. If a revision was recorded
 //! an hour ago, then every object last written at or before that revision is at least an hour old.
 //!
-//! The recorded revisions are lost at a restart, so objects may live up to one more lifetime. This is harmless, and
+//! The recorded revisions are lost at a restart, so objects may expire up to one lifetime late. This is harmless, and
 //! cheaper than a lease per object.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -45,7 +45,7 @@ impl AdmissionConfigCache {
         configured
     }
 
-    /// Calls `read` with the compiled configuration, or returns None if that is stale.
+    /// Calls `read` with the compiled configuration. Returns None if the configuration is stale.
     pub fn peek<T>(&self, read: impl FnOnce(&AdmissionConfig) -> T) -> Option<T> {
         let known = self.compiled.load();
         (known.change == self.change.load(Ordering::Acquire)).then(|| read(&known.configured))

@@ -1,8 +1,8 @@
 //! Caches objects encoded as protobuf or converted to another version. Go clients list the same pods repeatedly, and an
 //! unchanged object is encoded only once.
 //!
-//! The cache approximates LRU with two generations. A used entry moves to the young generation. When that is full, it
-//! replaces the old generation, whose entries are dropped.
+//! The cache approximates LRU with two generations. An entry moves to the young generation when it is used. When the
+//! young generation is full, it replaces the old generation, whose entries are dropped.
 
 use bytes::Bytes;
 use hashbrown::HashMap;
@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use crate::registry::KindEntry;
 use crate::status::Status;
 
-/// The overhead per entry besides key and object: the map's entry, and the headers of both.
+/// The memory overhead per entry: the slot in the map, and the headers of the key and the object.
 const ENTRY_BYTES: usize = 128;
 
 /// A cache key: (kind serial, revision, store key). Conversions use (kind serial, 0, stored bytes).

@@ -6,9 +6,9 @@
 //!   pieces    ,{...},...,{...} | (stale)           | ,{...},...,{...}
 //! ```
 //! A piece contains everything between its start and the start of the next one. A list request first asks the hub's
-//! ring for the keys that have changed since the last time. The pieces with these keys are stale, and are read again,
-//! all at the same revision, when a list needs them. So a list visits each of its pieces once, and encodes only what
-//! has changed. Nothing is cached for resources that are listed only once or rarely.
+//! ring which keys have changed since the previous request, and marks the pieces with these keys as stale. The stale
+//! pieces that the list needs are read again, all at the same revision. So a list visits each of its pieces once, and
+//! encodes only what has changed. Nothing is cached for resources that are listed only once or rarely.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -61,8 +61,8 @@ pub(crate) struct ListCache {
 }
 
 impl ListCache {
-    /// The items of a list of all objects between `from` and `to`, and their revision. None if nothing is cached; then
-    /// read the list from the store.
+    /// Returns the objects between `from` and `to` as encoded list items, with their revision. Returns None if nothing
+    /// is cached. The caller must then read the list from the store.
     pub fn items(
         &self,
         (store, hub): (&dyn Store, &Hub),
@@ -205,7 +205,7 @@ impl CachedList {
         Ok(())
     }
 
-    /// The items of a range whose pieces are up to date, without the comma before the first.
+    /// Returns the items of a range, without the leading comma. The range's pieces must be up to date.
     fn collect_items(
         &self,
         store: &dyn Store,

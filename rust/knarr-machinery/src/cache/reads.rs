@@ -15,7 +15,7 @@ use crate::encode::object;
 use crate::registry::KindEntry;
 use crate::status::Status;
 
-/// An object at a revision, in the form of the kind with this serial number.
+/// An object at one revision, decoded for one served kind. The serial number identifies that kind.
 #[derive(Debug)]
 struct CachedObject {
     serial: u64,

@@ -30,7 +30,7 @@ pub(crate) struct RenewalTemplate {
     pub holes: [usize; 2],
     /// Whether the first hole is the resourceVersion.
     pub revision_first: bool,
-    /// The offsets in the stored object of the heartbeat time and of its manager's time in managedFields.
+    /// The offsets of two times in the stored object: the heartbeat, and the field manager's time in managedFields.
     pub renewed_at: usize,
     pub owned_at: usize,
     /// The objects that admission read, and their revisions. If one has changed, admission must run again.

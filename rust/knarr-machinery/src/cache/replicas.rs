@@ -1,5 +1,5 @@
-//! Caches the results of creating pods, for the fast path in `verbs/replica`. A result is valid only until the
-//! clock's second changes, because a pod contains the time of its creation.
+//! Caches the results of creating pods, for the fast path in `verbs/replica`. A result is valid only during the
+//! second in which it was made, because a pod contains the time of its creation.
 
 use std::hash::BuildHasher;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ pub(crate) struct CreateRequest {
     pub content_type: Str,
     pub manager: Str,
     pub field_validation: Str,
-    /// The body before and after its first field `name`, and the length of that field's value.
+    /// The body, split around the value of the first field that is called `name`. `name_len` is that value's length.
     pub body: (Bytes, Bytes),
     pub name_len: usize,
 }
@@ -40,10 +40,10 @@ pub(crate) enum Hole {
 /// Where the name of a replica comes from.
 #[derive(Debug)]
 pub(crate) enum Naming {
-    /// From the first field `name` of the request's body.
+    /// From the request's body: the first field that is called `name`.
     Given,
-    /// From this `generateName` prefix. The body's first field `name` is then not the pod's name, and must equal
-    /// `first_name`.
+    /// From this `generateName` prefix. The first field called `name` in the body then names something other than the
+    /// pod. Its value must equal `first_name`.
     Generated { prefix: Str, first_name: Bytes },
 }
 

@@ -1,4 +1,4 @@
-//! Converts the events of a watch with a conversion webhook.
+//! Calls a conversion webhook to convert the events of a watch.
 
 use std::sync::Arc;
 

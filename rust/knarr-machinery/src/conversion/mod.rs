@@ -56,7 +56,7 @@ struct PendingConversion {
     alone: bool,
 }
 
-/// Calls conversion webhooks and caches their results. Watches hold a reference.
+/// Calls conversion webhooks and caches their results. Watches hold a reference to this struct.
 pub(crate) struct Conversions {
     webhooks: Arc<OnceLock<Arc<dyn Webhooks>>>,
     rng: Arc<Mutex<Box<dyn Rng>>>,
@@ -254,7 +254,8 @@ impl Conversions {
     }
 }
 
-/// Decodes a record in the version that it was written in, with apiVersion and kind. A revision of 0 is omitted.
+/// Decodes a record in the version that it was written in, with apiVersion and kind. If `revision` is 0, the object
+/// gets no resourceVersion.
 fn decode_stored(entry: &KindEntry, record: &Bytes, revision: Revision) -> Result<Value, Status> {
     let (compiled, record) = (&entry.compiled, object::decode_header(record)?);
     let mut fields = object::decode_fields(&record, revision)?;

@@ -23,7 +23,7 @@ pub(super) struct Review<'a> {
 }
 
 impl<'a> Review<'a> {
-    /// Creates a review for a CRD's `spec.conversion.webhook`. Fails if it lists no supported review version.
+    /// Creates a review for a CRD's `spec.conversion.webhook`. Fails if the webhook lists no supported review version.
     pub fn new(webhook: &Value, uid: &'a str, wanted: &'a str, objects: &'a [Value]) -> Result<Self, String> {
         let versions = webhook.get("conversionReviewVersions").and_then(Value::as_list).unwrap_or_default();
         let known = versions.iter().find_map(|version| match version.as_str() {
@@ -49,7 +49,7 @@ impl<'a> Review<'a> {
         }))
     }
 
-    /// Formats an error message that names the webhook's object type.
+    /// Formats an error message that names the type of the first object.
     pub fn format_error(&self, why: &str) -> String {
         let first = self.objects.first().unwrap_or(&Value::Null);
         format!("conversion webhook for {} {why}", format_group_version_kind(first))

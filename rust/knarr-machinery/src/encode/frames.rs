@@ -25,7 +25,8 @@ struct FrameFormat {
     definitions: bool,
 }
 
-/// Registers a watch's encoding with the hub. For a Table, also registers one for the first frame.
+/// Registers a watch's encoding with the hub. A Table gets a second encoding for its first frame, which includes the
+/// column definitions.
 pub(crate) fn register_encodings(
     machinery: &Machinery,
     entry: &Arc<KindEntry>,

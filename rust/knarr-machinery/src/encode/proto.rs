@@ -42,8 +42,8 @@ pub(crate) fn encode_list_meta(revision: &str, continue_token: &str, remaining: 
     out
 }
 
-/// One frame of a watch: a length of four bytes, then `WatchEvent { type, object: RawExtension { raw } }`; `object` is
-/// in an envelope.
+/// One frame of a watch: a four-byte length prefix, then `WatchEvent { type, object: RawExtension { raw } }`. The
+/// argument `object` must already be in its envelope.
 pub(crate) fn watch_frame(kind: &str, object: &[u8]) -> Vec<u8> {
     let mut raw = Vec::with_capacity(object.len() + 8);
     write_bytes_field(1, object, &mut raw);

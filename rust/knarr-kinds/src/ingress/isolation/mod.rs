@@ -1,8 +1,8 @@
-//! Two admission plugins that keep one namespace's routes from harming another's. Kubernetes has neither.
+//! Two admission plugins that isolate the routes of different namespaces from each other. Kubernetes has neither.
 //!
 //! - IngressNames rejects an Ingress that Traefik would confuse with another one.
-//! - TenantHosts confines a namespace with the annotation `knarr.dev/hosts` to the host names listed there. It also
-//!   keeps that namespace from taking the host names of other namespaces, and the reverse.
+//! - TenantHosts applies if a namespace has the annotation `knarr.dev/hosts`. The namespace may then use only the host
+//!   names listed there. It cannot take host names from other namespaces, and they cannot take host names from it.
 
 mod certificates;
 mod granted_hosts;

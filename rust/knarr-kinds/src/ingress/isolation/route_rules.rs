@@ -34,7 +34,7 @@ pub fn traefik_annotations(object: &Value) -> impl Iterator<Item = (&str, &str)>
     annotations.filter_map(|(key, value)| Some((key.strip_prefix(TRAEFIK_PREFIX)?, value.as_str()?)))
 }
 
-/// The Secrets in the object's own namespace that hold the certificates to serve for the object.
+/// The names of the certificate Secrets that the object refers to in its own namespace.
 pub fn served_secrets<'v>(resource: &str, namespace: &str, object: &'v Value) -> BTreeSet<&'v str> {
     let mut names: BTreeSet<&str> = match resource {
         INGRESSES => object.list_at(&["spec", "tls"]).iter().map(|tls| text(tls, "secretName")).collect(),

@@ -1,8 +1,9 @@
-//! Keeps two namespaces from routing the same host name, if either of them is a tenant's.
+//! Keeps two namespaces from routing the same host name, if either of them is a tenant's. A tenant's namespace has a
+//! grant: the annotation `knarr.dev/hosts`, which lists its host names.
 //!
-//! Grants alone do not prevent this: a namespace without a grant may route any name, and a wildcard grant also covers
-//! names that other namespaces began to route later. An administrator can let a second namespace share a name, either
-//! by creating that namespace's first route for the name, or by granting that namespace the exact name.
+//! Grants alone do not prevent conflicts. A namespace without a grant may route any name, and a wildcard grant also
+//! covers names that other namespaces began to route later. An administrator can let a second namespace share a name,
+//! either by creating that namespace's first route for the name, or by granting that namespace the exact name.
 
 use std::collections::BTreeSet;
 

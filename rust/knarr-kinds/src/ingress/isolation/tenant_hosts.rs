@@ -1,5 +1,5 @@
-//! The plugin TenantHosts. A Secret may hold any certificate until a route uses it, so writes of both Secrets and
-//! routes are checked.
+//! The plugin TenantHosts. It restricts the certificate in a Secret only if a route uses that Secret. Either object may
+//! be written first, so the plugin checks writes of both Secrets and routes.
 
 use knarr_schema::admission::{AdmissionRequest, Denial, ObjectQuery, Pass, Plugin, Reads, find_object, find_objects};
 use knarr_value::Value;
@@ -64,8 +64,8 @@ fn check_secret_if_used(namespace: &str, secret: &Value, hosts: &GrantedHosts, r
     Ok(())
 }
 
-/// Chooses the admission pass that checks for host names which another namespace already routes. An administrator may
-/// share such a name, and so gets a warning instead of a refusal.
+/// Chooses the admission pass in which to check whether another namespace already routes a host name. An administrator
+/// may share such a name between namespaces, and so gets a warning instead of a refusal.
 fn pass_for_taken_hosts(request: &AdmissionRequest<'_>) -> Pass {
     if request.user.groups.iter().any(|group| group == "system:masters") { Pass::Warn } else { Pass::Validate }
 }

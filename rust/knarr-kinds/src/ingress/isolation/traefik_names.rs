@@ -17,7 +17,7 @@ const CONTROLLER: &str = "traefik.io/ingress-controller";
 
 pub struct IngressNames;
 
-/// Traefik keeps each sort of thing in a table of its own.
+/// One of Traefik's separate lookup tables. Names can conflict only within a table.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Table {
     Services,
@@ -127,8 +127,8 @@ impl Plugin for IngressNames {
         if added.is_empty() {
             return;
         }
-        // Guarding these two reads would make parallel writes fail. `knarr status` reports a conflict that slips
-        // through.
+        // The transaction does not check that these two lists are unchanged, because that check would make parallel
+        // writes fail. `knarr status` reports a conflict that slips through.
         reads.push(ObjectQuery::new("", NAMESPACES, "", "").unguarded());
         reads.push(ObjectQuery::new(NETWORKING, INGRESSES, request.namespace, "").unguarded());
         let mut names: Vec<String> = added.iter().map(|entry| normalize(&entry.key.1)).collect();
