@@ -1,8 +1,8 @@
 //! The `Status` object: every error that a client can get, and the `Success` of a delete, with Kubernetes' texts.
 //!
 //! All texts of the core are in this file; Python's `errors.py` mirrors them. The constructors correspond to those in
-//! `k8s.io/apimachinery/pkg/api/errors/errors.go`. So clients that check `reason` or `details`, or match on the text as
-//! many scripts do, work as with kube-apiserver.
+//! `k8s.io/apimachinery/pkg/api/errors/errors.go`. So clients work as they do with kube-apiserver, whether they check
+//! `reason` and `details` or, like many scripts, match on the text.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -302,7 +302,7 @@ impl Status {
         Self::internal_without_reason("etcdserver: request is too large")
     }
 
-    /// An error of a patch or an admission plugin with its own code, reason and text.
+    /// An error with any code, reason and text, for patches and admission plugins.
     pub fn other(code: u16, reason: &'static str, message: impl Into<String>) -> Self {
         Self::failure(code, reason, message.into(), None)
     }
@@ -429,7 +429,7 @@ mod tests {
 
     const PODS: Resource<'static> = Resource { group: "", plural: "pods" };
 
-    /// Goal: clients find the texts and structures that they match on. Method: comparison of whole documents with those
+    /// Goal: each Status has the text and structure that clients depend on. Method: compare whole documents with those
     /// of kube-apiserver.
     #[test]
     fn documents_are_kubernetes() {

@@ -11,8 +11,8 @@ use knarr_schema::CompiledKind;
 use knarr_schema::ownership::{Schema, Versions};
 use knarr_value::{Map, Str, Value};
 
-/// The served versions of one stored resource. All their registry entries share this list, which changes when a version
-/// is added or removed.
+/// The served versions of one stored resource. The registry entries of these versions all share this list. The list
+/// changes when a version is added or removed.
 #[derive(Debug, Default)]
 pub(crate) struct ServedVersions(ArcSwap<Vec<Arc<CompiledKind>>>);
 
@@ -38,7 +38,7 @@ impl ServedVersions {
         from_stored(kind, self.to_storage_version(version, fields))
     }
 
-    /// Converts the fields of a record to the version that is currently the stored one.
+    /// Converts the fields of a record to the current storage version.
     pub fn to_storage_version(&self, version: &str, fields: Map) -> Map {
         let kinds = self.0.load();
         let stored = kinds.iter().find(|kind| kind.storage.is_none());

@@ -269,8 +269,8 @@ fn what_remains_of_a_list_is_told_on_every_page() {
     assert_eq!(world.ok("GET configmaps", "").get("items").and_then(Value::as_list).map(<[Value]>::len), Some(10));
 }
 
-/// A write's protobuf response is encoded from the value in memory, not from the stored bytes. It must still equal the
-/// response to a get.
+/// The protobuf response to a write must equal the response to a get. They could differ, because a write encodes the
+/// value in memory and not the stored bytes.
 #[test]
 fn a_write_in_protobuf_answers_what_a_get_does() {
     let world = World::new();

@@ -1,5 +1,6 @@
-//! Goal: limits, quotas, Pod Security levels, and the classes of pods and Ingresses change and refuse objects as in
-//! Kubernetes, with the same texts. Method: the declared kinds, each with one admission plugin, and an in-memory store.
+//! Goal: admission plugins change and refuse objects as in Kubernetes, with the same texts. The tests cover limits,
+//! quotas, Pod Security levels, and the classes of pods and Ingresses. Method: the declared kinds, each with one
+//! admission plugin, and an in-memory store.
 
 use knarr_machinery::Response;
 use knarr_store::{KeySpace, Store};
@@ -93,7 +94,7 @@ fn a_quota_may_grow_shrink_and_go() {
         refused(&world, &pod("b", &cpu("1"))),
         "exceeded quota: q, requested: pods=1, used: pods=1, limited: pods=1"
     );
-    // When the quota starts to limit a resource, it counts the existing objects.
+    // When a resource is added to the quota, the existing objects are counted.
     world.ok("PATCH resourcequotas/q", r#"{"spec":{"hard":{"pods":"2","requests.cpu":"3","resourcequotas":"1"}}}"#);
     world.ok("POST pods", &pod("b", &cpu("1")));
     assert_eq!(used(&world, "q"), r#"{"pods":"2","requests.cpu":"2","resourcequotas":"1"}"#);

@@ -215,7 +215,7 @@ fn node_ports_change_hands_within_a_service() {
         let said = world.fails("POST services", &service("t", &format!(r#""nodePort":{port}"#), r#""nodePort":30102"#));
         assert!(said.contains("provided port is already allocated"), "{said}");
     }
-    // One Service moves to a free port, and the other takes over the old one.
+    // One port of the Service moves to a free nodePort, and its other port takes over the released nodePort.
     let moved = world.ok("PUT services/s", &service("s", r#""nodePort":30102"#, r#""nodePort":30101"#));
     assert_eq!(ports(&moved), [30102, 30101]);
     world.ok("POST services", &service("t", r#""nodePort":30100"#, r#""nodePort":30103"#));

@@ -67,7 +67,7 @@ fn reads_are_current_unless_older_state_will_do() {
     let next = first.ok("PATCH configmaps/one", r#"{"data":{"a":"2"}}"#);
     assert_eq!(second.ok("GET configmaps/one?resourceVersion=0", "").str_at(&["data", "a"]), "1");
     assert_eq!(second.ok("GET configmaps/one", "").to_string(), next.to_string());
-    // A page continues where another master's page ended.
+    // A paged list that began on one master can continue on another.
     first.ok("POST configmaps", r#"{"metadata":{"name":"two"}}"#);
     let page = first.ok("GET configmaps?limit=1", "");
     let rest = format!("GET configmaps?limit=1&continue={}", page.str_at(&["metadata", "continue"]));

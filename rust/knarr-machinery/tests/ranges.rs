@@ -68,7 +68,7 @@ fn a_node_without_a_pod_network_takes_none() {
     let world = world(24);
     let hollow = r#","status":{"nodeInfo":{"containerRuntimeVersion":"hollow://1"}}"#;
     assert_eq!(range(&world.ok("POST nodes", &node("hollow", hollow))), "");
-    // A Node that a user created also gets no range until a host reports its status.
+    // A user-created Node gets no range either, until a host reports the Node's status.
     assert_eq!(range(&world.ok("POST nodes", r#"{"metadata":{"name":"unknown"}}"#)), "");
     assert_eq!(range(&world.ok("POST nodes", &node("a", ""))), "10.244.0.0/24");
 }

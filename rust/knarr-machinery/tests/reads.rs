@@ -1,6 +1,6 @@
-//! Goal: admission runs again if an object that it has read changes before the commit. This also holds if admission has
-//! read all objects of a kind. Method: only one PriorityClass may be the default. A hook creates a second default class
-//! while the first is being admitted.
+//! Goal: if admission reads an object, and the object changes before the commit, admission runs again. This also holds
+//! if admission has read all objects of a kind. Method: only one PriorityClass may be the default. A hook creates a
+//! second default class while the first is being admitted.
 
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, OnceLock};

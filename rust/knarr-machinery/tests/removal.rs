@@ -37,7 +37,7 @@ fn a_kind_goes_and_comes_back() {
     assert!(!world.machinery.remove_kind("example.com", "v1", "notes"), "it is gone already");
     assert!(world.machinery.registry().find("example.com", "v1", "notes").is_none());
     assert!(over(&mut notes));
-    // This request looked up the kind before it was removed, so its watch ends at once.
+    // This request was built while the kind still existed. The kind is gone, so the watch ends at once.
     let knarr_machinery::Response::Watch { mut watcher, .. } = world.send(late) else { panic!("a watch") };
     assert!(over(&mut watcher));
     world.ok("POST configmaps", r#"{"metadata":{"name":"b"}}"#);

@@ -82,8 +82,8 @@ fn what_differs_in_anything_else_goes_the_long_way() {
     assert_eq!(ok(put(&third, 2, "")), third, "the same again writes nothing");
     assert_eq!(world.machinery.fast_renewal_count(), 1);
 
-    // Another writer adds a label. As with any update, a renewal without the label removes it, and that writer then
-    // owns no fields.
+    // Another writer adds a label. The next renewal omits the label and so removes it, as any update would. The other
+    // writer then owns no fields.
     let labelled =
         revision(&world.ok(&format!("PATCH {path}?fieldManager=other"), r#"{"metadata":{"labels":{"l":"v"}}}"#));
     let done = world.ok(&format!("PUT {path}"), &lease("a", &labelled, &time(4), ""));

@@ -1,5 +1,5 @@
-//! Goal: a binding and an apply of a Scale change the object as in kube-apiserver, and an object that is too large
-//! only because of its managedFields is stored without them. Method: requests recorded from kube-apiserver.
+//! Goal: creating a Binding and applying a Scale both change the parent object as in kube-apiserver. If only its
+//! managedFields make an object too large, it is stored without them. Method: requests recorded from kube-apiserver.
 
 use knarr_value::{Value, json};
 
@@ -137,7 +137,7 @@ fn managed_fields_go_before_an_object_is_too_large() {
     let world = World::new();
     let value = "v".repeat(1 << 20);
     let mut data = knarr_value::Map::new();
-    // Long keys: their names are in the object once, and in managedFields once more.
+    // Use long keys to inflate managedFields, which repeats each key.
     for n in 0..1500 {
         data.insert(format!("{n:0200}"), "");
     }

@@ -17,7 +17,7 @@ impl<T, const N: usize> Family<T, N> {
         Self { names, create, series: RwLock::new(Vec::new()) }
     }
 
-    /// Calls `record` with the series that has these label values, and creates it if necessary.
+    /// Finds or creates the series with these label values, and passes it to `record`.
     pub fn with(&self, values: [&str; N], record: impl FnOnce(&T)) {
         let find = |all: &[([Box<str>; N], T)], values: [&str; N]| {
             all.iter().position(|(known, _)| known.iter().map(|value| &**value).eq(values))

@@ -40,7 +40,7 @@ impl Histogram {
         self.add_to_sum(value);
     }
 
-    /// Adds the values of a histogram with the same bounds.
+    /// Adds the values of `other`, which must have the same bounds.
     pub fn merge(&self, other: &Self) {
         for (total, bucket) in self.buckets.iter().zip(&other.buckets) {
             total.fetch_add(bucket.load(Relaxed), Relaxed);

@@ -25,8 +25,8 @@ const POD_CERTIFICATES: u16 = 1 << 7;
 const RESIZE_WITHIN_POD: u16 = 1 << 8;
 const RESTART_ALL: u16 = 1 << 9;
 const HOST_NETWORK_USERS: u16 = 1 << 10;
-/// Needed by a pod with `hostUsers: false`. Pod Security lets such a pod run as root, but agents up to release 0.2
-/// ignore the field.
+/// Needed by a pod with `hostUsers: false`. Pod Security lets such a pod run as root. Agents up to release 0.2 ignore
+/// the field, so such a pod could run as the host's root.
 const USER_NAMESPACES: u16 = 1 << 11;
 
 /// The features that a node has only if it declares them.
@@ -127,9 +127,9 @@ impl fmt::Display for NodeFeatures {
     }
 }
 
-/// Whether a Node is run by an agent of release 0.3 or earlier. The version alone does not tell, because a kubelet of
-/// the same version may have the features enabled. Unlike the old agents, a kubelet lists `runtimeHandlers`, unless its
-/// runtime is old too.
+/// Whether a Node is run by an agent of release 0.3 or earlier. `kubeletVersion` alone does not tell, because a real
+/// kubelet may report the same version and have the features enabled. So `runtimeHandlers` is checked too. The old
+/// agents list none. A kubelet does list them, unless its container runtime is old.
 pub fn has_old_agent(node: &Value) -> bool {
     node.str_at(&["status", "nodeInfo", "kubeletVersion"]) == OLD_AGENT_VERSION
         && node.list_at(&["status", "runtimeHandlers"]).is_empty()

@@ -22,7 +22,7 @@ impl HostPort {
     }
 }
 
-/// The host ports of the containers that run together, including sidecars but not other init containers.
+/// The host ports of the regular containers and the sidecars. Other init containers are ignored.
 pub fn host_ports(spec: &Value) -> Vec<HostPort> {
     let sidecars = list_field(spec, "initContainers").iter().filter(|container| is_sidecar(container));
     let mut found = Vec::new();

@@ -1,5 +1,5 @@
-//! The resources that a pod requests and a node has: cpu in millicores, memory and ephemeral storage in bytes, pods and
-//! everything else in units.
+//! Amounts of resources, for pods' requests and nodes' capacity. CPU is in millicores. Memory and ephemeral storage are
+//! in bytes. The pod count and all other resources are in whole units.
 
 use std::collections::BTreeMap;
 
@@ -26,9 +26,9 @@ pub trait Amounts: Clone + Default {
     fn raise_to(&mut self, other: &Self);
 }
 
-/// The total requests of a pod's containers. The requests of containers that run at the same time, including sidecars,
-/// are added. The total is at least the request of each init container plus the requests of the sidecars that started
-/// before it. Source: k8s.io/component-helpers/resource.
+/// The total requests of a pod's containers. The regular containers and the sidecars run together, so their requests
+/// are summed. Each other init container runs together with the sidecars that started before it. If such a group
+/// requests more, its request is the total. Source: k8s.io/component-helpers/resource.
 pub fn aggregate_containers<T: Amounts>(spec: &Value, of: impl Fn(&Value) -> T) -> T {
     let mut sum = T::default();
     for container in list_field(spec, "containers") {
@@ -205,7 +205,7 @@ pub fn quantity_to_i64(value: &Value, milli: bool) -> i64 {
     quantity.map_or(0, |q| if milli { q.as_milli() } else { q.as_i64_ceil() })
 }
 
-/// The total requests of a pod: those of its containers, replaced by pod-level requests, plus overhead.
+/// The total requests of a pod, including overhead. A pod-level request replaces the containers' sum for that resource.
 ///
 /// `defaults` is the CPU and memory assumed for a container without a request. Pass (0, 0) for the actual requests.
 /// Source: k8s.io/component-helpers/resource, PodRequests.
@@ -213,9 +213,9 @@ pub fn pod_requests(spec: &Value, defaults: (i64, i64)) -> Resources {
     pod_total(spec, "requests", |container| with_defaults(container.path(REQUESTS), defaults))
 }
 
-/// Like [`pod_requests`], but for a Pod that may be in a resize. The Pod occupies the largest of three amounts: its
-/// requests, the node's allocation for it, and the requests in effect. The requests of an infeasible resize do not
-/// count.
+/// Like [`pod_requests`], but takes a resize in progress into account. The Pod occupies the largest of three amounts:
+/// the requests in its spec, the amount that the node has allocated, and the requests in effect. The spec's requests do
+/// not count if the resize is infeasible.
 pub fn occupied_resources(pod: &Value, defaults: (i64, i64)) -> Resources {
     let Some(spec) = pod.get("spec") else { return Resources::default() };
     let requested = pod_requests(spec, defaults);

@@ -16,8 +16,8 @@ fn worker_count() -> usize {
     std::thread::available_parallelism().map_or(2, |cores| (cores.get() / 2).clamp(2, 16))
 }
 
-/// A process's runtime. A forked child inherits it without its threads, and so creates a new runtime in `child`. The
-/// inherited runtime is never dropped, because it shares descriptors with the parent.
+/// A process's runtime. The runtime's threads do not survive a fork, so a forked process creates a new runtime in
+/// `child`. The inherited runtime is never dropped, because it shares descriptors with the parent.
 struct ProcessRuntime {
     process: u32,
     runtime: Runtime,

@@ -136,7 +136,7 @@ pub struct Group {
 impl Group {
     /// Opens log and snapshot, and verifies every synced byte.
     ///
-    /// Errors: [`OpenError`], with file and offset. Nothing is changed then, but a torn batch at the end is cleared.
+    /// Errors: [`OpenError`], with file and offset. An error changes nothing, except that a torn last batch is cleared.
     pub fn open(disk: Arc<dyn Disk>, options: Options, rng: Box<dyn Rng>) -> Result<OpenedGroup, OpenError> {
         // Sync the directory before reading it, because a killed process may have left changes that are not durable.
         disk.sync_dir()?;
@@ -303,7 +303,7 @@ impl Group {
         LogIndex(self.node.raft.raft_log.last_index())
     }
 
-    /// The state of another member; None if it does not exist. Only the leader knows which entries it has.
+    /// The state of another member; None if it does not exist. Only the leader knows which entries other members have.
     #[must_use]
     pub fn progress(&self, id: MemberId) -> Option<ReplicationProgress> {
         let silent_ticks = self.last_contact.get(&id).map(|at| self.ticks - at);
@@ -393,16 +393,16 @@ impl Group {
         let queued = self.node.raft.msgs.len();
         // A message that Raft refuses is outdated or from an unknown sender, so ignore it.
         let _ = self.node.step(message);
-        // Do not answer an append that only raises the commit index. If the leader resends it, the repeat is answered.
+        // Do not answer an append that only raises the commit index. A resent append raises nothing, so it is answered.
         if is_empty_append && self.node.raft.raft_log.committed > committed {
             self.node.raft.msgs.truncate(queued);
         }
     }
 
-    /// Returns an entry that this member has lost, if the message proves a loss. A heartbeat that commits past the
-    /// log's end is proof, because heartbeats commit only entries that this member has confirmed. A leader's message is
-    /// also proof if this member believes that it is the only voter. A sole voter commits every change itself, so this
-    /// member must have lost the change that added another voter.
+    /// Returns an entry that this member has lost, if the message proves a loss. One proof is a heartbeat that commits
+    /// past the log's end, because heartbeats commit only entries that this member has confirmed. The other proof is a
+    /// message from a leader while this member lists itself as the only voter. A sole voter commits every change
+    /// itself, so this member must have lost the change that added another voter.
     fn detect_lost_entry(&self, message: &Message) -> Option<LogIndex> {
         let is_heartbeat = message.msg_type == MessageType::MsgHeartbeat;
         if is_heartbeat && message.commit > self.last_index().0 {
@@ -419,7 +419,8 @@ impl Group {
         self.lost_entry
     }
 
-    /// Forgets a disconnected leader, so that this member can vote at once. A heartbeat would restore the leader.
+    /// Forgets a disconnected leader, so that this member can vote at once. If the leader is still alive, its next
+    /// heartbeat undoes this.
     pub fn clear_leader(&mut self) {
         if !self.is_leader() {
             self.node.raft.leader_id = INVALID_ID;
@@ -494,8 +495,8 @@ impl Group {
         Ok(done)
     }
 
-    /// Persists the commit index of a membership change before others learn of the commit. A removed member stops at
-    /// once. If this member restarted without that index, it would wait forever for the removed member's vote.
+    /// Persists the commit index of a membership change before others learn of the commit. Otherwise, after a restart,
+    /// this member could wait forever for the vote of a removed member, because removed members stop at once.
     fn persist_membership_commit(&mut self, committed: &[RaftEntry]) -> Result<(), LogError> {
         let change = committed.iter().rfind(|entry| entry.entry_type != EntryType::EntryNormal);
         match change.filter(|change| change.index > self.log.hard.commit) {
@@ -567,8 +568,8 @@ impl Group {
         }
     }
 
-    /// Passes the committed membership changes to Raft, once Raft has no pending work. If a change removes this member
-    /// while it leads, it steps down, because Raft would otherwise panic.
+    /// Passes the committed membership changes to Raft, once Raft has no pending work. A leader that is removed steps
+    /// down, because Raft would otherwise panic.
     fn apply_membership_changes(&mut self) {
         for change in std::mem::take(&mut self.changes) {
             match self.node.apply_conf_change(&change.to_raft()) {

@@ -55,7 +55,7 @@ const HARD_STATE_RECORD: u8 = 2;
 const ENTRY_RECORD: u8 = 3;
 /// The kind of record that discards all earlier entries, because a received snapshot has replaced them.
 const RESTART_RECORD: u8 = 4;
-/// The kind of record that names the incarnation which wrote the following records.
+/// The kind of record that holds an incarnation number. That incarnation wrote the records that follow.
 const INCARNATION_RECORD: u8 = 5;
 
 const SPARE_SEGMENT_FILE: &str = "spare.seg";
@@ -111,8 +111,8 @@ pub fn oldest_segment(disk: &dyn Disk) -> Result<Option<u32>, DiskError> {
     Ok(disk.list()?.iter().filter_map(|name| segment_number(name)).min())
 }
 
-/// Removes the unfinished file `name` durably. If the removal were still pending at a power loss, the rename of the
-/// next file with this name could appear to have moved the old one.
+/// Removes the unfinished file `name` durably. Later, a new file is written under this name and renamed. If a power
+/// loss undid the removal, the old file could appear under the new file's final name.
 pub(crate) fn remove_temporary_file(disk: &dyn Disk, name: &str) -> Result<(), DiskError> {
     if disk.list()?.iter().any(|found| found == name) {
         marks::hit("raft.log.leftover");
@@ -275,7 +275,7 @@ impl Log {
         Ok(())
     }
 
-    /// Makes the next batch discard the existing entries, because a snapshot has replaced them.
+    /// Arranges for the next batch to discard the existing entries, because a snapshot has replaced them.
     pub fn restart_after_snapshot(&mut self) {
         self.restarts = true;
     }
@@ -305,7 +305,7 @@ impl Log {
         Ok(())
     }
 
-    /// Removes segments whose entries are all in a snapshot up to `index`. The last one is kept.
+    /// Removes the segments that a snapshot at `index` covers completely. The last segment is always kept.
     pub fn remove_segments_through(&mut self, index: u64) -> Result<(), DiskError> {
         let mut removed = false;
         while self.segments.len() > 1 && self.segments[0].last_index <= index {

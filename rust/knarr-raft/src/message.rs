@@ -243,7 +243,7 @@ pub(crate) fn decode_identity(bytes: &[u8]) -> Result<(MemberId, Membership), Ma
     Ok((MemberId(identity.id), membership_from_wire(identity.founders.ok_or(Malformed)?)?))
 }
 
-/// Encodes a Raft message. `snapshot`: the metadata of the snapshot that it offers.
+/// Encodes a Raft message. If the message offers a snapshot, `snapshot` is the metadata.
 pub(crate) fn encode(message: eraftpb::Message, snapshot: Option<&Snapshot>) -> Vec<u8> {
     let entry = |entry: eraftpb::Entry| Entry {
         index: entry.index,
@@ -352,7 +352,7 @@ pub(crate) fn acknowledges_past_log_end(message: &eraftpb::Message, last: LogInd
 }
 
 /// Whether a message asks for entries that its sender has already confirmed. Either the message is stale, or the sender
-/// was rolled back. Resending the entries would hide that loss before a heartbeat could reveal it.
+/// lost the entries in a rollback. Resending them would hide the loss before a heartbeat could reveal it.
 pub(crate) fn rejects_confirmed_entries(message: &eraftpb::Message, confirmed: LogIndex) -> bool {
     message.msg_type == eraftpb::MessageType::MsgAppendResponse && message.reject && message.reject_hint < confirmed.0
 }

@@ -1,4 +1,4 @@
-//! The metadata of a snapshot, which both its file and the message that offers it contain.
+//! The metadata of a snapshot. It appears in the snapshot's file, and in the message that offers the snapshot.
 
 use knarr_base::{LogIndex, Term};
 

@@ -8,10 +8,12 @@
 //! | crc | used | last | zero | batch | sector | segment | payload, the rest filled with 0   |
 //! ```
 //!
-//! `batch` counts through all segments, `sector` within the batch. The file is filled with zeros and synced beforehand.
-//! So each sector is either intact, or zero (never written, or its write was lost with the power), or damaged. A torn
-//! write can only leave zeros, and a flipped bit can only cause damage. So the two can be told apart even in the very
-//! last batch, where no later batch proves that it was synced (docs/maintainers/decisions/0001-log-damage.md).
+//! `batch` is the batch's number, counted across all segments. `sector` is the sector's number within the batch.
+//!
+//! The file is filled with zeros and synced beforehand. So each sector is either intact, or zero (never written, or
+//! lost in a power failure), or damaged. A torn write can only leave zeros, and a flipped bit can only cause damage.
+//! So the two can be told apart even in the very last batch, although no later batch proves that this batch was synced
+//! (docs/maintainers/decisions/0001-log-damage.md).
 
 use knarr_base::disk::SECTOR_BYTES;
 

@@ -76,7 +76,7 @@ impl<'a> SnapshotWriter<'a> {
         Ok(())
     }
 
-    /// Makes the snapshot durable and the newest one, then removes older ones. Returns its size in bytes.
+    /// Syncs the snapshot, publishes it as the newest, and removes older snapshots. Returns the file's size in bytes.
     pub fn finish(mut self) -> Result<u64, DiskError> {
         self.write_page(&[])?;
         self.flush()?;
@@ -107,7 +107,8 @@ fn publish_snapshot_file(disk: &dyn Disk, file: &str, index: u64) -> Result<(), 
     Ok(())
 }
 
-/// The file of the newest snapshot, for sending it to another member. It stays readable when a newer one replaces it.
+/// Opens the newest snapshot, to send it to another member. The open file stays readable even if a newer snapshot
+/// replaces it.
 pub(crate) fn open_newest(disk: &dyn Disk, index: LogIndex) -> Result<Box<dyn File>, DiskError> {
     disk.open(&snapshot_file_name(index.0))
 }
@@ -163,15 +164,15 @@ impl SnapshotReceiver {
     /// Errors: the disk failed, or the file is damaged.
     pub fn finish(mut self) -> Result<ReceivedSnapshot, OpenError> {
         self.file.sync_data()?;
-        // Sync the directory too. An earlier file may have had this name, and a power loss could still undo its
-        // removal.
+        // Sync the directory too. A deleted file may have had the same name, and a power loss could still bring that
+        // file back.
         self.name.disk.sync_dir()?;
         let loaded = read_and_verify_snapshot(&*self.name.disk, self.name.name.as_deref().unwrap_or_default())?;
         Ok(ReceivedSnapshot { loaded, name: self.name })
     }
 }
 
-/// A complete snapshot of another member on this member's disk, for [`crate::Group::receive_snapshot`].
+/// A snapshot that another member sent and that is completely on disk. Pass it to [`crate::Group::receive_snapshot`].
 pub struct ReceivedSnapshot {
     pub(crate) loaded: SnapshotFile,
     name: TemporaryFile,
@@ -185,7 +186,7 @@ pub(crate) fn install_snapshot(disk: &dyn Disk, mut received: ReceivedSnapshot) 
     Ok(received.loaded)
 }
 
-/// Removes received snapshot files of earlier processes.
+/// Removes the incoming snapshot files that earlier processes left behind.
 pub(crate) fn remove_incoming_snapshots(disk: &dyn Disk) -> Result<(), DiskError> {
     disk.list()?.iter().filter(|name| name.starts_with(INCOMING_FILE_PREFIX)).try_for_each(|name| disk.remove(name))
 }

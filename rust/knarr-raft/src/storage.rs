@@ -57,7 +57,7 @@ impl LogTail {
         self.snapshot = Some(snapshot);
     }
 
-    /// Drops the oldest entries, at most up to `until`, until only `bytes_max` are left.
+    /// Drops the oldest entries while the total size exceeds `bytes_max`. Keeps all entries after index `until`.
     pub fn trim(&mut self, until: u64, bytes_max: usize) {
         while self.bytes > bytes_max
             && let Some(first) = self.entries.front()
@@ -119,8 +119,8 @@ impl Storage for LogTail {
     }
 
     fn snapshot(&self, request: u64, to: u64) -> raft::Result<RaftSnapshot> {
-        // Offer a snapshot only if it reaches the entries in memory and lists the receiver as a member. Otherwise it
-        // would leave a gap, or the receiver would reject it.
+        // Offer a snapshot only if there is no gap between it and the entries in memory. The snapshot must also list
+        // the receiver as a member, or the receiver would reject it.
         let knows = |found: &SnapshotMetadata| {
             let conf = found.get_conf_state();
             conf.voters.iter().chain(&conf.learners).any(|id| *id == to)

@@ -8,7 +8,7 @@ use knarr_value::{Str, Value, json};
 use knarr_view::{EVENT_BYTES_MAX, Error, Page, Receiver};
 use parking_lot::{Condvar, Mutex};
 
-/// The kind's index in `WATCHED_KINDS`, namespace and name. Pods sort last, because they depend on the other kinds.
+/// (index in `WATCHED_KINDS`, namespace, name). Pods sort last, because they depend on the other kinds.
 type Key = (usize, Str, Str);
 type PendingChanges = BTreeMap<Key, Option<Value>>;
 

@@ -35,7 +35,7 @@ const BINDINGS_MAX: usize = 100;
 /// Objects per list request.
 const LIST_PAGE_OBJECTS: usize = 500;
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// The pause before a server that cannot be reached is asked again.
+/// The pause between retries while the server is unreachable.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 const JSON: &str = "application/json";
 /// A placeholder term: a Lease elects the leader here, not Raft.
@@ -131,7 +131,8 @@ impl RemoteCluster {
     }
 
     /// Lists the claims again, because the watches may not have seen all allocations of the former leader. If there are
-    /// claims, lists the pods again too: a pod that only seems unbound could have its claims deallocated.
+    /// claims, lists the pods again too. Otherwise a bound pod could still look unbound, and the scheduler could
+    /// deallocate its claims.
     fn refresh_claims(&self) {
         if self.list_again(WatchedKind::DeviceClaim).is_some_and(|claims| !claims.is_empty()) {
             self.list_again(WatchedKind::Pod);

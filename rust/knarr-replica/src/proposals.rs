@@ -22,7 +22,8 @@ struct PendingProposal<R> {
     sent: bool,
 }
 
-/// The timeouts and totals since the last [`ProposalTracker::take_completions`].
+/// What has ended since the last [`ProposalTracker::take_completions`]: the callers that timed out, and the count and
+/// size of the completed commands.
 pub(crate) struct Completions<R> {
     pub answers: Vec<(R, StoreError)>,
     pub count: usize,
@@ -40,7 +41,7 @@ pub(crate) struct ProposalTracker<R> {
     batch: Option<CommandBatch>,
     /// The term and leader to which the pending proposals were sent.
     leader: Option<(Term, MemberId)>,
-    /// The tick at which the pending proposals were last sent, or the oldest of them was applied.
+    /// The tick of the last progress: the pending proposals were sent, or the oldest of them was applied.
     progressed_at: u64,
     /// The number of log entries proposed so far.
     pub entries: u64,
@@ -192,7 +193,7 @@ impl<R> ProposalTracker<R> {
         }
     }
 
-    /// Fails the proposals that timed out, and returns the totals completed since the last call.
+    /// Fails the proposals that timed out. Also returns the count and size of commands completed since the last call.
     pub fn take_completions(&mut self, now: u64) -> Completions<R> {
         let mut answers = Vec::new();
         while let Some(Some(oldest)) = self.waiting.front()

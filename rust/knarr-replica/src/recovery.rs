@@ -14,8 +14,8 @@ use crate::replica::{OpenError, restore_machine};
 /// The search for old member ids stops at this id. No cluster ever assigns nearly as many ids.
 const MEMBER_IDS_MAX: u64 = 1 << 16;
 
-/// Returns `founder` with the old group's member ids reserved. The state remembers each member's last proposal. If a
-/// new member reused an old id, its proposals would be dropped as duplicates.
+/// Returns a copy of `founder` that will not reassign the old group's member ids. The state remembers each member's
+/// last proposal, so the proposals of a new member with an old id would be dropped as duplicates.
 fn with_old_ids_reserved(founder: &Identity, machine: &Machine) -> Identity {
     let mut founder = founder.clone();
     let highest = (1..MEMBER_IDS_MAX).rev().map(MemberId).find(|id| machine.incarnation(*id) > 0);

@@ -27,8 +27,8 @@ use crate::LEVEL;
 use crate::proposals::ProposalTracker;
 use crate::reads::ReadIndexQueue;
 
-/// How much earlier each member writes its snapshots, in percent of the log size at which one is due. The resulting
-/// intervals (100, 89, 79, ...) have no common divisor, so the members' snapshots rarely coincide.
+/// The percentage by which each member lowers the log size that triggers a snapshot. The resulting intervals
+/// (100, 89, 79, ...) have no common divisor, so the members' snapshots rarely coincide.
 const SNAPSHOT_EARLY_PERCENTS: [u64; 5] = [0, 11, 21, 27, 33];
 
 /// The options for opening a member.
@@ -87,7 +87,7 @@ pub enum FatalError {
 pub struct ReplicaOutput<R> {
     /// Callers and their results. A successful read yields [`CommandOutcome::Done`].
     pub answers: Vec<(R, Result<CommandOutcome, StoreError>)>,
-    /// The number and bytes of completed commands, which no longer count against the queue's limit.
+    /// How many commands completed, and their total size in bytes. They no longer count against the queue's limit.
     pub completed: (usize, usize),
     /// Whether entries were applied.
     pub applied: bool,
@@ -96,14 +96,14 @@ pub struct ReplicaOutput<R> {
     pub gap: bool,
 }
 
-/// The state of one member, as this member sees it.
+/// The state of one member, as the local member sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
     pub member: Member,
     pub leads: bool,
     /// Whether the member has been heard from recently. Followers know this only of the leader.
     pub is_active: bool,
-    /// The number of entries by which it lags behind; None if this member does not lead.
+    /// How many entries the member lags behind. None unless the local member is the leader.
     pub lag: Option<u64>,
     /// The highest feature level that it supports; None while it is not connected.
     pub level: Option<u32>,
@@ -167,7 +167,7 @@ pub fn write_snapshot(disk: &dyn Disk, state: &Machine, head: &Snapshot, pin: &S
 }
 
 impl<R> Replica<R> {
-    /// Opens a member's directory and reads its log. A single member leads when this returns.
+    /// Opens a member's directory and reads its log. If the member is the only voter, it is the leader on return.
     ///
     /// Errors: [`OpenError`]; nothing has been changed then, except that a torn batch at the end of the log is cleared.
     pub fn open(disk: Arc<dyn Disk>, options: Options, rng: Box<dyn Rng>) -> Result<Self, OpenError> {
@@ -238,7 +238,7 @@ impl<R> Replica<R> {
         self.group.membership()
     }
 
-    /// The number of log entries with commands in this incarnation.
+    /// How many log entries with commands this incarnation has proposed.
     #[must_use]
     pub fn proposed_entry_count(&self) -> u64 {
         self.proposals.entries
@@ -259,7 +259,7 @@ impl<R> Replica<R> {
         self.proposals.flush_with(&mut self.group, Group::propose_deferrable);
     }
 
-    /// Queues a linearizable read, which completes once all writes acknowledged before it are applied here.
+    /// Queues a linearizable read. The read completes once this member has applied all previously acknowledged writes.
     pub fn read(&mut self, reply: R) {
         self.reads.add(self.ticks, Some(reply));
     }
@@ -507,7 +507,7 @@ impl<R> Replica<R> {
         self.group.roll_log().map_err(FatalError::Disk)
     }
 
-    /// Whether the log is large enough for a snapshot that is due at `bytes`. Each member uses a different fraction of
+    /// Whether the log has reached this member's threshold for a snapshot. Each member uses a different fraction of
     /// `bytes` as its threshold. All logs grow at the same rate, so the members would otherwise write their snapshots
     /// at the same moment.
     #[must_use]

@@ -11,7 +11,7 @@ use crate::{HashMap, HashSet};
 
 /// The namespace and name of a PersistentVolumeClaim.
 pub type ClaimName = (Str, Str);
-/// The CSI driver of a volume, and the volume's name for that driver.
+/// The CSI driver of a volume, and the name by which that driver knows the volume.
 pub type Attachment = (Str, Str);
 
 #[derive(Clone, Debug, Default)]
@@ -76,7 +76,7 @@ impl Attachments {
         if required { self.required.insert(driver.into()) } else { self.required.remove(driver) }
     }
 
-    /// Finds a required driver of the `wanted` volumes that the node lacks.
+    /// Finds a driver that is missing on the node, although one of the `wanted` volumes requires it there.
     pub fn find_missing_driver<'w>(&self, node: &str, wanted: &'w [Attachment]) -> Option<&'w Str> {
         let mut required = wanted.iter().map(|(driver, _)| driver).filter(|driver| self.required.contains(*driver));
         required.find(|driver| self.installed.get(node).is_none_or(|installed| !installed.contains(driver)))

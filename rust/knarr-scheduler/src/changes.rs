@@ -30,8 +30,8 @@ pub enum WatchedKind {
 
 pub const DEVICE_GROUP: &str = "resource.k8s.io";
 
-/// Each watched kind with its group, resource and name, all in version v1. Pods come last, because scheduling them
-/// needs the other objects. Only nodes and pods are required.
+/// Each watched kind with its group, resource and name, all in version v1. Pods come last, because the scheduler needs
+/// the other objects to place a pod. Only nodes and pods are required.
 pub static WATCHED_KINDS: [(WatchedKind, &str, &str, &str); 19] = [
     (WatchedKind::Node, "", "nodes", "Node"),
     (WatchedKind::Budget, "policy", "poddisruptionbudgets", "PodDisruptionBudget"),

@@ -38,7 +38,7 @@ pub struct Class {
     pub preemption_costs: PreemptionCosts,
     version: u64,
     used: u64,
-    /// Why no node was feasible, and the node that came closest to having the devices.
+    /// Each entry holds the reason why no node was feasible, and the node that came closest to having the devices.
     pub filter_failures: FailureCache<(String, Option<Ordinal>)>,
     /// Why preemption failed. An entry also applies to pods of lower priority.
     pub preemption_failures: FailureCache<String>,
@@ -51,7 +51,7 @@ pub struct StateVersion {
     pub openings: u64,
     /// The `InterPodRules::serial` of the pod's inter-pod rules.
     pub rules: u64,
-    /// Counts the changes of those rules' tallies.
+    /// Incremented when a pod count that the inter-pod rules depend on changes.
     pub changes: u64,
     /// The `DeviceRequest::serial` of the pod's devices, or 0.
     pub devices: u64,

@@ -80,7 +80,7 @@ impl<'v> Field<'v> {
         })
     }
 
-    /// Reads an integer in a range. `why` is the message for a value outside it.
+    /// Reads an integer in a range. `why` is the error message if the value is out of range.
     fn read_integer(&self, from: i64, to: i64, why: &str, problems: &mut Problems) -> i64 {
         match self.value.as_i64() {
             Some(number) if (from..=to).contains(&number) => number,
@@ -160,7 +160,7 @@ fn read_options(object: &Value) -> Result<Options, Vec<Problem>> {
     if problems.is_empty() { Ok(Options { profiles }) } else { Err(std::mem::take(problems)) }
 }
 
-/// Reads a profile. `alone` means that it is the only profile, whose name is optional.
+/// Reads a profile. `alone` means that there is no other profile, so the name is optional.
 fn read_profile(field: &Field<'_>, alone: bool, problems: &mut Problems) -> Profile {
     let mut profile = Profile::default();
     if !alone && field.value.get("schedulerName").is_none() {

@@ -45,7 +45,7 @@ pub struct Devices {
     users: HashMap<ClaimName, BTreeSet<Str>>,
     verdicts: VerdictCache,
     writes: WriteQueue,
-    /// The specs of ResourceClaimTemplates. Only snapshots have them.
+    /// The specs of ResourceClaimTemplates. Empty unless the scheduler works on a snapshot.
     templates: HashMap<ClaimName, Value>,
     pub(crate) wall_time: WallTime,
     /// Whether more devices may be available than when pods were last tried.
@@ -110,8 +110,8 @@ impl Devices {
         self.recount(key, held);
     }
 
-    /// Replaces a claim's previous allocation, `held`, with its current allocation in the inventory. Returns whether
-    /// devices became free.
+    /// Updates the inventory: removes the claim's previous allocation, `held`, and adds its current allocation. Returns
+    /// whether devices became free.
     fn recount(&mut self, key: &ClaimName, held: Option<Arc<Allocation>>) -> bool {
         let current = self.claims.get(key).and_then(|claim| claim.allocation());
         if current == held.as_ref() {
@@ -144,7 +144,7 @@ impl Devices {
         }
     }
 
-    /// The names of the pods that a change of this claim concerns.
+    /// The names of the pods that are affected when this claim changes.
     pub(crate) fn users_of(&self, key: &ClaimName) -> impl Iterator<Item = &Str> {
         let owner = self.claims.get(key).and_then(|claim| claim.stored.generated_for());
         self.users.get(key).into_iter().flatten().chain(owner.map(|pod| &pod.name))

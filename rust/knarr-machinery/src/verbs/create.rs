@@ -23,7 +23,7 @@ use crate::write::meta;
 use crate::write::recreate;
 use crate::write::result::{WriteKind, WriteResult};
 
-/// Number of names that are tried for one generateName before the client must retry (apiserver's
+/// How many names the server tries for one generateName. After that, the client must retry (apiserver's
 /// maxNameGenerationCreateAttempts).
 const NAME_TRIES: usize = 8;
 
@@ -46,8 +46,8 @@ pub(crate) async fn create(machinery: &Machinery, request: &Request) -> Result<R
     let mut revision = meta::text(&value, "resourceVersion").parse::<u64>().unwrap_or(0);
     if recreate::keeps_status(request) {
         machinery.authorize_kept_status(request, meta::name(&value))?;
-        // Ignore the resourceVersion. The client sends one only so that a server without `keepStatus` fails instead of
-        // dropping the status.
+        // Ignore the resourceVersion. The client sends it as a guard against servers that do not know `keepStatus`.
+        // Such a server then rejects the create instead of dropping the status.
         revision = 0;
     }
     warnings.extend(clean_metadata(request, &mut value)?);
@@ -66,9 +66,9 @@ pub(crate) async fn create(machinery: &Machinery, request: &Request) -> Result<R
     if revision != 0 {
         meta::set(&mut value, "resourceVersion", revision.to_string().as_str());
     }
-    // Retries are rare, so a retry decodes the body again. Keep a copy only if rebuilding the object could call a
-    // webhook. `rebuild` need not restore the resourceVersion: a create that has one never reaches the store, and so is
-    // never retried.
+    // Retries are rare, so a retry decodes the body again instead of using a copy. Keep a copy only if rebuilding the
+    // object could call a webhook. `rebuild` need not restore the resourceVersion, because a create with a
+    // resourceVersion never reaches the store, and so is never retried.
     let copy = has_webhook.then(|| value.clone());
     let rebuild = || -> Result<Value, Status> {
         if let Some(copy) = &copy {

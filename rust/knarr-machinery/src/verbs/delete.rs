@@ -229,8 +229,8 @@ async fn delete_object(
     Err(Status::stale_version_conflict(entry.name(), name))
 }
 
-/// Calls the hook `warnDelete`. The hook gets the object as marked for deletion, so that it sees the finalizer
-/// `orphan`.
+/// Calls the hook `warnDelete`. If the request marks the object for deletion, the hook gets the marked object, so that
+/// the hook can see the finalizer `orphan`.
 async fn hook_warnings(machinery: &Machinery, request: &Request, old: &Value, action: &DeleteAction) -> Vec<String> {
     let mut new = match action {
         DeleteAction::Leave => return Vec::new(),
@@ -239,7 +239,7 @@ async fn hook_warnings(machinery: &Machinery, request: &Request, old: &Value, ac
     };
     let mut warnings = Vec::new();
     let outputs = (&mut HookCache::default(), &mut warnings);
-    // A hook that only warns must not prevent the deletion if it fails.
+    // Ignore a failure: the hook only warns, so it must not prevent the deletion.
     let _ = machinery.call_hook(request, HookSteps::WARN_DELETE, Verb::Delete, &mut new, Some(old), outputs).await;
     warnings
 }

@@ -94,7 +94,7 @@ impl Selection {
         self.labels.is_everything() && self.fields.is_everything() && self.namespaces.is_none()
     }
 
-    /// Whether comparing one object takes too long to do it under the store's lock.
+    /// Whether the selectors are too slow to evaluate while the store's lock is held.
     fn is_expensive(&self) -> bool {
         let labels = self.labels.requirements().iter().map(|term| term.values.len().max(1));
         labels.sum::<usize>() + self.fields.terms().len() > 64

@@ -1,10 +1,11 @@
 //! A fast path for an update that differs from the previous update only in a timestamp. Each node renews its Lease with
 //! such an update every ten seconds.
 //!
-//! `CompiledKind::heartbeat_path` names the field that such updates change. After a normal update, its body is cached
-//! with holes for that field and the resourceVersion. If the same user's next update differs only in the holes, the
-//! result is the stored object with a new time in the field and in its managedFields entry. The transaction checks that
-//! the stored object is unchanged. All other updates, and all rejections, take the normal path.
+//! `CompiledKind::heartbeat_path` names the field that such updates change. The body of a normal update is cached, with
+//! holes for that field and the resourceVersion. If the same user's next update differs only in the holes, the fast
+//! path copies the stored object and replaces two timestamps: one in that field, and one in the writer's managedFields
+//! entry. The transaction checks that the stored object is unchanged. All other updates, and all rejections, take the
+//! normal path.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -34,7 +34,7 @@ const TOKEN_VOLUME_PREFIX: &[u8] = b"kube-api-access-";
 
 pub(crate) enum Attempt {
     Created(WriteResult),
-    /// The normal path must create the pod, and should offer its result for a template.
+    /// The normal path must create the pod. It should then call `remember`, which may cache the pod as a template.
     Repeated(Box<Replica>),
     Unique,
 }
@@ -143,8 +143,8 @@ impl Replica {
         Self { request: described, first_name: request.body.slice(name), second: meta::second(identity.created) }
     }
 
-    /// Caches a template of a pod that the normal path has accepted without warnings. Does nothing if the next such pod
-    /// could differ in more than the holes.
+    /// Caches a pod as a template, after the normal path has accepted the pod without warnings. Does nothing if the
+    /// same request could yield a pod that differs outside the template's holes.
     pub fn remember(
         self,
         machinery: &Machinery,

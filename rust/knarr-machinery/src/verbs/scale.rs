@@ -182,7 +182,7 @@ fn copy_owners_to_parent(paths: &ScaleDoc, api_version: &str, scale: &Value, obj
         ["manager", "operation", "subresource"].map(|field| Str::from(entry.str_at(&[field])))
     };
     let of_scale = scale.path(&["metadata", "managedFields"]).and_then(Value::as_list).unwrap_or_default();
-    // Start with all of the Scale's managers. A manager that applied `spec: {}` still owns the replicas, as zero.
+    // Count every manager of the Scale as an owner of the replicas. Even applying `spec: {}` sets the replicas to zero.
     let mut left: Vec<&Value> = of_scale.iter().collect();
     let mut entries = match object.remove_path(&["metadata", "managedFields"]) {
         Some(Value::List(entries)) => entries,

@@ -1,4 +1,5 @@
-//! Serves the subresources status and scale, and posted subresources that change their parent, such as a pod's binding.
+//! Serves the subresources status and scale. Also serves subresources where a POST changes the parent object, such as a
+//! pod's binding.
 
 use std::sync::Arc;
 
@@ -26,7 +27,7 @@ pub(crate) async fn handle(machinery: &Machinery, request: &Request) -> Result<R
     let entry = &request.kind;
     let refused = || Status::method_not_supported(entry.name(), request.verb.as_str());
     let info = entry.compiled.subresource(&request.subresource).ok_or_else(Status::no_such_path)?;
-    // Reject a cold subresource. A Python route serves it, so its requests get here only if that route is missing.
+    // Reject a cold subresource, which Python serves. Such a request gets here only if the Python route is missing.
     if info.cold || !info.verbs.iter().any(|verb| verb == request.verb.as_str()) {
         return Err(refused());
     }
@@ -80,7 +81,7 @@ pub(crate) async fn create(
     if options.dry_run {
         machinery.barrier().await?;
     }
-    // Skip the behavior's mutation for a collection path, as Kubernetes does.
+    // As in Kubernetes, a POST to a collection path skips the kind's built-in mutation.
     if !request.subresource.is_empty() {
         machinery.mutate_by_behavior(entry, &mut body, None, subresource);
     }
@@ -96,9 +97,9 @@ pub(crate) async fn create(
 impl Machinery {
     /// Creates a subresource, such as a binding, for each object that `bodies` name. Results are in the same order.
     ///
-    /// The transactions share one fsync, but each can fail alone. Each has its own revision, so a watch can resume
-    /// between any two. They fail unless `term` is the leader's current term. There is no authorization check: `user`
-    /// is only shown to webhooks and policies.
+    /// Each create is a separate transaction and can fail alone, but all share one fsync. Each has its own revision, so
+    /// a watch can resume between any two. The transactions fail unless `term` is the leader's current term. There is
+    /// no authorization check: `user` is only shown to webhooks and policies.
     pub fn create_subresources(
         self: &Arc<Self>,
         term: Term,

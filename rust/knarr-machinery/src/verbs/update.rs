@@ -235,7 +235,7 @@ async fn try_update(
     meta::canonicalize(&mut new);
     let key = entry.key(&request.namespace, &request.name);
     if commit::completes_deletion(entry, &new, &old) {
-        // The update deletes the object from the store. The client still gets the state that it wrote, with the
+        // The update deletes the object from the store. The response still shows the updated object, with the
         // previous revision.
         let stored = machinery.to_stored(entry, &new).await?;
         let released = allocate::release_ops(machinery, request, &old);

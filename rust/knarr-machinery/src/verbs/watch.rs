@@ -46,9 +46,9 @@ pub(crate) async fn watch(machinery: &Machinery, request: &Request) -> Result<Re
     } else if from == 0 {
         (machinery.barrier().await?, None)
     } else {
-        // Changes that a client saw at another member may not have arrived here yet. Wait for them, so that they are
-        // not sent again. A revision that does not exist anywhere yet is not an error: like in etcd, the watch starts
-        // after it.
+        // The client may have seen changes at another member that this member has not applied yet. Wait for those
+        // changes, so that they are not sent again. A future revision is not an error: as in etcd, the watch starts
+        // after that revision.
         if Revision(from) > machinery.revision() && machinery.barrier().await? < Revision(from) {
             // If the store can be restored from a backup, the revision may predate a restore: force a relist.
             if machinery.store.can_roll_back() {
@@ -88,7 +88,8 @@ pub(crate) async fn watch(machinery: &Machinery, request: &Request) -> Result<Re
     Ok(Response::Watch { content_type, watcher, timeout: Duration::from_secs(timeout), warnings: Vec::new() })
 }
 
-/// Parses `changedFields`. Only built-in storage versions support it, because the hub compares stored objects.
+/// Parses `changedFields`. The option works only for the storage version of a built-in kind, because the watch hub
+/// compares objects in their stored form.
 fn changed_fields(request: &Request) -> Result<Option<ChangedFields>, Status> {
     let (text, kind) = (&request.options.changed_fields, &request.kind.compiled);
     if text.is_empty() {

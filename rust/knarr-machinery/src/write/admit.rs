@@ -20,7 +20,7 @@ use crate::status::{Cause, Status};
 use crate::write::commit::{PluginInputs, ReadSet, invalid_object_status};
 use crate::write::meta;
 
-/// The feature level from which all masters compile the expressions that `cel_extensions` finds.
+/// From this feature level on, all masters can compile the CEL extensions that `cel_extensions` detects.
 const LEVEL_CEL_EXTENSIONS: u32 = 6;
 
 /// Caches a request's hook results, so that a retry calls a hook again only if its input has changed.
@@ -195,7 +195,7 @@ impl Machinery {
         Ok(())
     }
 
-    /// Finds all objects that `wanted` requests: of a kind, or of a kind in one namespace.
+    /// Reads all objects of the kind that `wanted` names. If `wanted` has a namespace, reads only that namespace.
     fn read_plugin_input_list(
         &self,
         entry: &KindEntry,
@@ -219,8 +219,8 @@ impl Machinery {
         Ok(())
     }
 
-    /// Rejects a validated write that escalates privileges, names policy parameters the user cannot read, or has
-    /// expressions that not all masters can compile.
+    /// Rejects a validated write in three cases: it escalates privileges, it names policy parameters that the user
+    /// cannot read, or it has expressions that some masters cannot compile.
     pub(crate) fn check_escalation(&self, request: &Request, new: &Value, old: Option<&Value>) -> Result<(), Status> {
         let (user, kind) = (&request.user, &request.kind.compiled);
         self.guard.get().map_or(Ok(()), |guard| guard.may_write(request, new, old))?;

@@ -92,7 +92,7 @@ pub(crate) fn validate_write_options(verb: Verb, options: &Options, apply: bool)
     Ok(WriteOptions { dry_run: !options.dry_run.is_empty(), validation })
 }
 
-/// The media type of a header Content-Type, in lower case, without parameters.
+/// The media type in a Content-Type header, in lower case, without parameters.
 pub(crate) fn media_type(content_type: &str) -> String {
     content_type.split(';').next().unwrap_or("").trim().to_ascii_lowercase()
 }
@@ -113,7 +113,8 @@ pub(crate) fn check_size(body: &[u8]) -> Result<(), Status> {
 
 /// Decodes the object of a create or an update. `expected` is the kind of the path.
 ///
-/// Errors: 413, 415, and 400 if it is not an object of that kind; with Strict also for unknown and duplicate fields.
+/// Errors: 413 or 415. 400 if the body is not an object of that kind. With Strict validation, unknown and duplicate
+/// fields also cause a 400.
 pub(crate) fn decode(
     machinery: &Machinery,
     expected: &KindEntry,
@@ -176,7 +177,7 @@ pub(crate) fn apply_field_validation(
     }
 }
 
-/// The error for invalid JSON; YAML has the message of its own parser.
+/// The prefix of the error message for invalid JSON. Invalid YAML gets only the YAML parser's message.
 const NO_KIND: &str = "couldn't get version/kind; json parse error: ";
 
 /// Parses JSON or YAML. Errors: 400, with kube-apiserver's text for a body whose apiVersion and kind cannot be read.

@@ -23,10 +23,10 @@ use crate::write::authors::Origin;
 use crate::write::body;
 use crate::write::meta;
 
-/// Maximum attempts of a write whose reads keep changing. kube-apiserver also tries a patch 5 times.
+/// How many times a write is tried if its read set keeps changing. kube-apiserver also tries a patch 5 times.
 pub(crate) const WRITE_ATTEMPTS_MAX: usize = 5;
-/// A transaction that exceeds neither this number of operations nor `SMALL_TXN_BYTES_MAX` is far from the limits of any
-/// store.
+/// A transaction is small if it has at most this many operations and at most `SMALL_TXN_BYTES_MAX` bytes. A small
+/// transaction is far below the limits of any store.
 const SMALL_TXN_OPS_MAX: usize = 64;
 const SMALL_TXN_BYTES_MAX: usize = 1 << 20;
 
@@ -96,13 +96,13 @@ impl Machinery {
         extra: ExtraOps,
     ) -> Result<CommitOutcome, Status> {
         let old = match self.get_record(key) {
-            Err(_) if value.is_none() => None, // An unsafe deletion removes what cannot be read.
+            Err(_) if value.is_none() => None, // An unsafe deletion must work on an unreadable record.
             old => old?,
         };
         let author = self.author_op(reads.origin.as_ref(), key, old.as_deref(), value.as_deref());
         let _pending = match &value {
             Some(value) => {
-                // If the store is full, report a conflict in preference to the quota error.
+                // If the object has changed and the store is full, report the conflict and not the quota error.
                 if old.as_ref().is_some_and(|old| old.mod_revision > expected) && self.quota_usage().is_full() {
                     return Ok(CommitOutcome::Changed(old));
                 }

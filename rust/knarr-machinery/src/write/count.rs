@@ -27,8 +27,8 @@ use crate::write::commit::{ExtraOps, ReadSet};
 /// transaction's other conditions.
 const RELEASED_POD_COMPARES_MAX: usize = TXN_OPS_MAX / 2;
 
-/// Parses a counter's value. Returns None if the counter is missing, has overflowed or is negative. Its objects must
-/// then be counted again.
+/// Parses a counter's value. Returns None if the counter is missing, has overflowed or is negative. The counter must
+/// then be recomputed from the stored objects.
 fn valid_amount(counter: Option<&Record>) -> Option<i64> {
     counter.map(|record| counter_value(Some(record))).filter(|amount| (0..i64::MAX).contains(amount))
 }
@@ -151,8 +151,8 @@ impl Machinery {
             }
             extra.ops.push(Op::Add { key, add });
         }
-        // Require the terminating pods to be unchanged. Removing such a pod lowers the counter, so its usage would be
-        // freed twice.
+        // Require the terminating pods to be unchanged. The limit was already raised by their usage. If one of the pods
+        // were removed before the commit, the counter would drop too, and the pod's usage would be freed twice.
         let pods = released.map(|released| released.pods).filter(|pods| pods.len() <= RELEASED_POD_COMPARES_MAX);
         for (key, revision) in pods.unwrap_or_default() {
             extra.compare.push(Compare::ModRevision { key, op: Cmp::Equal, revision });
@@ -182,7 +182,8 @@ impl Machinery {
         Ok(i64::try_from(sum).unwrap_or(i64::MAX))
     }
 
-    /// What a stored object adds to the counters of the objects in `found`.
+    /// Returns the amounts that a stored object contributes to counters. The counters belong to the objects in `found`,
+    /// such as ResourceQuotas.
     pub(crate) fn stored_counts(
         &self,
         entry: &KindEntry,

@@ -20,8 +20,7 @@ pub(crate) enum Patch {
     Merge(Value, DuplicateErrors),
     Strategic(Value, DuplicateErrors),
     Apply(Value, DuplicateErrors),
-    /// The document is not a valid patch. Kubernetes notices that only after it has found the object, so the error is
-    /// returned then.
+    /// The document is not a valid patch. As in Kubernetes, the error is returned only after the object has been found.
     Invalid(Status),
 }
 
@@ -126,7 +125,7 @@ impl Patch {
         let (value, strict) = self.patch_document(part.as_ref().unwrap_or(old), |doc, patch| {
             patch::strategic(&compiled.types, compiled.type_id, doc, patch)
         })?;
-        // The text in an error: the strategic patch as Go prints it, otherwise the patched document.
+        // An error quotes a strategic patch itself, as Go prints it. For other patches, it quotes the patched document.
         let shown = || match self {
             _ if compiled.confidential => "<redacted>".to_owned(),
             Patch::Strategic(patch, ..) => format_go_value(patch),

@@ -18,7 +18,7 @@ pub(crate) fn keep_managers(entry: &KindEntry, value: Value, manager: &Manager, 
     entry.with_schema(|schema| ownership::update(schema, Some(&unchanged), value, manager, now))
 }
 
-/// Whether the request is a create with `keepStatus`. Other verbs ignore the option, also if they create the object.
+/// Whether the request is a create with `keepStatus`. Other verbs ignore the option, even if they create the object.
 pub(crate) fn keeps_status(request: &Request) -> bool {
     request.options.keep_status && request.verb == Verb::Create
 }

@@ -78,8 +78,8 @@ struct Reinvocation {
     changed: bool,
     invoked: Vec<usize>,
     to_reinvoke: Vec<usize>,
-    /// The invocations of policies with `IfNeeded`. As in Kubernetes, a patch by any policy makes all of them run a
-    /// second time.
+    /// The invocations of policies with `IfNeeded`. As in Kubernetes, if any policy applies a patch, all of these
+    /// invocations run a second time.
     policies: BTreeSet<String>,
 }
 
@@ -101,7 +101,7 @@ enum WebhookOutcome {
 /// Brings an object that a webhook has changed into its canonical form.
 type Normalizer<'a> = &'a (dyn Fn(Value) -> Result<Value, Status> + Send + Sync);
 
-/// A request for an object of a kind, as webhooks see it.
+/// An API request, as webhooks see it.
 struct WebhookView<'a> {
     request: &'a Request,
     subject: AdmissionSubject<'a>,
@@ -278,7 +278,7 @@ impl Machinery {
         Ok(())
     }
 
-    /// Applies a webhook's patch to the object in the version that the webhook has seen.
+    /// Converts the object to the API version that the webhook saw, applies the webhook's patch, and converts back.
     async fn apply_webhook_patch(
         &self,
         subject: &AdmissionSubject<'_>,

@@ -78,7 +78,7 @@ impl World {
         world
     }
 
-    /// Two masters of one group. The second is a follower, and sees the writes of the first only when it catches up.
+    /// Two masters of one group. The second is a follower, and sees the leader's writes only after catching up.
     pub fn two() -> (Self, Self, Arc<MemoryMember>) {
         let store = MemoryStore::new();
         let member = MemoryMember::join(&store);

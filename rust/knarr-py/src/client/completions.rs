@@ -15,7 +15,7 @@ use pyo3::prelude::*;
 
 use crate::errors::os_error;
 
-/// Creates the result of a call on the loop's thread.
+/// A closure that creates a call's Python result. It runs on the event loop's thread.
 type MakeResult = Box<dyn FnOnce(Python<'_>) -> PyResult<Py<PyAny>> + Send>;
 
 /// An entry of the queue: the result of a call, or an informer's notification.

@@ -21,7 +21,7 @@ pub struct PageText {
 }
 
 impl PageText {
-    /// Finds the metadata and the first object. The objects are only scanned if they come before the metadata.
+    /// Finds the metadata and the first object. The objects are scanned only if they come before the metadata.
     pub fn parse(body: Bytes) -> Result<Self, Error> {
         let mut metadata = None;
         let mut items = None;

@@ -30,7 +30,7 @@ use crate::errors::value_error;
 use crate::runtime::runtime;
 use crate::values::codec::{from_python, to_python_as, types};
 
-/// The interval in which a blocking call checks whether the user has pressed Ctrl-C.
+/// How often a blocking call checks whether the user has pressed Ctrl-C.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long to try to send a socket's close message to a server that is not reading.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -50,7 +50,7 @@ pub enum Outcome {
     Bytes(Bytes),
     Object(Value),
     Page(PageText),
-    /// The objects in the complete lines of a stream.
+    /// The objects decoded from a stream's complete lines.
     Objects(Vec<Value>),
     /// Name, uid and revision of the written object.
     Written([Box<str>; 3]),
@@ -382,7 +382,7 @@ impl Transport {
         run_boxed(py, on, &self.factories, limit_time(Box::pin(open), timeout)?)
     }
 
-    /// Keep a view up to date. The loop calls `told(event, reason)` with the events changed, synced and failed.
+    /// Keep a view up to date. The event loop calls `told(event, reason)`; `event` is "changed", "synced" or "failed".
     #[pyo3(signature = (completions, view, told, path, *, select = String::new(), accept = "application/json",
         list_accept = "application/json", page = 500))]
     #[allow(clippy::too_many_arguments, reason = "named in Python")]

@@ -133,8 +133,8 @@ impl View {
         add_subscription(&mut view, &fields, mapping)
     }
 
-    /// Subscribe to changes. The objects in `other` have a selector at `path`. A changed object maps to those whose
-    /// selector matches it. See `knarr_view::Mapping::Selected`.
+    /// Subscribe to changes. The objects in `other` have a selector at `path`. When an object of this view changes, the
+    /// subscriber gets the keys of the objects in `other` that select it. See `knarr_view::Mapping::Selected`.
     #[pyo3(signature = (other, path, fields, *, plain, orphans))]
     fn select(
         &self,
@@ -217,7 +217,8 @@ pub(crate) struct Counts {
 
 #[pymethods]
 impl Counts {
-    /// Return the counted groups of a controller's objects, optionally filtered by labels and namespace.
+    /// Return a row with a count for each group of the objects whose controller is `uid`. The groups can be filtered by
+    /// labels and namespace.
     #[pyo3(signature = (uid, selector, namespace = None))]
     fn of<'py>(
         &self,
@@ -275,7 +276,7 @@ impl Tracker {
 #[pyclass(frozen, module = "knarr._core")]
 pub(crate) struct Lens {
     cache: Py<PyDict>,
-    /// The view's change count for which `cache` is valid.
+    /// `cache` is valid while the view's change count equals this value.
     cached_at: AtomicU64,
     view: SharedView,
     slots: Vec<usize>,
@@ -398,7 +399,7 @@ impl Lens {
         self.build_rows(py, &view, view.controlled_by(&uid))
     }
 
-    /// The rows without a controller that match a LabelSelector.
+    /// The rows that have no controller and match a LabelSelector.
     fn orphans<'py>(
         &self,
         py: Python<'py>,
@@ -410,7 +411,7 @@ impl Lens {
         self.build_rows(py, &view, view.orphans(&selector, namespace))
     }
 
-    /// The rows with this controller that do not match the LabelSelector.
+    /// The rows that have this controller but do not match the LabelSelector.
     fn strays<'py>(
         &self,
         py: Python<'py>,

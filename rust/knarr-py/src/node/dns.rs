@@ -109,7 +109,8 @@ impl Dns {
         self.0.query_counts()
     }
 
-    /// Return (answered, failed, some failed names) of the forwarded queries since the last call, by stub domain.
+    /// Return the outcomes of the queries that were forwarded since the last call. Each stub domain maps to
+    /// (answered count, failed count, a sample of the failed names).
     fn take_outcomes(&self) -> BTreeMap<String, (u64, u64, Vec<String>)> {
         let outcomes = self.0.take_outcomes().into_iter();
         outcomes.map(|(domain, each)| (domain, (each.answered, each.failed, each.failed_names.into()))).collect()

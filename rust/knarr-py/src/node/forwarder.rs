@@ -29,7 +29,7 @@ fn parse_addresses(texts: &[String]) -> PyResult<Vec<SocketAddr>> {
 }
 
 /// The request that probes a master's readiness. The request has no timeout of its own, because a timeout would make a
-/// silent master look like a failed connection, and the forwarder must tell them apart.
+/// silent master look like a failed connection. The forwarder must tell these two cases apart.
 fn readiness_request() -> ApiRequest {
     let any = HeaderValue::from_static("*/*");
     ApiRequest {

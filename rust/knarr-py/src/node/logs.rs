@@ -143,7 +143,7 @@ impl LogStore {
         Ok(py.detach(|| self.0.finish(&prefix))?)
     }
 
-    /// Stop following the files at or below `prefix` that are gone.
+    /// Stop following deleted files at or below `prefix`.
     fn forget(&self, py: Python<'_>, prefix: PathBuf) -> PyResult<()> {
         Ok(py.detach(|| self.0.untrack_removed(&prefix))?)
     }

@@ -84,7 +84,7 @@ impl NodeCall {
         self.writer.lock().take();
     }
 
-    /// Whether the client is gone: before the response, during a started one, or after an upgrade.
+    /// Whether the client has disconnected. This works before the response, during streaming, and after an upgrade.
     #[getter]
     fn closed(&self) -> bool {
         self.answer.lock().as_ref().is_some_and(ReplySender::is_closed)
@@ -193,7 +193,7 @@ impl NodeServer {
         reloaded.map_err(value_error)
     }
 
-    /// Reject the certificates of a host that joined before `valid_from` (seconds since the epoch).
+    /// Reject the certificates that were issued to `host` before `valid_from` (seconds since the epoch).
     fn revoke(&self, host: &str, valid_from: i64) {
         self.core.revocations.set_valid_from(host, valid_from);
     }

@@ -42,7 +42,7 @@ impl Decoder {
 /// (pod, node) pair. An empty `fits` accepts all nodes, and an empty `scores` scores none.
 type PluginResults = (String, String, i64, Vec<usize>, Vec<u8>, Vec<u8>);
 
-/// [`Decisions`] for Python: (nodes, reasons, evicted). `nodes` has an i32 for each pod; -1 means that it got no node.
+/// [`Decisions`] for Python: (nodes, reasons, evicted). `nodes` has an i32 for each pod; -1 stands for no node.
 type DecisionFields<'py> = (Bound<'py, PyBytes>, BTreeMap<usize, String>, Vec<(String, String, String)>);
 
 /// A node's name, the reasons why the pod did not fit there, and the node's scores by plugin.
@@ -222,7 +222,7 @@ fn decode(kinds: &[CompiledKind], object: Value) -> Result<Value, String> {
         Some(problem) => Err(format!("{subject}: {problem}")),
         None => Ok(()),
     };
-    check(&object)?; // Unlike the decoder, this names the field in its errors.
+    check(&object)?; // Check first, because the decoder's errors do not name the field.
     let names_scheduler = !object.str_at(&["spec", "schedulerName"]).is_empty();
     let mut decoded = kind.decode(object).map_err(|error| format!("{subject}: {error}"))?.value;
     kind.apply_defaults(&mut decoded);

@@ -142,8 +142,8 @@ impl Gateway {
         removed.then_some(()).ok_or_else(|| PyKeyError::new_err(format!("{method} {pattern} is not answered")))
     }
 
-    /// Serve [(content_type, body)] at `path`. Clients without a preference get the first one. immutable: a URL with
-    /// `?hash=ETAG` may be cached forever.
+    /// Serve `documents`, each a (content_type, body), at `path`. Clients without a preference get the first document.
+    /// If `immutable` is set, a URL with `?hash=ETAG` may be cached forever.
     #[pyo3(signature = (path, documents, etag="", *, immutable=false))]
     fn set_static(&self, path: &str, documents: Vec<(String, Vec<u8>)>, etag: &str, immutable: bool) -> PyResult<()> {
         let documents: PyResult<Vec<Document>> = documents
@@ -225,12 +225,12 @@ impl Gateway {
         self.core.login.providers()
     }
 
-    /// Set the header of /readyz that names this master's group.
+    /// Set the response header in which /readyz reports this master's Raft group.
     fn set_group(&self, header: &str) -> PyResult<()> {
         self.core.health.set_group(header).map_err(value_error)
     }
 
-    /// Set the header of /readyz that tells nodes how often to renew their Leases.
+    /// Set the response header in which /readyz tells nodes how often to renew their Leases.
     fn set_lease_interval(&self, seconds: u32) {
         self.core.health.set_lease_interval(seconds);
     }
@@ -286,7 +286,7 @@ impl Gateway {
         self.texts.lock().insert(name, text);
     }
 
-    /// The user of a service-account token and its matching audiences; None if it is not valid.
+    /// Returns a service-account token's user, and which of `audiences` the token matches. None for an invalid token.
     fn review_token(&self, py: Python<'_>, token: &str, audiences: Vec<String>) -> Option<(PyUser, Vec<String>)> {
         let core = &self.core;
         let reviewed = py.detach(|| core.tokens.review(token, &audiences, core.now(), &StoredObjects(&core.machinery)));

@@ -1,4 +1,5 @@
-//! `_core.Machinery`: the verbs for Python, the individual pure steps of a request, and the thread that runs hooks.
+//! `_core.Machinery`: lets Python call the API's verbs, or single steps of a request that have no side effects, such as
+//! decoding or validation. This module also has the thread that runs hooks.
 
 use std::collections::{HashMap, VecDeque};
 use std::future::Future;
@@ -144,7 +145,7 @@ fn run_hook(py: Python<'_>, queue: &HookQueue, call: &HookCall) -> Result<HookRe
         return Err(Status::internal(format_args!("{} has no hook {step}", compiled.kind)));
     };
     call_hook(py, &hook, call).map_err(|error| {
-        // The error names the exception's type and text. The traceback goes to standard error, like Python's own.
+        // The Status gets the exception's type and text. The traceback goes to standard error, as usual in Python.
         let text = error.to_string();
         error.print(py);
         Status::internal(format_args!("the hook {step} of {} failed: {text}", compiled.kind))
@@ -279,8 +280,8 @@ impl PyMachinery {
         Ok(Self { machinery, hooks, library: knarr_kinds::library(), audit: OnceLock::new() })
     }
 
-    /// Adds kinds atomically. Each is a pair of its `Kind.encode` output and its hooks by step. Raises ValueError, and
-    /// adds nothing, if any kind is invalid.
+    /// Adds kinds atomically. Each kind is a pair: the output of `Kind.encode`, and a dict from step name to hook.
+    /// Raises ValueError, and adds nothing, if any kind is invalid.
     fn add_kinds(&self, py: Python<'_>, kinds: Vec<(Bound<'_, PyBytes>, Bound<'_, PyDict>)>) -> PyResult<()> {
         // Release the GIL, because compiling hundreds of validation rules takes 50 ms.
         let docs: Vec<Vec<u8>> = kinds.iter().map(|(doc, _)| doc.as_bytes().to_vec()).collect();
@@ -510,7 +511,7 @@ impl PyMachinery {
         to_python(py, &patched.map_err(value_error)?)
     }
 
-    /// Server-side apply of a configuration to a live object ({} for none). Raises ValueError that names the conflicts.
+    /// Server-side apply of a configuration to a live object ({} for none). Raises ValueError listing any conflicts.
     #[allow(clippy::too_many_arguments)]
     #[pyo3(signature = (group, version, plural, live, config, manager, force = false))]
     fn apply<'py>(

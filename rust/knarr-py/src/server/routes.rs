@@ -1,5 +1,6 @@
-//! Calls the Python handlers of cold routes. Each user gets a share of the threads, and a request is queued only when a
-//! thread of its user's share is free. If the request times out or is cancelled before then, its handler never runs.
+//! Runs the handlers of cold routes, which are the routes written in Python. Each user gets a share of the threads. A
+//! request waits until its user's share has a free thread, and only then is its handler queued. If the request times
+//! out or is cancelled while it waits, the handler never runs.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -49,7 +50,7 @@ impl PyColdRequest {
         &self.0.path
     }
 
-    /// The parts of the path that the pattern names.
+    /// The path parameters, keyed by their names in the route's pattern.
     #[getter]
     fn params(&self) -> BTreeMap<String, String> {
         self.0.params.iter().cloned().collect()

@@ -16,7 +16,7 @@ use crate::runtime::{block_on, runtime};
 use crate::storage::store::Store;
 
 const SPACE: KeySpace = KeySpace::Cluster;
-/// The interval in which a waiting watcher checks for signals to the interpreter.
+/// How often a waiting watcher checks whether the Python interpreter has received a signal.
 const SIGNAL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Wakes watchers on each change. They read from the store's history, so a slow watcher never blocks a write.
@@ -86,9 +86,11 @@ impl Records {
         Self { store, signal }
     }
 
-    /// Makes all `changes` (key, and value or None to delete) atomically, if every key of `expect` was last changed in
-    /// the given revision (0: does not exist). Returns the revision, or None if an expectation was wrong. Raises
-    /// ConnectionError if there is no leader, TimeoutError if the outcome is unknown, ValueError for invalid changes.
+    /// Applies all `changes` atomically, if all expectations in `expect` hold. A change is (key, value); a value of
+    /// None deletes the key. An expectation is (key, revision of its last change); 0 means that the key must not exist.
+    ///
+    /// Returns the revision, or None if an expectation was wrong. Raises ConnectionError if there is no leader,
+    /// TimeoutError if the outcome is unknown, ValueError for invalid changes.
     fn change(
         &self,
         py: Python<'_>,

@@ -1,5 +1,5 @@
-//! `_core.Store`: the durable store on which the other parts of the core are built: the embedded one, or an external
-//! etcd. This module only converts values. Every call that may wait for a disk or a network releases the GIL.
+//! `_core.Store`: the durable store under the other parts of the core. It is either embedded, or an external etcd.
+//! This module only converts values. Every call that may wait for a disk or a network releases the GIL.
 
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
@@ -18,7 +18,7 @@ use pyo3::types::{PyBytes, PyDict};
 use crate::errors::os_error;
 use crate::runtime::{block_on, runtime};
 
-/// A member's store. `Store.open(path)` or `Store.connect(...)`; `close()` closes it for everybody who uses it.
+/// A member's store. Create it with `Store.open(path)` or `Store.connect(...)`. `close()` closes it for all its users.
 #[pyclass(frozen, module = "knarr._core")]
 pub struct Store {
     inner: Backend,
@@ -255,7 +255,7 @@ impl Store {
             match &self.inner {
                 Backend::Embedded(store) => {
                     store.finish_upgrade().await?;
-                    // Wait for an empty write, because the new level is published before the next write returns.
+                    // Make an empty write. By the time that write returns, the new level has been published.
                     store.txn(empty_txn()).await.map(|_| ())
                 }
                 Backend::Etcd(store) => store.finish_upgrade().await,
@@ -450,7 +450,8 @@ fn format_cluster_id(cluster: u64) -> String {
     format!("{cluster:016x}")
 }
 
-/// Converts the error to an OSError. Its `unusable` attribute tells damaged or lost data from, say, a full disk.
+/// Converts the error to an OSError. Its `unusable` attribute is true for damaged or lost data, and false for other
+/// failures, such as a full disk.
 fn open_error(error: knarr_io::OpenError) -> PyErr {
     use knarr_replica::OpenError::{Log, Malformed};
     let unusable = match &error {

@@ -86,9 +86,9 @@ pub fn to_python_as<'py>(
     })
 }
 
-/// Python objects as a value. Raises TypeError for objects that JSON cannot represent, CodecError for integers with
-/// more than 64 bits, floats that are not finite, strings with lone surrogates, and too deep nesting (including
-/// cycles). The message begins with the path of the field.
+/// Converts a Python object to a `Value`. Raises TypeError for objects that JSON cannot represent. Raises CodecError
+/// for integers with more than 64 bits, floats that are not finite, strings with lone surrogates, and nesting that is
+/// too deep (including cycles). The message begins with the path of the field.
 pub fn from_python(object: &Bound<'_, PyAny>) -> PyResult<Value> {
     let mut path = Vec::new();
     from_python_at_depth(object, 0, &mut path).map_err(|error| {

@@ -9,7 +9,7 @@ use pyo3::exceptions::PyValueError;
 use pyo3::prelude::*;
 use pyo3::types::{PyBool, PyDict, PyFloat, PyList, PyString, PyType};
 
-/// The base-2 logarithm of the size of the table of recent strings. A pod has about 200 distinct strings.
+/// The cache of recent strings has 2^`RECENT_BITS` slots. A pod has about 200 distinct strings.
 const RECENT_BITS: u32 = 12;
 /// The length limit for a cached string. Longer strings seldom repeat.
 const RECENT_BYTES_MAX: usize = 64;
@@ -20,7 +20,7 @@ type Recent = (Vec<u8>, Py<PyString>);
 /// Decodes JSON values. The default decoder creates plain dicts and caches no strings.
 #[derive(Default)]
 pub struct Decoder {
-    /// The class of objects: a subclass of dict that is created without arguments.
+    /// The Python class for JSON objects. It is a subclass of dict, and is instantiated without arguments.
     class: Option<Py<PyType>>,
     /// Recent strings, indexed by hash. A cached string needs no allocation, and Python need not hash it again.
     recent: Vec<Option<Recent>>,
@@ -38,7 +38,7 @@ fn stop(failed: &mut Option<PyErr>, error: PyErr) -> Error {
 }
 
 impl Decoder {
-    /// A decoder for many similar objects, which share their equal strings.
+    /// A decoder for many similar objects. It caches strings, so that equal strings share one Python object.
     pub fn for_list(class: Option<Py<PyType>>) -> Self {
         Self { class, recent: std::iter::repeat_with(|| None).take(1 << RECENT_BITS).collect() }
     }

@@ -10,8 +10,8 @@ use crate::values::codec::from_python;
 
 const EFFECTS: [&str; 3] = ["NoSchedule", "PreferNoSchedule", "NoExecute"];
 
-/// Converts None, or a dict whose entries all satisfy `fits`. Raises TypeError for anything else, which would otherwise
-/// be treated as empty.
+/// Converts `given`, which must be None or a dict whose entries all satisfy `fits`. Raises TypeError for any other
+/// value, so that the value is not silently treated as empty.
 fn read_dict(given: &Bound<'_, PyAny>, rule: &str, fits: impl Fn(&str, &Value) -> bool) -> PyResult<Value> {
     let value = from_python(given)?;
     let wrong = match &value {

@@ -13,7 +13,7 @@ use crate::membership::Change;
 /// The state that was last logged. A line is logged only when the state differs from it.
 #[derive(Default)]
 pub(super) struct LoggedState {
-    /// The commit index at the start. An earlier process has logged the changes up to it.
+    /// The commit index at startup. An earlier process has already logged the membership changes up to this index.
     initial_commit: u64,
     vote_term: u64,
     leader: Option<(Term, MemberId)>,

@@ -1,8 +1,8 @@
 //! How proposals enter the log.
 //!
 //! A follower marks the entries that can wait. The leader holds them until its next tick or another proposal, and then
-//! appends all together. So the deferrable writes of all members share one sync and one round of messages. A leader of
-//! an earlier release ignores the mark.
+//! appends them all together. So the deferrable writes of all members share one sync and one round of messages. A
+//! leader that runs an earlier release ignores the mark.
 
 use bytes::Bytes;
 use raft::eraftpb::{Entry, Message, MessageType};
@@ -49,7 +49,7 @@ impl Group {
         }
     }
 
-    /// Passes the held entries to Raft, followed by `own`. Returns whether it accepted them.
+    /// Passes the held entries to Raft, followed by `own`. Returns whether Raft accepted them.
     fn step_proposal(&mut self, own: Option<Entry>, context: Bytes) -> bool {
         let mut entries = std::mem::take(&mut self.held.entries);
         if !self.is_leader() {

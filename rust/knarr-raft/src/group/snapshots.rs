@@ -1,4 +1,4 @@
-//! When a [`Group`] takes a snapshot, and how it releases the log before it.
+//! When a [`Group`] takes a snapshot, and how it removes the part of the log that the snapshot covers.
 
 use knarr_base::DiskError;
 

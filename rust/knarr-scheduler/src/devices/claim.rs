@@ -128,7 +128,7 @@ pub struct Intent {
     pub assumed: Option<AssumedAllocation>,
     /// The pods that have a node, and wait for this claim before they are bound.
     pub waiting: BTreeSet<Consumer>,
-    /// Why the server refused the write for the waiting pods.
+    /// Why the server refused the write that the waiting pods depend on.
     pub refusal: Option<String>,
     /// Whether to deallocate the claim. A generated claim is deleted, too.
     pub releases: bool,

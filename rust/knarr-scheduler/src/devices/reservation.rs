@@ -14,10 +14,10 @@ use crate::attachments::ClaimName;
 use crate::nodes::{Host, Nodes, Ordinal};
 use crate::pod::Pod;
 
-/// How long a pod without binding conditions waits until its claims are written.
+/// How long a pod waits for its claims to be written, if its devices have no binding conditions.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The claims for which a pod waits on its node.
+/// The claims that a pod is waiting for. The pod already has a node, but is not bound yet.
 #[derive(Clone, Debug)]
 pub struct DeviceReservation {
     pod: Consumer,
@@ -25,7 +25,8 @@ pub struct DeviceReservation {
 }
 
 impl Devices {
-    /// Assumes that the pod's claims are allocated on a node and reserved for it. None if it needs no claim there.
+    /// Allocates the pod's claims on a node and reserves them for the pod, in memory. Queues the writes. Returns None
+    /// if the pod needs no claim on that node.
     pub(crate) fn reserve(
         &mut self,
         pod: &Pod,

@@ -1,8 +1,8 @@
 //! Runs the allocator on nodes, and caches its verdicts for all pods whose claims have the same specs.
 //!
-//! A new allocation cannot make a node fit, so a rejection holds until devices are freed or changed. A node that fitted
-//! before a new allocation most likely still fits. So the first pass over the nodes assumes that it fits, and checks
-//! only the chosen node again.
+//! A new allocation cannot make a node fit, so a rejection holds until devices are freed or changed. If a node fitted
+//! before a new allocation, it most likely still fits. So the first pass over the nodes trusts the cached verdicts, and
+//! only the chosen node is checked again.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -18,7 +18,7 @@ use crate::HashMap;
 use crate::nodes::{Nodes, Ordinal};
 use crate::reason::RejectionReason;
 
-/// The number of different demands whose verdicts are cached. A verdict takes 16 bytes.
+/// The maximum number of `DemandKey`s in the cache. Each key has one verdict of 16 bytes per node.
 const DEMANDS_MAX: usize = 64;
 
 /// Everything about a pod that the allocator's verdict depends on.
@@ -105,7 +105,7 @@ pub(super) struct NodeDemand {
 #[derive(Debug, Default)]
 pub(super) struct Search {
     budget: Budget,
-    /// Cached demands, keyed by the positions of the served resources that need a claim.
+    /// Cached demands. The key lists the extended resources that need a claim, as indexes into `DeviceRequest::served`.
     demands: HashMap<Vec<usize>, Result<Rc<NodeDemand>, Failure>>,
     error: Option<String>,
     is_cut_short: bool,
@@ -159,7 +159,8 @@ impl Devices {
         self.prepare(request, (0..request.served.len()).filter(lacks_plugin).collect())
     }
 
-    /// Returns the node's score for prioritized lists, or why the pod gets no devices there.
+    /// Returns the node's score, which comes from the claims' prioritized lists of devices. Fails with the reason if
+    /// the pod gets no devices on the node.
     pub(crate) fn evaluate(&self, request: &DeviceRequest, nodes: &Nodes, at: Ordinal) -> Result<i64, RejectionReason> {
         let score = match request.slot.map(|slot| self.verdict(request, slot, nodes, at)) {
             None => 0,
