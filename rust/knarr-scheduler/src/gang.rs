@@ -34,7 +34,7 @@ struct Members {
     deadline: Option<Instant>,
 }
 
-/// The numbers of a gang's pods that belong to one controller.
+/// One controller's pod counts within a gang.
 #[derive(Clone, Debug, Default)]
 struct ControllerCounts {
     members: usize,
@@ -118,7 +118,7 @@ impl Gangs {
         self.by_name.get(name).map_or_else(Vec::new, |members| members.keys.iter().cloned().collect())
     }
 
-    /// How many pods are bound to a node or have succeeded there.
+    /// How many of the gang's pods are bound to a node or have succeeded.
     pub fn bound_count(&self, name: &GangKey) -> usize {
         self.by_name.get(name).map_or(0, |members| members.bound + members.succeeded_count())
     }
@@ -153,7 +153,7 @@ impl Gangs {
         Some(name)
     }
 
-    /// Gives the other gangs more time after one has released its nodes.
+    /// After a gang has released its nodes, gives the other gangs more time to complete.
     pub fn extend_deadlines(&mut self, now: Instant) {
         let later = Instant(now.0.saturating_add(RELEASE_INTERVAL_NS));
         while let Some((until, name)) = self.deadlines.first().filter(|(until, _)| *until < later).cloned() {

@@ -29,7 +29,8 @@ impl Images {
         self.by_name.get(name).map(|id| &self.all[*id as usize])
     }
 
-    /// Replaces a node's images with those in its status, indexed under every name. None clears them.
+    /// Replaces a node's images with the list from its status. Each image is indexed under all of its names. If
+    /// `images` is None, the node's images are cleared.
     pub fn set_node_images(&mut self, node: usize, images: Option<&Value>) {
         if self.on.len() <= node {
             self.on.resize_with(node + 1, Vec::new);
@@ -62,7 +63,8 @@ impl Images {
         self.on[node] = now;
     }
 
-    /// Returns an image's id, adding it if new. As in kube-scheduler, the first node to report it sets its size.
+    /// Returns an image's id, and adds the image if it is new. As in kube-scheduler, the size comes from the first node
+    /// that reports the image.
     fn intern(&mut self, name: &str, bytes: i64) -> u32 {
         if let Some(id) = self.by_name.get(name) {
             return *id;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use foldhash::fast::FixedState;
 use hashbrown::HashSet;
 
-/// Unused values are dropped only once the interner holds this many values.
+/// Unused values are not dropped until the interner holds this many values.
 const SWEEP_MIN: usize = 1024;
 
 #[derive(Clone, Debug)]

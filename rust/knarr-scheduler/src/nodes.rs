@@ -40,7 +40,8 @@ impl Host<'_> {
     }
 }
 
-/// The maximum length of the log of node changes. A class rebuilds its bitmap if it missed changes that were dropped.
+/// The maximum length of the log of node changes. If changes are dropped from the log before a class has read them, the
+/// class rebuilds its bitmap.
 const CHANGES_MAX: usize = 4096;
 
 /// The properties of all nodes, as one array per property, indexed by ordinal.
@@ -214,7 +215,7 @@ impl Nodes {
         self.changes_before + self.changes.len() as u64
     }
 
-    /// The nodes that changed since `version`; None if that is too long ago.
+    /// The nodes that changed since `version`; None if the log does not reach back that far.
     pub fn changed_since(&self, version: u64) -> Option<&[Ordinal]> {
         let skip = version.checked_sub(self.changes_before)?;
         self.changes.get(skip as usize..)

@@ -66,7 +66,7 @@ pub enum VolumeAffinity {
 pub struct InterPodSpec {
     pub terms: Vec<AffinityTerm>,
     pub spread: Vec<SpreadConstraint>,
-    /// The nodes that the pod selects, used by the default spread constraints.
+    /// A filter for the nodes that the pod selects. The default spread constraints use this filter.
     pub node_filter: NodeFilter,
     /// The ReplicaSet, StatefulSet or ReplicationController that controls the pod: (kind, name).
     pub owner: Option<(Str, Str)>,
@@ -99,14 +99,14 @@ pub struct Pod {
     pub preempted: bool,
     /// Whether this pod may preempt others.
     pub preempts: bool,
-    /// The nominated node, where resources are being freed for it; empty if none.
+    /// The nominated node, where resources are being freed for the pod; empty if none.
     pub nominated: Str,
     /// The pod's start time in seconds since the epoch; `i64::MAX` if it has not started.
     pub started: i64,
     /// Whether scheduling gates hold the pod back.
     pub gated: bool,
-    /// The name of a list in the pod's spec that has more than [`LIST_MAX`] items, if any. Such a list is read only in
-    /// part, so the pod is not scheduled.
+    /// If a list in the pod's spec has more than [`LIST_MAX`] items, this is the list's name. Only part of that list is
+    /// parsed, so the pod is not scheduled.
     pub overlong_list: Option<&'static str>,
     pub labels: Arc<Vec<(Str, Str)>>,
     /// The claims of the pod's volumes, without duplicates.

@@ -84,9 +84,11 @@ pub struct Profile {
 /// The arguments of InterPodAffinity and PodTopologySpread.
 #[derive(Clone, Debug)]
 pub struct InterPodSettings {
-    /// The score weight of another pod's required affinity to the pod being scheduled (`hardPodAffinityWeight`).
+    /// The score weight used when another pod's required affinity term selects the pod being scheduled
+    /// (`hardPodAffinityWeight`).
     pub hard_affinity_weight: i64,
-    /// Whether pods without preferred terms ignore other pods' terms (`ignorePreferredTermsOfExistingPods`).
+    /// Whether scoring ignores other pods' terms if the pod being scheduled has no preferred terms
+    /// (`ignorePreferredTermsOfExistingPods`).
     pub ignore_preferences_of_others: bool,
     pub default_constraints: Vec<SpreadConstraint>,
     /// Whether `default_constraints` are the built-in defaults rather than configured.

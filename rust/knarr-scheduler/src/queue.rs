@@ -108,11 +108,12 @@ impl Queue {
         }
     }
 
-    /// Takes the next pod to try. It stays parked until the caller assigns and removes it.
+    /// Returns the next pod to try, and parks it. The pod stays parked until the caller assigns and removes it.
     pub fn next(&mut self, now: Instant) -> Option<Key> {
         self.activate_due(now);
         let (_, key) = self.active.pop_first()?;
-        // Reset the ticket counters once they outnumber the active pods. The backlog is then too short to need rounds.
+        // Reset the ticket counters when there are more counters than active pods. Such a short backlog needs no
+        // round-robin between namespaces.
         if self.tickets.len() > self.active.len() {
             self.tickets.clear();
         }
@@ -162,7 +163,7 @@ impl Queue {
         }
     }
 
-    /// Moves the parked pods that `concerns` selects to the back-off queue.
+    /// Moves each parked pod to the back-off queue if `concerns` returns true for it.
     pub fn unpark_matching(&mut self, concerns: impl Fn(&Key) -> bool) {
         let keys: Vec<Key> = self.parked.values().filter(|key| concerns(key)).cloned().collect();
         keys.iter().for_each(|key| self.move_to_backoff(key));

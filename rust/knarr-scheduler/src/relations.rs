@@ -83,7 +83,7 @@ pub struct InterPodRules {
     pub serial: u64,
     /// Tallies for required affinity: the node's domain must contain matching pods.
     pub affinity: Vec<TallyId>,
-    /// Whether the pod matches its own affinity terms. If it does and no other pod matches them, it may go to any node
+    /// Whether the pod matches its own affinity terms. If it is the only pod that matches them, it may go to any node
     /// that has the topology labels.
     pub matches_own_terms: bool,
     /// Tallies for the pod's own anti-affinity. Their counts must be zero in the node's domain.
@@ -105,7 +105,7 @@ impl InterPodRules {
 }
 
 impl CountedPods {
-    /// Whether a family's pods are counted. `of` holds the labels of its namespace.
+    /// Whether a family's pods are counted. `of` holds the labels of the family's namespace.
     fn includes_family(&self, family: &FamilyKey, of: &[(Str, Str)]) -> bool {
         let labels = &*family.labels;
         match self {
@@ -149,8 +149,8 @@ struct Family {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct RulesVersion {
     version: u64,
-    /// The value of `selector_changes` at the last change of the namespace's Services, and of the family's owner. Other
-    /// owners are left out, because their frequent changes must not invalidate the rules.
+    /// The value of `selector_changes` when the namespace's Services last changed. `owner` is the same for the family's
+    /// controller. Other controllers are not tracked, because their frequent changes must not invalidate the rules.
     services: u64,
     owner: u64,
 }
@@ -171,15 +171,16 @@ struct NamespaceState {
     tallies: Vec<TallyId>,
     /// The affinity terms that select pods in this namespace, each with the number of families that have the term.
     term_counts: HashMap<AffinityTerm, usize>,
-    /// The selectors of Services and pod controllers, by kind and name. Each is stored with the value that
-    /// `selector_changes` had when it last changed.
+    /// The selectors of Services and pod controllers, by kind and name. Each selector is stored with the value of
+    /// `selector_changes` at that selector's last change.
     selectors: HashMap<Str, HashMap<Str, (u64, LabelSelector)>>,
     /// The value of `selector_changes` when a Service's selector last changed.
     services: u64,
 }
 
 impl NamespaceState {
-    /// Whether this state can be dropped. False while the namespace exists, because every namespace has a name label.
+    /// Whether this state is empty and can be dropped. The state of an existing namespace is never empty, because
+    /// `labels` holds at least the namespace's name label.
     fn is_unused(&self) -> bool {
         self.labels.is_empty()
             && self.families.is_empty()
@@ -363,7 +364,7 @@ impl Relations {
         id
     }
 
-    /// Makes the tally count the family, if its definition matches.
+    /// Makes the tally count the family's pods, if the tally's definition selects them.
     fn link_if_matching(&mut self, family: FamilyId, id: TallyId) {
         let counted = &mut self.tallies[id];
         let pod = &self.families[family].pod;

@@ -36,7 +36,8 @@ use preempt::Nomination;
 /// The scheduler's configuration.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The profiles, with distinct names. Pods that name none of them count as load, but are not scheduled.
+    /// The profiles, which have distinct names. If a pod's `schedulerName` matches no profile, the pod is not
+    /// scheduled, but still counts as load.
     pub profiles: Vec<Profile>,
 }
 
@@ -117,7 +118,7 @@ pub enum Outcome {
 
 /// Nodes, pods and the queue. All methods are deterministic for the given changes, times and random numbers.
 pub struct Scheduler {
-    /// Each profile with the classes of its pods.
+    /// The profiles, each with a cache of its pods' equivalence classes.
     profiles: Vec<(Arc<Profile>, ClassCache)>,
     pub(crate) state: ClusterState,
     pub(crate) queue: Queue,
@@ -146,7 +147,7 @@ pub struct Scheduler {
     rng: Box<dyn Rng>,
     /// Where the next search starts, so that all nodes get their turn.
     start: usize,
-    /// Counts the changes that may make an unschedulable pod fit, such as changed nodes and deleted pods.
+    /// Counts the changes that may allow an unschedulable pod to fit, such as changed nodes and deleted pods.
     openings: u64,
     /// Pods on unknown nodes, by node name. They are counted once their node appears.
     on_unknown_nodes: HashMap<Str, BTreeSet<Key>>,
@@ -198,7 +199,7 @@ impl Scheduler {
         &self.state.nodes
     }
 
-    /// The numbers of ready, backing-off and parked pods.
+    /// How many pods are ready, backing off, and parked.
     pub fn queue_lengths(&self) -> [usize; 3] {
         self.queue.lengths()
     }
@@ -380,7 +381,7 @@ impl Scheduler {
         if let Some(gang_binding) = binding.and_then(|binding| binding.gang_binding) {
             self.requeue_gang(&gang_binding, now);
         } else if let Some(node) = node.filter(|_| pod.gang.is_some()) {
-            // Keep the pod's room on the node reserved, because other members of the gang may be bound already.
+            // Keep the pod's resources reserved on the node, because other members of the gang may be bound already.
             self.add_nomination(&key, node, pod);
         }
     }
@@ -477,7 +478,7 @@ impl Scheduler {
                 Err(mut why) => {
                     self.queue.record_failure(&key, now);
                     match why.nominated.clone().or(own.map(|own| own.node)) {
-                        // The nomination was cleared, so other pods may fit into its resources.
+                        // Clearing the nomination freed its reserved resources, so other pods may fit.
                         Some(node) if node.is_empty() => self.retry_unschedulable(),
                         Some(node) => self.add_nomination(&key, node, pod.clone()),
                         None => {}
@@ -565,7 +566,7 @@ impl Scheduler {
         }
     }
 
-    /// Adds the already known pods of a new node to its load.
+    /// Adds to a new node's load the pods that were seen before the node itself.
     fn add_known_pods_to_node(&mut self, name: &str) {
         for key in self.on_unknown_nodes.remove(name).unwrap_or_default() {
             if let Some(pod) = self.pods.get(&key).map(|entry| entry.pod.clone()) {

@@ -70,7 +70,7 @@ impl Snapshot {
         &self.scheduler.nodes().name
     }
 
-    /// The pods without a node, the highest priority first, and the pods of a group next to each other.
+    /// Returns the pods that have no node. They are sorted by descending priority, then by pod group.
     pub fn waiting(&mut self) -> &[Pod] {
         let group = |pod: &Pod| pod.gang.as_ref().map(|gang| (pod.namespace.clone(), gang.group.clone()));
         self.waiting.sort_by_cached_key(|pod| (Reverse(pod.priority), group(pod)));
@@ -153,7 +153,8 @@ impl Snapshot {
         again.take_explanation()
     }
 
-    /// Assigns a pod without a scheduler name to the first profile, in place of the API server's defaulting.
+    /// If the pod has no scheduler name, gives it the first profile's name. A snapshot has no API server to set this
+    /// default.
     fn default_scheduler_name(&self, mut pod: Pod) -> Pod {
         if pod.scheduler.is_empty() {
             pod.scheduler = self.scheduler.default_profile();
@@ -185,7 +186,7 @@ fn schedule_all(scheduler: &mut Scheduler, pods: &[Pod]) -> Decisions {
     let (mut now, mut made_progress) = (Instant(0), true);
     while std::mem::take(&mut made_progress) {
         loop {
-            // One at a time, so that each decision takes account of the evictions before it.
+            // Schedule one pod at a time, so that each decision takes earlier evictions into account.
             let outcomes = scheduler.schedule(now, 1);
             made_progress |= scheduler.state.devices.apply_writes();
             if outcomes.is_empty() {

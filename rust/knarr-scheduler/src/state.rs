@@ -44,7 +44,8 @@ pub struct SchedulingRequest {
 }
 
 impl SchedulingRequest {
-    /// Whether volumes, devices or external plugins affect this pod, so that its class alone does not say where it fits.
+    /// Whether volumes, devices or external plugins affect this pod. If so, the pod's class alone does not determine
+    /// which nodes fit.
     pub fn has_pod_specific_constraints(&self) -> bool {
         self.devices.is_some() || !self.shares_failures()
     }

@@ -161,7 +161,7 @@ impl Tally {
         if now < self.lowest {
             self.lowest = now;
         }
-        // The loop ends at `now` at the latest, because this domain has that count.
+        // The loop stops when `lowest` reaches `now`, if not earlier, because the changed domain has `now` pods.
         while !self.domains_with.contains_key(&self.lowest) {
             self.lowest += 1;
         }

@@ -1,4 +1,4 @@
-//! Topology keys as columns: the domain of every node, for each label that a pod names as its topology.
+//! Maps nodes to topology domains. Each label that pods use as a topology key has one column, indexed by node.
 //!
 //! ```text
 //!   topology.kubernetes.io/zone    node     0  1  2  3  4
@@ -15,7 +15,7 @@ use crate::pod::find_label;
 /// The domain of a node that lacks the label.
 pub const NO_DOMAIN: u32 = u32::MAX;
 
-/// The nodes by the value of one label.
+/// Groups the nodes into domains by the value of one label.
 #[derive(Clone, Debug, Default)]
 pub struct TopologyColumn {
     key: Str,

@@ -9,8 +9,9 @@
 //! ```
 //! Source: kube-scheduler's plugins VolumeBinding, VolumeRestrictions, VolumeZone and NodeVolumeLimits.
 //!
-//! Unlike in kube-scheduler, a claim that a pod lists twice gets one volume, `selected-node` is ignored without a
-//! provisioner, and the smallest fitting `CSIStorageCapacity` is scored.
+//! There are three differences from kube-scheduler. A claim gets only one volume, even if a pod lists it twice. The
+//! `selected-node` annotation is ignored if the class has no provisioner. Scoring uses the smallest
+//! `CSIStorageCapacity` that fits.
 
 mod index;
 mod matching;
@@ -32,7 +33,7 @@ pub use reservation::Reservation;
 
 const READ_WRITE_ONCE_POD: &str = "ReadWriteOncePod";
 
-/// The requirements of a pod's claims on its node.
+/// What a pod's claims require of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct VolumeRequirements {
     pub affinities: Vec<VolumeAffinity>,
@@ -53,7 +54,7 @@ pub struct Volumes {
     volumes: HashMap<Str, Volume>,
     /// The volumes that any claim may take.
     free: StorageIndex,
-    /// The volumes that name a claim, or are reserved for it.
+    /// For each claim, the volumes that are pre-bound to the claim or reserved for it.
     prebound: HashMap<ClaimName, BTreeSet<Str>>,
     classes: HashMap<Str, Class>,
     /// The CSI drivers that publish their capacity.
@@ -186,7 +187,7 @@ impl Volumes {
             if let Some(why) = claim.unusable_reason() {
                 return Err(why);
             }
-            // Skip the owner check for a claim without a uid, which was written by hand for a snapshot.
+            // A claim without a uid was written by hand for a snapshot, so skip the owner check.
             if used.ephemeral && !claim.id.uid.is_empty() && claim.controller != pod.uid {
                 let pod = &pod.name;
                 return Err(format!(

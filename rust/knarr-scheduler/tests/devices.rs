@@ -284,7 +284,8 @@ fn a_refused_write_is_reported_and_retried_less_and_less_often() {
     assert_eq!(world.settle().node_of("p"), "a");
 }
 
-/// Holds back the write that allocates the only device to pod p, and replaces p with pod q. Returns that write.
+/// Lets the scheduler choose the only device for pod p, but holds back the write of that allocation. Then replaces p
+/// with pod q. Returns the held-back write.
 fn delay_allocation(world: &mut World) -> ClaimWrite {
     let write = world.user("p", 1).run(1).show_all().decide().remove(0);
     world.scheduler.finish_claim_write(write.target.clone(), Some("timeout"), world.now);

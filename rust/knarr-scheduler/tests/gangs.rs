@@ -125,7 +125,7 @@ struct World {
 }
 
 impl World {
-    /// Some pods have nodes already, as if a scheduler had died while it was binding them.
+    /// Creates a world in which some pods already have nodes, as if a scheduler had died while binding their group.
     fn new(seed: u64) -> World {
         let mut rng = SeededRng::new(seed);
         let nodes = 4 + rng.below(4) as usize;
@@ -141,7 +141,7 @@ impl World {
         world
     }
 
-    /// Another scheduler takes over, and knows only the objects.
+    /// Replaces the scheduler with a new scheduler, which starts from the API objects alone.
     fn restart(&mut self) {
         self.scheduler = cluster(self.nodes);
         let all: Vec<(usize, usize)> = self.pods.keys().copied().collect();
@@ -251,7 +251,7 @@ fn a_replacement_needs_no_others_in_place_of_those_that_succeeded() {
     assert_eq!(refused["a5"], "pod group a: 1 of 3 pods exist");
 }
 
-/// Group, Job (0: none), whether it has a node, phase, whether it is being deleted.
+/// A pod's state: its group, its Job (0 for none), whether it has a node, its phase, and whether it is being deleted.
 type State = (usize, usize, bool, &'static str, bool);
 
 fn member((group, job, bound, phase, deleting): State, number: usize) -> Value {
@@ -324,7 +324,7 @@ fn a_gang_that_stays_incomplete_gives_back_its_nodes_in_time() {
         scheduler.put_pod(object);
     }
     assert_eq!(run(&mut scheduler, Instant(0)).1.len(), 1);
-    scheduler.put_pod(&first); // a new status, for example
+    scheduler.put_pod(&first); // an update that does not affect scheduling, such as a new status
     assert_eq!(scheduler.schedule(Instant(59 * SECOND), 10), []);
     assert_eq!(scheduler.wakes_at(), Some(LATER));
     let released = scheduler.schedule(LATER, 10);

@@ -222,7 +222,7 @@ proptest! {
             }
         }
         scheduler.put_pod(&Pod { cpu, priority, node: None }.object("new"));
-        // The cpu that pods with a priority of at least `from` use on a node.
+        // The cpu in use on a node, counting only pods whose priority is at least `from`.
         let used = |node: usize, from: u64| -> u64 {
             there.values().filter(|(at, _, priority)| *at == node && *priority >= from).map(|(_, cpu, _)| cpu).sum()
         };
@@ -264,7 +264,7 @@ fn pods_that_fit_nowhere_keep_their_back_off_and_delay_no_other_pod() {
     }
     scheduler.schedule(Instant(0), usize::MAX);
     let mut failure_count = 0;
-    // Each second, some pods are added and others removed, which triggers retries of the pods that can never fit.
+    // Each second, add some pods and remove others. This makes the scheduler retry the pods that can never fit.
     for second in 1..=60 {
         for number in 0..100 {
             scheduler.remove_pod("d", &format!("p{}-{number}", second - 1));

@@ -1,6 +1,7 @@
 //! Goal: the scheduler with its columns and bitmaps decides like a simple loop over the objects. Method: random nodes
 //! and pods with random changes. After each change the feasible nodes and their scores are computed from the objects
-//! alone, following kube-scheduler's documentation. This shares only the parsing of quantities with the crate.
+//! alone, following kube-scheduler's documentation. That computation uses no code from the crate except the
+//! parsing of quantities.
 
 use std::collections::BTreeMap;
 
@@ -354,7 +355,7 @@ fn a_failed_binding_gives_the_room_back() {
     assert!(matches!(scheduler.schedule(Instant(2_000_000_000), 1).pop(), Some(Outcome::Assigned(_))));
 }
 
-/// After a broken watch, the deletion and the new pod arrive as one change.
+/// After a watch is interrupted, the old pod's deletion and the new pod's creation arrive as one change.
 #[test]
 fn a_pod_that_was_recreated_under_its_name_is_a_new_pod() {
     let pod = |uid: &str, node: &str| {
@@ -363,7 +364,7 @@ fn a_pod_that_was_recreated_under_its_name_is_a_new_pod() {
                 "spec":{{"schedulerName":"default-scheduler","nodeName":"{node}","containers":[{{"name":"c"}}]}}}}"#
         ))
     };
-    // The old pod is bound, is being bound, or waits. The new one waits, or is bound.
+    // The cases: the old pod is bound, assumed or pending, and the new pod is pending or bound.
     for (old_node, is_assumed) in [("n", false), ("", true), ("", false)] {
         for new_node in ["", "n"] {
             let mut scheduler = Scheduler::new(Options::default(), Box::new(Counter(1)));
@@ -427,7 +428,8 @@ fn reasons_are_counted_in_kube_schedulers_words() {
     );
 }
 
-/// Pods that set `nodeName` request `i64::MAX`, so the node's sums overflow. Removing the pods must restore the sums.
+/// The pods set `nodeName` and request `i64::MAX`, so the node's resource totals overflow. Removing the pods must
+/// restore the totals.
 #[test]
 fn absurd_requests_on_a_node_end_nothing_and_leave_nothing_behind() {
     let mut scheduler = Scheduler::new(Options::default(), Box::new(Counter(1)));

@@ -99,7 +99,7 @@ fn the_room_is_kept_from_lower_pods_before_the_higher_one_is_tried_again() {
     assert_eq!(round(&mut scheduler, 2)[0], "high on a");
 }
 
-/// A running pod: its name, priority, cpu, node, and the seconds of its start time.
+/// A running pod: its name, priority, cpu, node, and the seconds field of its start time.
 type Running = (&'static str, i64, u32, &'static str, &'static str);
 
 #[test]

@@ -257,7 +257,7 @@ fn pod() -> impl Strategy<Value = Pod> {
         (terms(), terms(), prop::collection::vec((weight(), term()), 0..2), prop::collection::vec(constraint(), 0..3)),
     )
         .prop_map(|((namespace, app, deleting, zone, tolerates), (near, apart, prefers, mut spread))| {
-            // validation refuses two constraints with the same topology and effect
+            // Remove duplicates, because validation rejects two constraints with the same topology and effect.
             spread.sort_by_key(|each| (each.by_zone, each.soft));
             spread.dedup_by_key(|each| (each.by_zone, each.soft));
             Pod { namespace, app, deleting, zone, tolerates, near, apart, prefers, spread }

@@ -1,5 +1,5 @@
-//! Goal: a `Snapshot` decides reproducibly, explains a decision from the state at the time of that decision, and is not
-//! changed by queries. Method: small clusters and seeds.
+//! Goal: a `Snapshot` makes reproducible decisions, and queries do not change it. An explanation uses the state at the
+//! time of the decision. Method: small clusters and seeds.
 
 use knarr_scheduler::pod::Pod;
 use knarr_scheduler::{Options, Snapshot};

@@ -1,4 +1,4 @@
-//! Goal: the pods of one namespace do not hold up those of others. Method: check the decisions and their order.
+//! Goal: the pods of one namespace do not delay other namespaces' pods. Method: check the decisions and their order.
 
 use knarr_base::{Instant, SeededRng};
 use knarr_scheduler::{Options, Outcome, Pod, Scheduler, Snapshot};

@@ -1,5 +1,5 @@
-//! Goal: each claim gets a volume of its own that fits, and a pod is bound only to a node that can access its volumes.
-//! Method: a small API server applies the scheduler's patches, and shows its objects to the scheduler when a test says so.
+//! Goal: each claim gets its own suitable volume, and a pod is bound only to a node that can access the pod's volumes.
+//! Method: a small API server applies the scheduler's patches. Each test decides when the scheduler sees the changes.
 
 #![allow(clippy::expect_used)]
 
@@ -141,7 +141,7 @@ impl World {
         }
     }
 
-    /// The scheduler sees all changes, and decides.
+    /// Shows all changes to the scheduler, then runs the scheduler.
     fn round(&mut self) -> Vec<String> {
         self.unseen.clone().keys().for_each(|name| self.show(name));
         self.decide()
@@ -188,8 +188,8 @@ impl World {
     }
 }
 
-/// Creates a world in which pod p waits on node a for its claim. The claim is to get volume v if `class` is `static`,
-/// and a new volume otherwise.
+/// Creates a world in which node a has been chosen for pod p, but the pod's claim is not bound yet. If `class` is
+/// `static`, volume v has been chosen for the claim. Otherwise the claim needs a new volume.
 fn waiting(class: &str) -> World {
     let mut world = World::new();
     world.disk("v", "a", "1Gi").disk("w", "b", "1Gi").claim("data", class, "1Gi").pod("p", &["data"]);
@@ -328,7 +328,7 @@ fn a_node_is_chosen_before_the_volume_is_there() {
 #[test]
 fn a_pod_gives_up_its_node_when_its_volume_cannot_come() {
     let after = |class: &str, change: fn(&mut World) -> &mut World| change(&mut waiting(class)).round().join("; ");
-    // The scheduler never sees the version with its own patch.
+    // The `claimRef` is cleared before the scheduler sees the result of its own patch.
     let reset = after("static", |world| world.patch("v", r#"{"spec":{"claimRef":null}}"#));
     assert_eq!(reset, r#"p failed: ClaimRef got reset for pv "v""#);
     assert_eq!(after("static", |world| world.claim("other", "static", "1Gi").bind("other", "v")), reset);
@@ -415,7 +415,7 @@ fn preemption_chooses_a_node_that_has_a_volume() {
     assert_eq!(world.delete("on-b").round(), ["p chose b data=v"]);
 }
 
-/// Creates a world in which pod p needs 2Gi from a driver that publishes its capacity.
+/// Creates a world in which pod p needs 2Gi from a CSI driver. The driver publishes its storage capacity.
 fn with_driver() -> World {
     let mut world = World::new();
     world.create(Driver, "driver", value!({ "spec": { "storageCapacity": true } }));

@@ -1,8 +1,9 @@
 //! The interface of admission plugins. Each plugin implements [`Plugin`], has the same name as in Kubernetes, and is in
 //! the Rust file of the kind that it concerns. python/knarr/admission declares each plugin's kinds and settings.
 //!
-//! From the request, the object and earlier reads, a plugin says which objects it needs: single objects, or all objects
-//! of a kind. The machinery reads them, the plugin decides, and the transaction checks that they have not changed.
+//! A plugin first lists the objects that it needs: single objects, or all objects of a kind. The list may depend on the
+//! request, the request's object and earlier reads. The machinery reads the listed objects, and the plugin decides. The
+//! transaction then checks that those objects have not changed.
 //! Plugins are pure functions; random suffixes are passed in. They run in several passes, and each pass runs all
 //! plugins:
 //!
@@ -165,8 +166,8 @@ pub enum Pass {
 /// An object's contribution to a limited counter, such as the number of pods in a namespace.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CounterContribution {
-    /// The counter's key, without the prefix `alloc/`. The counter is released when its owning object is deleted
-    /// ([`crate::behavior::AllocationChanges`]).
+    /// The counter's key, without the prefix `alloc/`. A counter belongs to an object such as a ResourceQuota, and is
+    /// released when that object is deleted ([`crate::behavior::AllocationChanges`]).
     pub counter: String,
     pub amount: i64,
     /// The counter's limit. A write that would raise the counter above it is rejected.
@@ -196,7 +197,8 @@ pub trait Plugin: Send + Sync {
     /// Lists the objects that a pass needs. The list depends only on the request and the object.
     fn reads(&self, _pass: Pass, _request: &AdmissionRequest<'_>, _object: &Value, _reads: &mut Vec<ObjectQuery>) {}
 
-    /// Lists further objects that a pass needs, given those that have been read. It is called until it adds nothing new.
+    /// Lists further objects that a pass needs, based on the objects read so far. This method is called repeatedly
+    /// until it adds nothing new.
     fn dependent_reads(
         &self,
         _pass: Pass,
@@ -233,21 +235,22 @@ pub trait Plugin: Send + Sync {
         Vec::new()
     }
 
-    /// Returns the object's contributions to counters, based on the reads of [`Pass::Count`]. It is called for the new
-    /// and the old object, and the transaction adds the difference, so that writers do not conflict. To initialize a
-    /// counter, it is called for all objects of the kind in the namespace.
+    /// Returns the object's contributions to counters, based on the reads of [`Pass::Count`]. A write calls this method
+    /// for the new and the old object. The transaction only adds the difference to the counter, so writers do not
+    /// conflict. When a counter is initialized, this method is called for all objects of the kind in the namespace.
     fn counts(&self, _request: &AdmissionRequest<'_>, _object: &Value, _reads: Reads<'_>) -> Vec<CounterContribution> {
         Vec::new()
     }
 
     /// Returns the name of a quota discount that this object asks for. Only one object may get each discount. When the
-    /// stored objects are recounted, the first object that asks gets it. The machinery signals this to
-    /// [`Self::counts`] by including the object itself in the reads.
+    /// stored objects are recounted, the discount goes to the first object that asks for it. The machinery then adds
+    /// that object to the reads, which tells [`Self::counts`] to apply the discount.
     fn shared_discount<'v>(&self, _request: &AdmissionRequest<'_>, _object: &'v Value) -> Option<&'v str> {
         None
     }
 
-    /// Returns the counter of another kind that shares this counter's limit, if any. The limit applies to their sum.
+    /// If this counter shares its limit with a counter for another kind, returns the other counter. The limit applies
+    /// to the sum of the two counters.
     fn sibling_counter(&self, _counter: &str) -> Option<KindCounter> {
         None
     }
@@ -277,7 +280,7 @@ pub trait Plugin: Send + Sync {
     }
 }
 
-/// Appends to a list below an existing struct; creates the list if it is missing.
+/// Appends an item to the field `list` of the struct at `at`. The struct must exist. A missing list is created.
 pub fn append_to_list_at(value: &mut Value, at: &[&str], list: &str, item: Value) {
     let Some(map) = value.path_mut(at).and_then(Value::as_map_mut) else { return };
     match map.get_mut(list) {

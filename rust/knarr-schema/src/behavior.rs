@@ -15,12 +15,12 @@ use crate::error::FieldError;
 pub trait Cluster {
     /// Returns the holder of a key, if this server knows of one. The transaction verifies the answer.
     fn holder(&self, key: &str) -> Option<String>;
-    /// Lists the reserved keys with a prefix, without that prefix.
+    /// Lists the reserved keys that start with `prefix`. The prefix is stripped from the results.
     fn reserved_keys(&self, prefix: &str) -> Vec<String>;
     /// Returns this server's possibly stale copy of a cluster-scoped object of the core group.
     fn object(&self, plural: &str, name: &str) -> Option<Arc<Value>>;
-    /// Returns the labels named in `keys` of a cluster-scoped core object. The server reads them from the record's
-    /// header, without parsing the object.
+    /// Returns some labels of a cluster-scoped core object; `keys` selects them. The server reads the labels from the
+    /// record's header, without parsing the object.
     fn labels(&self, plural: &str, name: &str, keys: &[&str]) -> Vec<(Str, Str)> {
         let Some(object) = self.object(plural, name) else { return Vec::new() };
         let find = |key: &str| Some((key.into(), object.path(&["metadata", "labels", key])?.as_str()?.into()));
@@ -115,7 +115,7 @@ pub trait Behavior: Send + Sync {
         false
     }
 
-    /// The names of the counters that an object shows.
+    /// The names of the counters that an object reports in its status.
     fn counters(&self, _object: &Value) -> Vec<String> {
         Vec::new()
     }
@@ -126,10 +126,10 @@ pub trait Behavior: Send + Sync {
         Vec::new()
     }
 
-    /// Writes the values of its counters into an object, in the order of [`Self::counters`].
+    /// Writes counter values into an object. The values are given in the order of [`Self::counters`].
     fn report_counters(&self, _object: &mut Value, _counters: &[i64]) {}
 
-    /// Returns the index of the object to mark as the default in a list's table output. `objects` decodes lazily.
+    /// Returns the index of the object that a list's table output marks as the default. The objects are decoded lazily.
     fn default_position(&self, _objects: &mut dyn Iterator<Item = Value>) -> Option<usize> {
         None
     }

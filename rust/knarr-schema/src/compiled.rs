@@ -128,7 +128,7 @@ pub struct CompiledKind {
 /// A field that field selectors can use.
 struct SelectableField {
     field: Str,
-    /// The paths to read the value from. The first that is set wins.
+    /// The paths to read the value from. The first path with a value wins.
     paths: Vec<Vec<Str>>,
     default: Str,
     /// The field is selectable only in other versions of the kind.
@@ -241,8 +241,8 @@ impl CompiledKind {
         self.subresources.iter().find(|sub| sub.name == name)
     }
 
-    /// Links the versions of each custom kind and drops those that are not served. Fails if a kind has no storage
-    /// version.
+    /// Links the versions of each custom kind to each other, then drops the versions that are not served. Fails if a
+    /// kind has no storage version.
     pub fn link_versions(kinds: Vec<Self>) -> Result<Vec<Self>, CompileError> {
         let mut left = Vec::with_capacity(kinds.len());
         let mut rest = kinds;
@@ -282,7 +282,7 @@ impl CompiledKind {
     }
 
     /// Converts a parsed body to canonical form, and reports unknown fields. Fails at the first value of a wrong type.
-    /// An empty list of managedFields is kept, because it asks to remove all owners ([`crate::ownership::update`]).
+    /// An empty managedFields list is kept, because that list means "remove all owners" ([`crate::ownership::update`]).
     pub fn decode(&self, value: Value) -> Result<DecodedObject, DecodeError> {
         let resets_owners =
             value.path(&["metadata", "managedFields"]).and_then(Value::as_list).is_some_and(<[_]>::is_empty);

@@ -9,7 +9,7 @@ mod scalar;
 use knarr_value::types::{Field, Shape, Type, TypeId, TypeTable};
 use knarr_value::{Map, Value};
 
-/// The maximum number of reported unknown fields; the rest is removed silently, as in Kubernetes.
+/// At most this many unknown fields are reported. Any others are removed silently, as in Kubernetes.
 const UNKNOWN_FIELDS_MAX: usize = 100;
 
 /// The maximum nesting depth of an object. It is below the parser's limit ([`knarr_value::json::DEPTH_MAX`]), so that
@@ -301,8 +301,8 @@ fn go_name(struct_type: &Type, kind: &str) -> String {
     }
 }
 
-/// Restores the table's order of fields, and the order of map keys, after something was added. Parts that are already
-/// in order are not touched.
+/// Puts fields back in the type table's order, and sorts map keys. Call it after adding fields or keys. Parts that are
+/// already in order are not touched.
 pub fn restore_field_order(types: &TypeTable, id: TypeId, value: &mut Value) {
     let Value::Map(map) = value else { return };
     let struct_type = types.get(id);

@@ -56,7 +56,7 @@ struct Doc {
     value: Json,
     from: String,
     when: Option<Json>,
-    /// Treat a zero value as absent, for fields that Go always writes.
+    /// Treat a zero value as absent. This is for fields that Go serializes even if they are zero.
     zero: bool,
     /// Create missing parent structs.
     make: bool,
@@ -128,7 +128,7 @@ fn is_absent(value: Option<&Value>, zero: bool) -> bool {
     value.is_none_or(|value| value.is_null() || (zero && value.is_zero()))
 }
 
-/// Returns the parent map and last name of a path. With `make`, creates missing parents.
+/// Returns the parent map of a path, and the path's last segment. With `make`, creates missing parents.
 pub(crate) fn parent_map_and_key<'v, 'p>(
     value: &'v mut Value,
     path: &'p [Str],
@@ -223,7 +223,7 @@ impl TypeGraph<'_> {
         children.into_iter().for_each(|(.., child)| self.visit(child));
     }
 
-    /// Returns the types that have defaults or contain such a type.
+    /// Returns the types that have defaults, either directly or in a nested type.
     fn types_with_defaults(&self) -> std::collections::BTreeSet<u32> {
         let mut useful = std::collections::BTreeSet::new();
         loop {

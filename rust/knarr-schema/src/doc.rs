@@ -149,7 +149,7 @@ pub struct StorageDoc {
     pub version: String,
     pub plural: String,
     pub kind: String,
-    /// Pairs of served and stored name, for the top-level fields whose names differ.
+    /// The top-level fields that are stored under another name, as (served name, stored name).
     #[serde(default)]
     pub fields: Vec<(String, String)>,
     /// The native function for conversions other than renaming.
@@ -179,7 +179,7 @@ pub struct SubresourceDoc {
     /// Whether a Python route serves the subresource instead of the Rust core.
     #[serde(default)]
     pub cold: bool,
-    /// For scale: the paths of replicas, of the selector and of the observed replicas.
+    /// For the scale subresource: the paths of the desired replicas, the selector and the observed replicas.
     pub scale: Option<ScaleDoc>,
 }
 
@@ -227,7 +227,7 @@ pub struct PrepareDoc {
 pub struct SelectableDoc {
     /// The name in `--field-selector`.
     pub field: String,
-    /// The paths to read the value from; the first that is set wins. Defaults to `field`.
+    /// The paths to read the value from. The first path with a value wins. The default path is `field`.
     #[serde(default)]
     pub paths: Vec<String>,
     /// The value if no path is set.
@@ -253,7 +253,8 @@ pub struct ColumnDoc {
     /// The column's priority: 0 is always shown, 1 only with `-o wide`.
     #[serde(default)]
     pub priority: i32,
-    /// A dotted path. The cell is its value, as text for type string. A missing value is replaced by `default`.
+    /// A dotted path to the value that the cell shows. A column of type `string` shows the value as text. A missing
+    /// value is replaced by `default`.
     #[serde(default)]
     pub path: String,
     /// A named cell function (`age`, `pod.ready` ...).
@@ -285,7 +286,7 @@ pub struct BehaviorDoc {
     pub settings: Json,
 }
 
-/// The subresource of another kind to which a create is forwarded.
+/// The target of a forwarded create request: a subresource of another kind.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields)]
 pub struct CreatesDoc {

@@ -22,7 +22,7 @@ const NEVER: u32 = u32::MAX;
 #[derive(Clone, Copy, Debug)]
 pub enum Action {
     Drop,
-    /// Also drops the enclosing struct if it has nothing else.
+    /// Drops the field, and also the enclosing struct if that struct is then empty.
     DropWithEmptyParent,
     Reject,
     /// Rejects a gated value in a field that is otherwise allowed. The text describes the value in the error.
@@ -72,7 +72,7 @@ struct Node {
     /// Indexes into [`Gates::fields`].
     gates: Vec<usize>,
     children: Vec<Node>,
-    /// From this level on, nothing at or below the node is gated.
+    /// At this feature level or higher, neither the node nor any of its descendants is gated.
     level: u32,
 }
 
@@ -85,7 +85,7 @@ impl Gates {
         Self { fields: if roots.is_empty() { Vec::new() } else { fields.to_vec() }, roots }
     }
 
-    /// Drops or rejects the fields that are gated at this feature level and that `old` lacks.
+    /// Drops or rejects the fields that are gated at this feature level, unless `old` already has them.
     pub fn enforce(&self, level: u32, new: &mut Value, old: Option<&Value>) -> Vec<FieldError> {
         let mut found = Occurrences::new();
         self.find(&self.roots, level, new, &Path::ROOT, &mut found);
@@ -99,8 +99,8 @@ impl Gates {
         }
         // A workload that was stored with a gated field must keep running. So in the objects that the workload
         // controls, only `RejectValue` causes an error. Other gated fields are dropped from pods, but are kept under
-        // `spec.template`, as in a Deployment's ReplicaSet. The controller recognizes such an object by comparing its
-        // template with the workload's, so the two templates must stay equal.
+        // `spec.template`, as in a Deployment's ReplicaSet. The ReplicaSet's template must stay equal to the
+        // Deployment's, because the controller recognizes the ReplicaSet by comparing the two templates.
         let is_copy = is_controlled_by_workload(new);
         let mut errors = Vec::new();
         found.retain(|index, path| {

@@ -1,9 +1,9 @@
 //! The engine that runs kinds: compiled declarations, defaults, rules, admission, patches, managedFields, tables.
 //!
 //! A kind is declared in Python (`knarr.declare`) and encoded as one JSON document ([`doc::KindDoc`];
-//! docs/maintainers/kinds.md describes it). This crate compiles it, at start or while the server runs, into a
-//! [`CompiledKind`]: trees of nodes that are applied to values. Everything is a pure function; random suffixes and the
-//! time are passed in.
+//! docs/maintainers/kinds.md describes it). This crate compiles the document, at startup or while the server runs. The
+//! result is a [`CompiledKind`]: trees of nodes that are applied to values. Everything is a pure function; random
+//! suffixes and the time are passed in.
 //!
 //! Knows: types (from the table of knarr-value), defaults, rules, how to call admission plugins, managedFields, tables.
 //! Does not know: any particular kind (the Rust code of kinds is passed in as a [`Library`]), HTTP, stores,

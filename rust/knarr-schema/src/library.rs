@@ -17,7 +17,7 @@ use crate::gates::GatedField;
 use crate::rules::scope::Scope;
 use crate::table::Cell;
 
-/// A validation function, which appends the errors of the value in a scope.
+/// A validation function. It checks the scope's value, and appends any errors to the list.
 pub type Check = dyn Fn(&Scope<'_>, &mut Vec<FieldError>) + Send + Sync;
 
 /// The result of building a function from its arguments.
@@ -28,7 +28,7 @@ pub type BuildResult<T> = Result<Box<T>, serde_json::Error>;
 pub enum Rule {
     /// A rule without arguments.
     Plain(fn(&Scope<'_>, &mut Vec<FieldError>)),
-    /// A rule that is built from the arguments of each use; see [`rule_with_args`].
+    /// A rule with arguments. It is built separately for each use in a declaration; see [`rule_with_args`].
     With(fn(Json) -> BuildResult<Check>),
 }
 
@@ -47,14 +47,14 @@ pub type MakePlugin = fn(Json) -> BuildResult<dyn Plugin>;
 /// Builds a kind's behavior from the cluster's settings.
 pub type MakeBehavior = fn(Json) -> BuildResult<dyn Behavior>;
 
-/// Sets the defaults in a value of the type for which it is declared.
+/// A function that sets the defaults in a value. Each such function is declared for one type.
 pub type Defaulter = fn(&mut Value);
 
 /// Changes an object before validation. On an update, the second argument is the old object.
 pub type Step = fn(&mut Value, Option<&Value>);
 
-/// Converts an object between a served version and the stored one, if they differ in more than the names of top-level
-/// fields.
+/// Converts an object between a served version and the storage version. Needed only if the versions differ in more than
+/// the names of top-level fields.
 #[derive(Clone, Copy)]
 pub struct Conversion {
     pub to_stored: fn(&mut Value),

@@ -1,7 +1,7 @@
 //! A field path, as a linked list on the stack. Descending costs nothing; the text is created only when an error is
 //! reported.
 
-/// Names are truncated once a path is this long, because every error below a long key would repeat it.
+/// The path length at which names are truncated. Otherwise every error below a long map key would repeat the whole key.
 const TEXT_BYTES_MAX: usize = 1_024;
 
 fn push_name(out: &mut String, name: &str) {

@@ -1,5 +1,5 @@
-//! The steps of Kubernetes' registry strategies before validation: they separate status and spec, set generations, and
-//! reset fields that clients may not set.
+//! Prepares objects for validation, as Kubernetes' registry strategies do. The steps separate status and spec, set
+//! generations, and reset fields that clients may not set.
 
 use crate::defaults::{parent_map_and_key, step_applies};
 use crate::doc::{PrepareDoc, SubresourceDoc, parse_node_args, to_value};
@@ -152,7 +152,7 @@ impl PrepareSteps {
         }
         steps.iter().for_each(|step| step.run(new, Some(old)));
         let was = old.path(&["metadata", "generation"]).unwrap_or(&NULL).clone();
-        // A status update never bumps the generation, even if its controller also changes annotations.
+        // A status update never bumps the generation, even if the update also changes annotations.
         let changed = *subresource != Subresource::Status
             && self.generation.iter().any(|path| {
                 if path[..] == ["*"] {

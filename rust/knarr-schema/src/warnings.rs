@@ -1,5 +1,5 @@
-//! Warnings are rules that refuse nothing: each error that a `fail` node reports becomes a line for the client, `path:
-//! detail`.
+//! Warning rules, which never reject an object. Each error from a `fail` node is sent to the client as a warning of the
+//! form `path: detail`.
 
 use crate::error::CompileError;
 use crate::rules::{self, Builder, Node, RuleGroups};

@@ -1,8 +1,7 @@
 //! A simulated disk that can lose power, fill up, or be slow.
 //!
-//! For each file it records the synced content and the sectors written since; for the directory, the operations since
-//! the last sync. At a power loss the seed decides for each unsynced sector and operation whether the old or the new
-//! state remains.
+//! For each file, the disk records the synced content and the unsynced sectors. For the directory, it records the
+//! unsynced operations. At a power loss, the seed decides which of the unsynced sectors and operations survive.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -204,7 +203,7 @@ impl SimDisk {
     }
 
     /// Counts an operation, and returns false if the power is already off. If power is lost during an operation, that
-    /// operation may or may not take effect. It returns an error, as do all later operations.
+    /// operation may or may not take effect. That operation and all later operations return an error.
     fn begin_operation(inner: &mut Inner) -> bool {
         inner.operations += 1;
         if inner.off {

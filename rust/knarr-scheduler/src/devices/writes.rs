@@ -5,9 +5,9 @@
 //!                                                    '--no pod waits any more--> remove the finalizer --> devices free
 //! ```
 //!
-//! Each write is valid for one version of the claim, and only the next version tells what happened: a request that
-//! failed may still take effect. So an allocation that was sent holds its devices until the version changes. To get the
-//! devices back, the scheduler changes the version itself, by removing the finalizer.
+//! Each write is valid for one version of the claim. A failed request may still take effect, so only the claim's next
+//! version shows the outcome. After sending an allocation, the scheduler therefore keeps the devices reserved until the
+//! version changes. To get the devices back, the scheduler forces a new version by removing the finalizer.
 //!
 //! Removing the finalizer also fences a former leader. That leader can have allocations in flight only for claims that
 //! have the finalizer and no allocation. So a new leader removes the finalizer from those claims, and allocates nothing
@@ -26,7 +26,7 @@ use crate::attachments::ClaimName;
 
 /// The pause before a write is repeated, if the claim still has the same version.
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
-/// How long a new leader waits at most for its fencing writes to succeed: twice an API server's request timeout.
+/// The longest time that a new leader waits for its fencing writes to succeed: twice an API server's request timeout.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,7 +71,7 @@ impl WriteQueue {
         !self.inherited.is_empty()
     }
 
-    /// Notes that a claim has changed. Returns whether that completes the takeover.
+    /// Records that a claim has changed. Returns whether this was the last claim that a new leader had to fence.
     pub fn close_version(&mut self, key: &ClaimName) -> bool {
         self.sent.remove(key);
         self.inherited.remove(key) && self.inherited.is_empty()
@@ -195,8 +195,8 @@ impl ClaimState {
         }
     }
 
-    /// Returns the patch of a pod's status that must precede a write to the pod's generated claim. The status must name
-    /// the claim before the claim is allocated, and must stop naming it before the claim is deleted.
+    /// If this claim was generated for a pod, returns the pod status patch to send before `action`. The status must
+    /// name the claim before the claim is allocated, and must stop naming it before the claim is deleted.
     fn pod_status_before(&self, action: &ClaimAction) -> Option<(Consumer, Value)> {
         let pod = self.stored.generated_for()?;
         let status = match action {

@@ -13,7 +13,7 @@ use crate::pod::Pod;
 use crate::profile::Profile;
 use crate::state::{ClusterState, SchedulingRequest};
 
-/// The pods to evict on a node, the most important first.
+/// The pods to evict from a node, sorted by descending importance.
 pub struct Victims<'p> {
     pub pods: Vec<&'p Pod>,
     /// The number of victims whose eviction violates a budget.

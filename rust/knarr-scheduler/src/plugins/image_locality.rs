@@ -1,5 +1,5 @@
 //! ImageLocality: prefers nodes that already have the pod's images. Larger images count more. An image counts less
-//! while few nodes have it, so that its pods do not all end up on those nodes.
+//! if few nodes have it, so that the pods using the image do not all end up on those few nodes.
 
 use knarr_value::Str;
 

@@ -14,7 +14,7 @@ use crate::pod::affinity::{PodSelector, TermKind};
 use crate::profile::InterPodSettings;
 use crate::relations::{CountedPods, FamilyKey, InterPodRules, Preferences, Relations, TallyDefinition};
 
-/// Adds the tallies for the pod's required terms, and for other pods' anti-affinity to it.
+/// Adds the tallies for the pod's required terms, and for other pods' anti-affinity terms that select this pod.
 pub fn add_rules(relations: &mut Relations, pod: &FamilyKey, rules: &mut InterPodRules) {
     let of = |role: TermKind| pod.inter_pod.terms.iter().filter(move |term| term.role == role);
     let near: Arc<[PodSelector]> = of(TermKind::RequiredAffinity).map(|term| term.pod_selector.clone()).collect();
@@ -58,7 +58,7 @@ pub fn add_preferences(
     }
 }
 
-/// Whether no pod matches the affinity terms yet, and this pod matches them itself.
+/// Whether this pod would be the first to match its own affinity terms.
 fn is_first_matching_pod(relations: &Relations, rules: &InterPodRules) -> bool {
     rules.matches_own_terms && rules.affinity.iter().all(|id| relations.tally(*id).0.total == 0)
 }

@@ -1,7 +1,7 @@
 //! NodeDeclaredFeatures: the node must have the features that the pod uses.
 //!
-//! This filter runs with the load filters, not the static ones, because kube-scheduler runs it after the load filters.
-//! The order matters because it determines the message of a failed preemption.
+//! This filter does not depend on a node's load. Even so, it runs with the load filters instead of the static filters,
+//! because kube-scheduler runs it after the load filters. The order determines the message of a failed preemption.
 
 use crate::nodes::{Nodes, Ordinal};
 use crate::pod::SchedulingConstraints;

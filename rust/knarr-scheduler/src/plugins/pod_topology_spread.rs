@@ -15,8 +15,8 @@ use crate::relations::{
 use crate::tally::Skew;
 use crate::topology::NO_DOMAIN;
 
-/// Returns the pod's spread constraints, or the default constraints if it has none. The defaults count the pods that
-/// match the selectors of both this pod's Services and its controller.
+/// Returns the pod's spread constraints, or the default constraints if the pod has none. The defaults count another pod
+/// only if this pod's controller and all of this pod's Services select it.
 fn constraints_of(relations: &Relations, settings: &InterPodSettings, pod: &FamilyKey) -> Vec<SpreadConstraint> {
     let own = &pod.inter_pod.spread;
     let defaults = &settings.default_constraints;
@@ -98,7 +98,7 @@ pub fn rejection_reason(relations: &Relations, rules: &InterPodRules, at: usize)
     })
 }
 
-/// Scores nodes higher the fewer matching pods their domains have. A topology with many domains gets more weight,
+/// Gives higher scores to nodes whose domains have fewer matching pods. A topology with many domains gets more weight,
 /// because each domain has fewer pods.
 pub fn score(relations: &Relations, preferences: &Preferences, nodes: &[Ordinal], scores: &mut Vec<i64>) {
     scores.clear();

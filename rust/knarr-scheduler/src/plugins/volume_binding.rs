@@ -23,7 +23,7 @@ pub fn bound_claims_rejection(
     })
 }
 
-/// Why the unbound claims cannot get volumes on a node. Not cached, because every reservation affects it.
+/// Why the unbound claims cannot get volumes on a node. The result is not cached, because every reservation affects it.
 pub fn unbound_claims_rejection(
     state: &ClusterState,
     at: Ordinal,
@@ -42,7 +42,7 @@ pub fn score(shape: &[(i64, i64)], volumes: &Volumes, unbound: &[ClaimName], hos
     (sum as f64 / percents.len().max(1) as f64).round() as i64
 }
 
-/// Interpolates linearly between the points at `x`. The result is constant before the first point and after the last.
+/// Returns the value at `x` by linear interpolation. The result is constant before the first point and after the last.
 fn interpolate(points: &[(i64, i64)], x: i64) -> i64 {
     let (before, after) = points.split_at(points.partition_point(|(each, _)| *each < x));
     match (before.last(), after.first()) {

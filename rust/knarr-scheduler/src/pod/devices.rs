@@ -29,7 +29,7 @@ pub struct ExtendedRequest {
     pub container: Str,
     pub resource: Str,
     pub count: i64,
-    /// Whether the container ends before the next one starts.
+    /// Whether this is an init container that exits before the next container starts.
     pub is_init: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Builds and applies a family's rules with the plugins InterPodAffinity and PodTopologySpread.
+//! Builds and applies the InterPodAffinity and PodTopologySpread rules of a pod family. A family is a set of pods with
+//! the same namespace, labels and terms.
 
 use std::sync::Arc;
 

@@ -14,7 +14,7 @@ use crate::queue::Key;
 use crate::state::SchedulingRequest;
 use crate::volumes::{Reservation, Volumes};
 
-/// A pod's node, and what is reserved for its claims there.
+/// The node chosen for a pod, and the volumes and devices reserved there for the pod's claims.
 pub(super) struct Reserved {
     pub at: Ordinal,
     pub volumes: Vec<Reservation>,
@@ -111,7 +111,7 @@ impl Scheduler {
         Outcome::Chosen(choice)
     }
 
-    /// Whether the pod still waits for its volumes. One failed gang member ends the wait of all members.
+    /// Whether the pod is still waiting for its volumes. If one member of a gang fails, all members stop waiting.
     pub fn is_binding(&self, assignment: &Assignment) -> bool {
         self.binding.contains_key(&pod_key(&assignment.namespace, &assignment.name))
     }
@@ -129,7 +129,7 @@ impl Scheduler {
         devices.is_some_and(|(devices, _)| self.state.devices.has_binding_conditions(devices))
     }
 
-    /// Takes the pods that still wait for their volumes out of `victims`. They are scheduled again, not deleted.
+    /// Removes from `victims` any pods that are still waiting for volumes. Those pods are requeued instead of deleted.
     pub(super) fn requeue_unbound_victims(&mut self, victims: &mut Vec<Assignment>, now: Instant) -> Vec<Outcome> {
         let waiting: Vec<_> = victims.extract_if(.., |victim| self.is_binding(victim)).collect();
         let requeue = |victim: Assignment| {
@@ -150,7 +150,7 @@ impl Scheduler {
         waiting.into_iter().map(requeue).collect()
     }
 
-    /// Ends a pod's wait but keeps its reserved volumes. Used in snapshots, which have no volume binder.
+    /// Ends a pod's pending binding but keeps its volumes reserved. Used in snapshots, which have no volume binder.
     pub(crate) fn keep_volumes(&mut self, assignment: &Assignment) {
         self.binding.remove(&pod_key(&assignment.namespace, &assignment.name));
     }
@@ -163,7 +163,7 @@ impl Scheduler {
         Some(binding)
     }
 
-    /// Ends a pod's wait, and frees the volumes whose reservations for the pod are not stored yet.
+    /// Cancels a pod's pending binding. Frees the pod's reserved volumes, unless their reservations are already stored.
     pub(super) fn cancel_binding(&mut self, key: &Key) -> Option<PendingBinding> {
         let binding = self.remove_binding(key)?;
         self.state.volumes.cancel(&binding.choice.reservations);

@@ -19,8 +19,8 @@ use crate::profile::Plugin;
 use crate::queue::{Key, Queue};
 use crate::state::SchedulingRequest;
 
-/// In each period, a namespace earns as many device search steps as one pod may use. Running that many steps takes
-/// about a fifth of a period.
+/// The refill period of a namespace's budget for device searches. In each period, the namespace earns the maximum
+/// number of search steps for one pod. Running that many steps takes about a fifth of a period.
 const BUDGET_PERIOD: Duration = Duration::from_millis(500);
 /// How many search steps a namespace may borrow before its pods are postponed. The amount is given as the time that
 /// the namespace needs to earn the steps back.
@@ -114,7 +114,8 @@ impl Scheduler {
         }
     }
 
-    /// Lets the back-off of a requeued pod grow, because a quota or admission may refuse its claim again and again.
+    /// Restores the attempt count of a requeued pod with devices, so that its back-off keeps growing. This is needed
+    /// because a quota or an admission check may reject the pod's claim on every attempt.
     pub(super) fn keep_backoff(&mut self, key: &Key, binding: Option<&PendingBinding>) {
         if let Some(binding) = binding.filter(|binding| binding.devices.is_some()) {
             self.queue.restore_attempts(key, binding.attempts);
@@ -132,8 +133,8 @@ impl Scheduler {
             && self.profile_of(pod).is_some_and(|index| self.profiles[index].0.is_enabled(Plugin::DynamicResources))
     }
 
-    /// Leaves a pod queued without trying it, if its namespace is throttled or a claim has yet to be created from its
-    /// template. Returns whether the pod was postponed.
+    /// Leaves a pod in the queue without trying it in two cases: the pod's namespace is throttled, or one of the pod's
+    /// claims has yet to be created from a template. Returns whether the pod was postponed.
     pub(super) fn postpone(&mut self, key: &Key, pod: &Pod, now: Instant) -> bool {
         let repaid_at = self.throttle.repaid_at.get(&pod.namespace).filter(|time| **time > now + CREDIT);
         if let Some(time) = repaid_at {
@@ -176,7 +177,7 @@ impl Scheduler {
         devices.error().map_or(found, Err)
     }
 
-    /// Handles a pod that fits on no node: frees a claim that is in its way, and looks for pods to preempt.
+    /// Handles a pod that fits on no node: frees a claim that blocks the pod, and looks for pods to preempt.
     pub(super) fn post_filter(
         &mut self,
         own: Option<&Nomination>,

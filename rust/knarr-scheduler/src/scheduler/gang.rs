@@ -133,7 +133,7 @@ impl Scheduler {
             let (placed, succeeded) = (self.gangs.bound_count(&name), self.gangs.succeeded_count(&name));
             let there = succeeded + with.len() + waiting.len();
             let Some(min) = gang.min.filter(|min| placed < *min && *min <= there) else {
-                continue; // the gang is complete, or lacks pods rather than nodes
+                continue; // the gang is complete, or too few of its pods exist
             };
             let message = format!(
                 "pod group {}: {} of {min} pods were bound within {} s, so the group gives back its nodes",
@@ -162,7 +162,7 @@ impl Scheduler {
         others.iter().for_each(|key| self.requeue(key, now));
     }
 
-    /// Parks the pods until something changes. `next` is the one that was taken from the queue.
+    /// Parks the pods until something changes. `next` is the pod that was taken from the queue.
     fn park_members(&mut self, keys: &[Key], next: &Key, why: &str, now: Instant) -> Vec<Outcome> {
         let mut outcomes = Vec::new();
         for key in keys {

@@ -339,7 +339,8 @@ fn unschedulable_message(state: &ClusterState, request: &SchedulingRequest) -> (
     (message, devices.and_then(|needs| state.devices.closest_node(needs, &state.nodes, &without_devices)))
 }
 
-/// Appends the missing devices to a failure message. The appended text is not cached, because it names the pod's claim.
+/// Extends a failure message with the devices that are missing. The added text names the pod's claim, so it is not
+/// cached.
 fn add_shortage(state: &ClusterState, request: &SchedulingRequest, failure: &(String, Option<Ordinal>)) -> String {
     let (message, closest) = failure;
     let Some((needs, at)) = request.devices.as_ref().zip(*closest) else { return message.clone() };
@@ -381,7 +382,7 @@ mod tests {
         scheduler.put_node(&value(&format!(r#"{{"metadata":{{"name":"{name}"}},"status":{status}}}"#)));
     }
 
-    /// Adds a pod that is too large for every node, and returns the reason that it gets.
+    /// Adds a pod that is too large for every node, and returns the pod's failure message.
     fn reject_large_pod(scheduler: &mut Scheduler, name: &str) -> String {
         scheduler.put_pod(&value(&format!(
             r#"{{"metadata":{{"namespace":"d","name":"{name}","uid":"{name}"}},"spec":{{
@@ -400,7 +401,7 @@ mod tests {
         add_small_node(&mut scheduler, "n1");
         reject_large_pod(&mut scheduler, "first");
 
-        // Replace the cached reasons with markers. A new search would return the real reasons.
+        // Replace the cached reasons with markers to detect cache hits. A new search would return the real reasons.
         let pod = scheduler.pods[&pod_key("d", "first")].pod.clone();
         let request = scheduler.build_request(&pod).expect("a request");
         let version = scheduler.state_version(&request);

@@ -1,5 +1,5 @@
-//! Preemption for a pod that fits on no node: which pods to evict, and the resources that are reserved until they are
-//! gone.
+//! Preemption for a pod that fits on no node. Chooses the pods to evict, and reserves resources for the pod until the
+//! victims are gone.
 //!
 //! ```text
 //!   no node fits --> victims chosen, node nominated --> parked --> they are gone --> tried there first
@@ -36,7 +36,8 @@ pub(super) struct Nomination {
 }
 
 impl Scheduler {
-    /// Syncs the reservation with `status.nominatedNodeName`. Keeps a nomination that is not written yet.
+    /// Syncs the pod's nomination with `status.nominatedNodeName`. Keeps a nomination that has not been written to the
+    /// status yet.
     pub(super) fn sync_nomination(&mut self, key: &Key, pod: &Arc<Pod>, waits: bool, was_nominated: bool) {
         if waits && !pod.nominated.is_empty() {
             self.take_nomination(key);
@@ -83,14 +84,15 @@ impl Scheduler {
         }
     }
 
-    /// The nominated pods of lower priority, and their nodes. A pod of this priority may use their reserved resources.
+    /// Returns the nominated pods whose priority is below `priority`, each with its node. A pod with `priority` may use
+    /// the resources reserved for those pods.
     pub(super) fn nominations_below(&self, priority: i64) -> Vec<(Ordinal, Arc<Pod>)> {
         let lower = self.nominated_by_priority.range(..(priority, Key::from("")));
         let found = lower.filter_map(|(_, key)| self.nominated.get(key));
         found.filter_map(|each| Some((each.at?, each.pod.clone()))).collect()
     }
 
-    /// The pods of at least this priority that have reserved resources, and their nodes.
+    /// Returns the nominated pods whose priority is at least `priority`, each with its node.
     pub(super) fn nominations_at_least(&self, priority: i64) -> Vec<(Ordinal, Arc<Pod>)> {
         let others = self.nominated.values().filter(|each| each.pod.priority >= priority);
         others.filter_map(|each| Some((each.at?, each.pod.clone()))).collect()

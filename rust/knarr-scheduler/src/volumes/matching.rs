@@ -33,7 +33,7 @@ impl Volumes {
 
     /// Returns, for each storage class, the claims' requested size as a percentage of the storage available on a node.
     /// The available storage is the total size of the existing volumes that the claims would get. If all claims need
-    /// new volumes, it is the capacity that the driver publishes.
+    /// new volumes, the driver's published capacity is used instead.
     pub fn utilization_by_class(&self, unbound: &[ClaimName], host: Host<'_>) -> Vec<i64> {
         let chosen = self.choose_volumes(unbound, host).unwrap_or_default();
         let provisions_all = chosen.iter().all(Option::is_none);
@@ -53,8 +53,9 @@ impl Volumes {
         bytes.into_values().map(|each| percent(each).clamp(0, 100) as i64).collect()
     }
 
-    /// The node for which the claim's volume is being provisioned. None if the claim's class has no provisioner:
-    /// earlier releases set the `selected-node` annotation on such claims too, and nothing would ever clear it.
+    /// The node for which the claim's volume is being provisioned. If the claim's class has no provisioner, this
+    /// ignores the `selected-node` annotation and returns None. Earlier releases set the annotation on these claims
+    /// too, and nothing would ever clear it.
     pub(super) fn selected_node<'c>(&self, claim: &'c Claim) -> Option<&'c Str> {
         let node = claim.assumed.as_ref().or(claim.selected_node.as_ref())?;
         self.classes.get(&claim.class).is_some_and(Class::has_provisioner).then_some(node)

@@ -45,7 +45,7 @@ pub struct Claim {
     pub phase: Str,
     pub deleting: bool,
     pub selected_node: Option<Str>,
-    /// The selected node that the scheduler is writing to this version of the claim.
+    /// The `selected-node` annotation that the scheduler is writing to this version of the claim.
     pub assumed: Option<Str>,
     pub class: Str,
     pub modes: Vec<Str>,
@@ -83,7 +83,7 @@ impl Claim {
         self.storage.unwrap_or_else(|| Quantity::new(0))
     }
 
-    /// Why no new pod may use the claim, if it is lost or being deleted.
+    /// If the claim is lost or being deleted, returns the reason why no new pod may use it.
     pub fn unusable_reason(&self) -> Option<String> {
         let (name, volume) = (&self.id.name, &self.volume);
         if self.phase == "Lost" {

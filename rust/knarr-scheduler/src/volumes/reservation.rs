@@ -1,4 +1,4 @@
-//! The volumes that were chosen for a pod, from the decision until its claims are bound.
+//! Tracks the volumes chosen for a pod, until the pod's claims are bound.
 //!
 //! ```text
 //!   reserve --> assumed here --patch--> a newer version arrives --> check --> bound, and the node can access it
@@ -26,7 +26,8 @@ pub struct Reservation {
     pub claim: ObjectVersion,
     /// The chosen volume; None if a volume must be provisioned.
     pub volume: Option<ObjectVersion>,
-    /// Whether a patch is needed. False if the choice is stored, or is being written for another pod.
+    /// Whether a patch is needed. False if the API server already has this choice, or if the choice is being written
+    /// for another pod that uses the claim.
     writes: bool,
     /// True if the scheduler chose the volume, false if the volume was pre-bound to the claim.
     by_controller: bool,
@@ -70,8 +71,8 @@ impl Reservation {
 }
 
 impl Volumes {
-    /// Reserves volumes for the claims on a node: existing volumes first, then those to provision. Returns nothing if
-    /// the node does not fit, which is possible only in a profile without VolumeBinding.
+    /// Reserves volumes on a node for the unbound claims. The result lists existing volumes first, then the volumes to
+    /// provision. The result is empty if the node does not fit, which can happen only if VolumeBinding is disabled.
     pub(crate) fn reserve(&mut self, unbound: &[ClaimName], host: Host<'_>) -> Vec<Reservation> {
         let chosen = self.choose_volumes(unbound, host).unwrap_or_default();
         let reservation = |(key, volume): (&ClaimName, Option<&Str>)| {
@@ -131,7 +132,7 @@ impl Volumes {
         if let Some(why) = claim.unusable_reason() {
             return Err(why);
         }
-        // The claim may be bound to a volume other than the chosen one. That volume may not be in the cache yet.
+        // The claim's actual volume may differ from the chosen volume, and might not be in the cache yet.
         if !claim.volume.is_empty() {
             let Some(volume) = self.volumes.get(&claim.volume) else { return Ok(false) };
             check_affinity(volume, host)?;

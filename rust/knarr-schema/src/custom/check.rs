@@ -1,7 +1,7 @@
 //! Validation of a value against its [`Node`], with the messages of kube-openapi's `pkg/validation/validate`.
 //!
-//! Validation counts the checks that a value passes. If no alternative of `anyOf` or `oneOf` matches, the errors of the
-//! closest one are reported, as in Kubernetes.
+//! If no alternative of `anyOf` or `oneOf` matches, the errors of the closest alternative are reported, as in
+//! Kubernetes. To find that alternative, validation counts the checks that a value passes.
 //!
 //! On an update, errors in parts that have not changed are ignored (ratcheting), so that an object remains writable
 //! after its schema has become stricter. Source: apiextensions-apiserver `pkg/apiserver/validation/ratcheting.go`.
@@ -30,7 +30,7 @@ struct ValidationResult {
     matches: usize,
 }
 
-/// A validation error and its full text, which is used to remove duplicates.
+/// A validation error and its full text. The text is used to detect duplicate errors.
 struct SchemaError {
     error: FieldError,
     text: String,
@@ -369,7 +369,8 @@ impl Validator<'_> {
                 _ => continue,
             };
             path.push_str(name);
-            // Never ratchet kind and apiVersion: the old object was converted, so they always look unchanged.
+            // Never ignore (ratchet) errors in kind and apiVersion. These fields always look unchanged, because the old
+            // object was converted.
             let typed = end == 0 && matches!(name.as_str(), "kind" | "apiVersion");
             let old = if typed { None } else { old.and_then(|old| old.descend_to_field(name)) };
             out.merge(self.check_ratcheted(below, inner, path, old));

@@ -13,8 +13,8 @@ impl CustomKind {
         self.webhook.as_ref()
     }
 
-    /// Returns the version of a record with the schema tag `form`, if the webhook must convert the record. Returns None
-    /// if no conversion is needed.
+    /// Returns the version from which the webhook must convert a record, or None if no conversion is needed. `form` is
+    /// the record's schema tag.
     pub fn conversion_source<'a>(&'a self, form: &'a str) -> Option<&'a str> {
         self.webhook.as_ref()?;
         let version = form.split('@').next().filter(|version| !version.is_empty());
@@ -36,7 +36,7 @@ impl CustomKind {
         &self.own.tag
     }
 
-    /// Prunes and defaults a record with the current schema of the version that it was written in.
+    /// Prunes and defaults a record without changing its version. Uses that version's current schema.
     pub fn read_in_written_version(&self, form: &str, fields: Map) -> Map {
         let written_in = self.version_of_tag(form);
         let mut value = Value::Map(fields);
@@ -45,7 +45,7 @@ impl CustomKind {
         std::mem::take(value.make_map())
     }
 
-    /// Prunes an object from the webhook to the schema of `version`.
+    /// Prunes an object that the webhook returned, using the schema of `version`.
     pub fn prune_converted(&self, version: &str, mut value: Value) -> Value {
         if let Some(version) = self.versions.iter().find(|one| one.name == version) {
             prune_to_schema(&mut value, &version.root, &mut Vec::new());
@@ -54,7 +54,8 @@ impl CustomKind {
         value
     }
 
-    /// Prunes and defaults an object from the webhook for the storage version, so that reads need no further work.
+    /// Prunes and defaults an object that the webhook returned. Uses the storage version's schema, so that reads need
+    /// no further work.
     pub fn prepare_converted_for_storage(&self, value: Value) -> Value {
         let mut value = self.prune_converted(&self.storage_version().name, value);
         prune::apply_defaults(&mut value, &self.storage_version().root);

@@ -149,7 +149,7 @@ fn is_hostname(text: &str) -> bool {
     HOSTNAME.is_match(text) && text.len() <= 255 && text.split('.').all(|label| label.len() <= 63)
 }
 
-/// Accepts 6, 8 or 20 hex bytes, separated by colons or dashes, or in dot-separated groups of four digits.
+/// Accepts 6, 8 or 20 bytes in hex. Either colons or dashes separate the bytes, or dots separate groups of four digits.
 fn is_mac(text: &str) -> bool {
     let groups = |separator: char, digits: usize, counts: [usize; 3]| {
         let parts: Vec<&str> = text.split(separator).collect();

@@ -22,7 +22,7 @@ pub struct JsonPath {
     has_stray_end: bool,
 }
 
-/// Literal text or a path in a template. Only `{range PATH}BODY{end}` has a body.
+/// One part of a template: either literal text or a path. Only `{range PATH}BODY{end}` has a body.
 #[derive(Clone, Debug, PartialEq)]
 struct TemplateBlock(Path, Option<Vec<TemplateBlock>>);
 

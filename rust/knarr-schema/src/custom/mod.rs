@@ -4,9 +4,10 @@
 //! fields an object has, what their defaults are, what is valid, and how server-side apply merges lists and maps.
 //! Everything else (metadata, subresources, admission, columns) works as for built-in kinds.
 //!
-//! Objects are pruned and stored in one version. Each record has a schema tag, which names the version and the schema
-//! it was written with. If the schema has changed since, or another version is requested, the object is pruned and
-//! defaulted again on read. If the CRD names a webhook, only the webhook converts between versions ([`conversion`]).
+//! Objects are pruned and stored in one version. Each stored record has a schema tag. The tag names the version and the
+//! schema in use when the record was written. On a read, the object is pruned and defaulted again if the schema has
+//! changed or another version is requested. If the CRD names a webhook, only the webhook converts between versions
+//! ([`conversion`]).
 //!
 //! Start reading at [`CustomKind`], then [`node`].
 
@@ -86,7 +87,8 @@ impl CustomKind {
         let meta = types.id(META).ok_or_else(|| CompileError::new("custom", format!("{META} is not in the table")))?;
         let (root, rules) = (Node::build(&schema, true), Rules::build(&schema));
         let defaults_status = status && root.property("status").is_some_and(|status| status.default.is_some());
-        // Older records may lack the default status. The suffix changes the tag, so that they are defaulted on read.
+        // Older records may lack the default status. The suffix makes their schema tag differ from the current tag, so
+        // they get their defaults when they are read.
         let suffix = if defaults_status { "s" } else { "" };
         let own = Arc::new(VersionSchema {
             defaults_status,
@@ -110,7 +112,8 @@ impl CustomKind {
         })
     }
 
-    /// Links the versions of one kind and returns which are served. Fails if there is no storage version.
+    /// Gives each version of a kind access to the schemas of all versions. Returns, for each version, whether it is
+    /// served. Fails if there is no storage version.
     pub fn link_versions(versions: &mut [&mut CustomKind]) -> Result<Vec<bool>, CompileError> {
         let all: Vec<Arc<VersionSchema>> = versions.iter().map(|one| Arc::clone(&one.own)).collect();
         let stored = versions.iter().position(|one| one.is_storage);
@@ -199,7 +202,7 @@ impl CustomKind {
         }
     }
 
-    /// Converts the fields of a record with the schema tag `form` to this version.
+    /// Converts a record's fields to this version. `form` is the record's schema tag.
     pub fn convert_record(&self, form: &str, fields: Map) -> Map {
         if self.can_serve_unchanged(form) {
             return fields;

@@ -186,7 +186,8 @@ pub fn default_growth_bytes(value: &Value, node: &Node) -> usize {
     }
 }
 
-/// Builds nodes and shares their patterns, because large schemas repeat a few patterns thousands of times.
+/// Builds nodes. Nodes with the same `pattern` share one copy of it, because large schemas repeat a few patterns
+/// thousands of times.
 #[derive(Default)]
 struct NodeBuilder {
     patterns: BTreeMap<Str, Arc<Pattern>>,

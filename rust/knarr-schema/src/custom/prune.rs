@@ -93,8 +93,8 @@ pub fn drop_nulls(value: &mut Value, node: &Node) {
 }
 
 /// Sets the defaults of missing fields and of non-nullable null fields. Does nothing if the defaults would add more
-/// than `DEFAULT_BYTES_MAX`. Such an object is rejected on write, but may have been stored before its schema got these
-/// defaults.
+/// than `DEFAULT_BYTES_MAX`. A write that exceeds this limit is rejected, but the object may have been stored before
+/// its schema got these defaults.
 pub fn apply_defaults(value: &mut Value, node: &Node) {
     if default_growth_bytes(value, node) <= DEFAULT_BYTES_MAX {
         apply_defaults_unchecked(value, node);
@@ -198,7 +198,7 @@ fn decode_resource_fields(
     Ok(())
 }
 
-/// Decodes metadata, and adds the paths of unknown fields, prefixed with `place`, to `unknown`.
+/// Decodes metadata. The path of each unknown field is added to `unknown`, with `place` as its prefix.
 pub fn decode_metadata(
     types: &TypeTable,
     meta: TypeId,
@@ -222,7 +222,7 @@ pub fn unknown_field_message(path: &str) -> String {
     format!("unknown field {}", quote(path))
 }
 
-/// Sorts all fields except those of metadata, as Go sorts map keys, so that equal objects have equal JSON.
+/// Sorts fields by name, as Go sorts map keys, so that equal objects have equal JSON. Metadata keeps its own order.
 pub fn sort_fields(value: &mut Value) {
     if let Value::Map(map) = value {
         map.sort_keys();

@@ -182,7 +182,7 @@ pub fn has_rules(schema: &Value) -> bool {
 /// A new value, its old value, and their CEL type.
 type CorrelatedValues<'a> = (&'a Value, &'a Value, &'a Decl);
 
-/// Pairs a value with its old state, to find out whether an update changed it.
+/// Pairs a value with its old state, to find out whether an update changed the value.
 #[derive(Clone, Copy)]
 struct Correlation<'a> {
     current: Option<CorrelatedValues<'a>>,
@@ -195,8 +195,8 @@ impl<'a> Correlation<'a> {
         if self.current.is_none() { self } else { Correlation { current, parent: self.current } }
     }
 
-    /// Whether the value is unchanged. `known` caches the results, because the whole of an unkeyed list would otherwise
-    /// be compared once for each of its items.
+    /// Whether the value is unchanged. An item of an unkeyed list counts as unchanged only if the whole list is
+    /// unchanged. `known` caches the results, so that the list is not compared again for each item.
     fn is_unchanged(self, known: &mut BTreeMap<*const Value, bool>) -> bool {
         let pair = self.current.or(self.parent);
         pair.is_some_and(|(value, old, decl)| *known.entry(value).or_insert_with(|| equals_old(value, old, decl)))
@@ -288,7 +288,8 @@ impl RuleEvaluation {
                 for (name, value) in map {
                     let old = old.and_then(|old| old.get(name));
                     let below = old.zip(child_decl(&rules.decl, name)).map(|(old, decl)| (value, old, decl));
-                    // Never ratchet kind and apiVersion: the old object was converted, so they always look unchanged.
+                    // Never ignore (ratchet) errors in kind and apiVersion. These fields always look unchanged,
+                    // because the old object was converted.
                     let is_type_meta = correlation.parent.is_none() && matches!(name.as_str(), "apiVersion" | "kind");
                     let correlation = if is_type_meta {
                         Correlation { current: None, parent: None }

@@ -104,7 +104,7 @@ pub fn go_kind(value: &Value) -> &'static str {
     }
 }
 
-/// Builds the error of apimachinery's unstructured converter for a value that lacks the Go type `wanted`. The text
+/// Builds the error of apimachinery's unstructured converter for a value that is not of Go type `wanted`. The text
 /// depends on whether Go could convert between the two types. Source: `pkg/runtime/converter.go`, fromUnstructured.
 pub fn converter_error(shape: &Shape, value: &Value, wanted: &str) -> String {
     let found = go_kind(value);

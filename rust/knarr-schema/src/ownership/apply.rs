@@ -210,8 +210,8 @@ impl Applier<'_> {
         Ok((merged, list))
     }
 
-    /// Removes fields that the last apply set, that this apply omits, and that nobody else owns. `owned` has one set
-    /// per API version.
+    /// Removes the fields of the previous apply (`last`) that this apply omits, unless another manager owns them.
+    /// `owned` has one field set per API version.
     fn remove_abandoned_fields(&self, merged: Value, version: &str, last: &Set, owned: &BTreeMap<&str, Set>) -> Value {
         let own = self.who.api_version.as_str();
         let version = self.schema.other_version(own, version).map_or(own, |_| version);
@@ -281,7 +281,7 @@ fn conflict_error(conflicts: ConflictsByManager) -> ApplyError {
     ApplyError::Conflicts { message, causes }
 }
 
-/// The fields that kubectl's client-side apply wrote and that still have the same values. A server-side apply may take
+/// Returns the fields that are unchanged since kubectl's client-side apply wrote them. A server-side apply may take
 /// over these fields from their old manager without force.
 fn fields_from_last_applied(schema: Schema<'_>, live: &Value, api_version: &str) -> Option<Set> {
     let (types, type_ref) = (schema.types, schema.root_type());
@@ -295,7 +295,7 @@ fn fields_from_last_applied(schema: Schema<'_>, live: &Value, api_version: &str)
     Some(walk::paths_of(types, type_ref, &last).difference(&diff.changed_or_added).difference(&diff.removed))
 }
 
-/// Keep the annotation of client-side apply up to date, so that a user can switch back to it.
+/// Keeps kubectl's last-applied annotation up to date, so that a user can switch back to client-side apply.
 fn sync_last_applied(merged: &mut Value, config: &Value) {
     let path = &["metadata", "annotations", LAST_APPLIED];
     if merged.str_at(path).is_empty() {

@@ -8,8 +8,8 @@ use super::apply::describe_schema_errors;
 use super::shape::{ListMergeStrategy, ResolvedType, TypeRef, entry_type};
 use super::{Schema, walk};
 
-/// Returns the merged object. Fails if the configuration does not fit the schema. Also fails if it sets an atomic list
-/// or map, because that would silently remove the entries that the configuration omits.
+/// Returns the merged object. Fails if the configuration does not fit the schema. Also fails if the configuration sets
+/// an atomic list or map, because that would silently remove the entries that the configuration omits.
 pub fn merge_configuration(schema: Schema<'_>, object: &Value, configuration: &Value) -> Result<Value, String> {
     let (types, root) = (schema.types, schema.root_type());
     if let Some(errors) = describe_schema_errors(schema, configuration) {

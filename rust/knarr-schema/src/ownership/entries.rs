@@ -173,7 +173,7 @@ pub(super) fn sort(list: &mut [Value]) {
     }
 }
 
-/// Merges the oldest update entries into one per version, until at most [`UPDATE_MANAGERS_MAX`] are left.
+/// Merges the oldest Update entries into one entry per version, until at most [`UPDATE_MANAGERS_MAX`] are left.
 pub(super) fn cap_update_managers(list: &mut Vec<Value>) {
     let mut length = list.iter().filter(|entry| entry.str_at(&["operation"]) != "Apply").count();
     if length <= UPDATE_MANAGERS_MAX {

@@ -3,7 +3,7 @@
 //! Every field of an object may have owners. [`update`] is called after any write except apply: the writer becomes the
 //! owner of the fields that it changed. [`apply`] merges a configuration, and the writer becomes the owner of the
 //! configuration's fields. Changing a field that another manager owns is a conflict, unless the writer uses force.
-//! Fields that the writer applied earlier but omits this time are removed if nobody else owns them.
+//! If the writer omits a field that it applied earlier, the field is removed unless another manager owns it.
 //!
 //! Knows: the type table (list types, keys, atomic parts), the entries of managedFields. Does not know: stores, HTTP,
 //! defaults (the caller sets them on the result of [`apply`]), how versions are converted ([`Versions`] does that).
@@ -91,8 +91,8 @@ const MANAGED_FIELDS: &[&str] = &["metadata", "managedFields"];
 pub fn update(schema: Schema<'_>, live: Option<&Value>, mut new: Value, manager: &Manager, now: WallTime) -> Value {
     let given = new.remove_path(MANAGED_FIELDS);
     let stored = live.and_then(|l| l.path(MANAGED_FIELDS)).and_then(Value::as_list);
-    // A new object is compared with Go's zero object, which already contains structs. Therefore nobody owns `spec`
-    // itself.
+    // A new object is compared with Go's zero object, which already contains empty structs such as `spec`. So `spec`
+    // itself does not count as added, and nobody owns it.
     let empty = if live.is_none() { schema.zero_object() } else { Value::Null };
     let old = live.unwrap_or(&empty);
     let mut list = starting_entries(given, stored, !manager.subresource.is_empty());

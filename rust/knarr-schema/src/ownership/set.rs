@@ -263,7 +263,7 @@ impl Set {
         });
     }
 
-    /// Changes the nodes that both sets have, and removes those that become empty.
+    /// Calls `change` on each node that is in both sets. Removes the nodes that become empty.
     fn update_shared_nodes(&mut self, other: &Set, change: impl Fn(&mut Node, &Node)) {
         for (element, theirs) in &other.0 {
             let Some(node) = self.0.get_mut(element) else { continue };
@@ -339,7 +339,7 @@ impl Set {
         Ok(set)
     }
 
-    /// Whether any path of this set is in `raw` (FieldsV1), without parsing all of it.
+    /// Whether any path of this set is in `raw` (FieldsV1). Avoids parsing all of `raw`.
     pub fn intersects(&self, raw: &Value) -> bool {
         let hit = |node: &Node, r: &Value| (node.member && is_member(r)) || node.below.intersects(r);
         match raw.as_map() {
@@ -353,7 +353,7 @@ impl Set {
         }
     }
 
-    /// Whether every path of this set is in `raw` (FieldsV1), without parsing all of it.
+    /// Whether every path of this set is in `raw` (FieldsV1). Avoids parsing all of `raw`.
     pub fn is_subset_of(&self, raw: &Value) -> bool {
         self.0.iter().all(|(element, node)| {
             raw.get(&element.encode()).is_some_and(|r| (!node.member || is_member(r)) && node.below.is_subset_of(r))

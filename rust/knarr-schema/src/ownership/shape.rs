@@ -83,7 +83,7 @@ pub(super) enum ListMergeStrategy<'a> {
 }
 
 impl<'a> TypeRef<'a> {
-    /// Resolves the type. Without a schema, it is deduced from the value.
+    /// Resolves the type. If there is no schema, the type is deduced from the value.
     pub fn resolve(self, types: &'a TypeTable, value: Option<&Value>) -> ResolvedType<'a> {
         match self {
             TypeRef::Field(field) => match &field.shape {

@@ -82,7 +82,7 @@ fn without_empty(value: &mut Value) {
     }
 }
 
-/// Whether `whole` contains everything in `part`. Defaults may have been added.
+/// Whether `whole` contains everything in `part`. `whole` may have extra fields, such as defaults.
 fn covers(whole: &Value, part: &Value) -> bool {
     match (whole, part) {
         (Value::Map(w), Value::Map(p)) => p.iter().all(|(k, v)| w.get(k).is_some_and(|w| covers(w, v))),

@@ -82,8 +82,8 @@ impl<'a> Schema<'a> {
         Self { versions: Some(versions), ..self }
     }
 
-    /// The schema of a version other than `own`, and the conversion to it. None if the version is `own` or is not
-    /// served.
+    /// Returns the schema of `version`, and the converter between versions. Returns None if `version` equals `own` or
+    /// is not served.
     pub(super) fn other_version(&self, own: &str, version: &str) -> Option<(Schema<'a>, &'a dyn Versions)> {
         let versions = self.versions.filter(|_| own != version)?;
         let schema = versions.schema(version)?;
@@ -99,7 +99,7 @@ impl<'a> Schema<'a> {
     }
 }
 
-/// The fields that a write removes and sets, restricted to those that it may change.
+/// The fields that a write removes or sets. Only fields that the write is allowed to change are included.
 #[derive(Debug, Default)]
 pub(super) struct FieldChanges {
     pub removed: Set,

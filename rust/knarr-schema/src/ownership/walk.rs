@@ -1,4 +1,4 @@
-//! Walks over one or two values with their schema: lists the paths of a value, compares, merges, removes, checks.
+//! Schema-guided operations on values: listing paths, comparing, merging, removing paths, and validating.
 //!
 //! Source: structured-merge-diff v6 `typed/{tofieldset,compare,merge,remove,validate}.go`.
 
@@ -28,7 +28,7 @@ fn collect_paths(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value, path: 
             let items = value.items();
             for (pe, positions) in item_positions(types, relation, element, items) {
                 path.push(pe);
-                // If an item occurs twice, only the item as a whole is owned.
+                // If an item occurs twice, a manager owns only the whole item, not the item's fields.
                 if let [only] = positions[..] {
                     collect_paths(types, element, &items[only], path, set);
                 }
@@ -132,7 +132,7 @@ impl<'a> Comparison<'a> {
         }
     }
 
-    /// Compares `old` and `new` as the type of `sample`. Returns true if the value was recorded as a leaf.
+    /// Compares `old` and `new`, using `sample` to resolve their type. Returns true if they were treated as a leaf.
     fn compare_atom(
         &mut self,
         type_ref: TypeRef<'a>,
@@ -233,8 +233,8 @@ fn container_kind(value: &Value) -> u8 {
     }
 }
 
-/// Merges `new` into `old`. Leaves of `new` win, granular maps and associative lists are merged. List items have the
-/// order of `new`, with the items that only `old` has in between. `None`: nothing remains.
+/// Merges `new` into `old`. For a leaf, the value in `new` wins. Granular maps and associative lists are merged. List
+/// items follow the order of `new`, and items found only in `old` go between them. Returns `None` if nothing remains.
 pub(super) fn merge(
     types: &TypeTable,
     type_ref: TypeRef<'_>,
@@ -389,8 +389,8 @@ fn empty_value(type_ref: TypeRef<'_>, value: &Value) -> Value {
     }
 }
 
-/// Returns the set plus each declared field that has members below it. Removing a field's last member then also removes
-/// the field.
+/// Returns `set`, extended with each declared field that is an ancestor of a path in `set`. With the extended set,
+/// removing the last path below a field also removes the field.
 pub(super) fn with_named_fields(types: &TypeTable, type_ref: TypeRef<'_>, set: &Set) -> Set {
     let atom = type_ref.resolve(types, None);
     let nodes = set.0.iter().map(|(pe, node)| {
@@ -411,7 +411,7 @@ pub(super) fn with_named_fields(types: &TypeTable, type_ref: TypeRef<'_>, set: &
     Set(nodes.collect())
 }
 
-/// Checks whether `value` fits the schema; returns the errors of an applied configuration.
+/// Checks the apply configuration `value` against the schema, and returns the errors.
 pub(super) fn schema_errors(types: &TypeTable, type_ref: TypeRef<'_>, value: &Value) -> Vec<String> {
     let mut errors = BoundedErrors::default();
     validate(types, type_ref, value, &mut Vec::new(), &mut errors);

@@ -173,8 +173,8 @@ fn apply_operation(doc: &mut Value, op: &Value, copied: &mut usize) -> Result<()
     }
 }
 
-/// Returns the parent container of `path` and the unescaped last segment, or None if an ancestor is missing or is not a
-/// container.
+/// Returns the map or list that contains `path`, and the path's last segment, unescaped. Returns None if an ancestor is
+/// missing or is neither a map nor a list.
 fn find_parent<'a>(doc: &'a mut Value, path: &str) -> Option<(&'a mut Value, String)> {
     let mut parts: Vec<&str> = path.split('/').skip(1).collect();
     let last = parts.pop()?;

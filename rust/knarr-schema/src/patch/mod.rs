@@ -74,7 +74,7 @@ impl PatchError {
         }
     }
 
-    /// The actual error in the patch, whether or not the response contains it.
+    /// Describes what is wrong with the patch. The response does not always include this text.
     pub fn detail(&self) -> &str {
         match self {
             PatchError::BadRequest(m)

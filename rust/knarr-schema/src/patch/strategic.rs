@@ -446,7 +446,7 @@ impl ItemIndex {
         self.first.get(&lookup_key(by.map_or(Some(item), |by| item.get(by)))).copied()
     }
 
-    /// Returns the index of the first item with this key. Fails if a non-object item comes first.
+    /// Returns the index of the first item with this key. Fails if the search meets a non-object item before a match.
     fn find(&self, key: &Value) -> PatchResult<Option<usize>> {
         let found = self.first.get(&lookup_key(Some(key))).copied();
         match self.first_non_object {
@@ -475,8 +475,8 @@ fn partition_by_presence(
     Ok((inside, outside))
 }
 
-/// Sorts `patch` by `patch_order` and `server` by `server_order`, then merges the two lists. A server item goes before
-/// the first patch item that follows it in `server_order`.
+/// Sorts `patch` by `patch_order` and `server` by `server_order`, then merges the two lists. Each item of `server` is
+/// inserted before the first item of `patch` that comes later in `server_order`.
 fn restore_order(
     patch: Vec<Value>,
     server: Vec<Value>,

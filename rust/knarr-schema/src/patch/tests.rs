@@ -186,8 +186,8 @@ proptest! {
         let text = |v: &Value| String::from_utf8(json::to_vec(v)).expect("UTF-8");
         let mut theirs: serde_json::Value = serde_json::from_str(&text(&doc)).expect("JSON");
         let oracle: json_patch::Patch = serde_json::from_str(&text(&patch)).expect("a patch");
-        // If the RFC's patch applies, so does ours, with the same result; ours is more tolerant (null equals absent,
-        // replace adds).
+        // If the RFC implementation accepts the patch, ours must give the same result. Ours accepts more patches: null
+        // equals an absent key, and `replace` adds a missing key.
         if json_patch::patch_unsafe(&mut theirs, &oracle).is_ok() {
             let mine = json_patch(doc, &patch);
             prop_assert!(mine.is_ok(), "{:?}", mine);

@@ -10,7 +10,7 @@ use serde_json::Value as Json;
 pub struct AtPathRule {
     steps: Vec<Step>,
     then: Vec<Node>,
-    /// Whether the rule can be skipped if its first field is absent.
+    /// Whether the rule can be skipped when the object lacks the first field of the rule's path.
     pub(super) accepts_null: bool,
 }
 
@@ -18,7 +18,7 @@ pub struct AtPathRule {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Step {
     Field(Str),
-    /// A field's name, and the different name that Kubernetes reports in errors.
+    /// A field that Kubernetes reports under another name in errors: (actual name, reported name).
     Named(Str, Str),
     /// The value of one key of a map.
     Key(Str),

@@ -63,7 +63,7 @@ pub enum Condition {
     /// The value is not null, "", [] or {}. If the flag (`pointer`) is set, only null counts as unset.
     Set(ValueRef, bool),
     In(ValueRef, Vec<Value>),
-    /// The number of non-null fields among those listed is between a minimum and a maximum.
+    /// Counts how many of the listed fields are not null. The count must be between a minimum and a maximum.
     Count(Vec<Str>, usize, usize),
     /// The list or map has at least this many entries.
     Entries(ValueRef, usize),
@@ -137,7 +137,7 @@ impl Condition {
         })
     }
 
-    /// The result for a null value, if it is known without the rest of the object.
+    /// Whether the condition holds for a null value. None if that cannot be told without the rest of the object.
     pub(super) fn holds_for_null(&self) -> Option<bool> {
         let is_local = |target: &ValueRef| !target.old && target.up.is_none();
         match self {

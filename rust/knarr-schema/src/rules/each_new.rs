@@ -1,5 +1,5 @@
-//! `eachNew`: applies rules to the items of a list that are not in the old list, such as new finalizers of an object
-//! that is being deleted, or new tolerations.
+//! `eachNew`: applies rules to the items that an update adds to a list. Examples are new tolerations, and new
+//! finalizers on an object that is being deleted.
 
 use super::{Node, Scope};
 use crate::error::FieldError;

@@ -18,7 +18,7 @@ pub struct Immutable {
     /// Allow setting a value that was unset before.
     #[serde(default)]
     once_set: bool,
-    /// Show null as the value, like Kubernetes' declarative validation.
+    /// Show null instead of the value in the error, as Kubernetes' declarative validation does.
     #[serde(default)]
     hide_value: bool,
 }

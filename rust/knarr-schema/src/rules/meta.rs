@@ -22,7 +22,7 @@ pub enum MetadataRule {
         finalizers: Finalizers,
     },
     Update(Finalizers),
-    /// Validates only the labels and annotations, as templates need.
+    /// For templates: validates only the labels and annotations.
     Template,
 }
 

@@ -1,10 +1,10 @@
 //! Validation rules as trees of nodes. A node is built from JSON and run on a value. All node types are variants of one
 //! enum, and each type has its own file.
 //!
-//! A node is applied to one place in an object ([`Scope`]): it gets the value there (null if absent), on an update the
-//! old value, the path, and the group that called it. It adds errors in the same order as Kubernetes, and never changes
-//! anything. Groups are named lists of nodes (`PodSpec`, `Container`, `Probe` ...). They belong to types, and kinds
-//! share them through `apply`.
+//! A node is applied to one place in an object ([`Scope`]). The node gets the value there (null if absent), the old
+//! value (on an update), the path, and the calling group. It adds errors in the same order as Kubernetes, and never
+//! changes anything. Groups are named lists of nodes (`PodSpec`, `Container`, `Probe` ...). Groups belong to types, and
+//! kinds share groups through `apply`.
 //!
 //! To add a node type, add a file here, a variant of [`Node`], a line in [`Builder::build_node`], and a paragraph in
 //! docs/maintainers/kinds.md.
@@ -93,8 +93,7 @@ pub enum Node {
 }
 
 impl Node {
-    /// Whether the node is known to report nothing about a null value, whatever the rest of the object and the old
-    /// object contain.
+    /// Whether the node is known to accept a null value, regardless of the other fields and of the old object.
     fn accepts_null(&self) -> bool {
         match self {
             Node::At(node) => node.accepts_null,
@@ -235,8 +234,8 @@ impl Rules {
         run(&self.create, &self.groups, value, None)
     }
 
-    /// Validates an update. A subresource without rules needs no check, because the fields that it may not change have
-    /// already been reverted.
+    /// Validates an update. An update through a subresource without rules is not checked, because any changes that the
+    /// subresource does not allow have already been reverted.
     pub fn validate_update(&self, new: &Value, old: &Value, subresource: &Subresource) -> Vec<FieldError> {
         let nodes = match subresource {
             Subresource::None => &self.update,

@@ -1,5 +1,5 @@
-//! `quantity`: a resource quantity must not be negative, or must be positive, or whole. Decoding has already refused
-//! invalid quantities.
+//! `quantity`: a resource quantity must not be negative. Options can also require a positive or a whole number.
+//! Decoding has already refused invalid quantities.
 
 use super::Scope;
 use crate::error::FieldError;

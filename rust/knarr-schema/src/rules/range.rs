@@ -1,5 +1,5 @@
-//! `range`: a number must be within limits. With `zero`, an absent number counts as 0, like a non-pointer integer in
-//! Go; otherwise it is not checked.
+//! `range`: a number must be within limits. If the option `zero` is set, an absent number counts as 0, like a
+//! non-pointer integer in Go. Without that option, an absent number is not checked.
 
 use super::Scope;
 use super::text::MessageTemplate;

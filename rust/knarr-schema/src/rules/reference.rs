@@ -1,5 +1,5 @@
-//! `reference`: the string must be the key of an item of a list elsewhere in the object. For example, a mount must name
-//! a volume.
+//! `reference`: the string must name a list item elsewhere in the object, by that item's key. For example, a mount must
+//! name a volume.
 
 use super::Scope;
 use super::condition::ValueRef;

@@ -1,4 +1,4 @@
-//! [`Scope`]: the place in an object to which a rule or a condition is applied.
+//! [`Scope`]: the part of an object that a rule or a condition examines.
 
 use crate::error::FieldError;
 use crate::path::Path;
@@ -36,8 +36,8 @@ impl<'a> Frame<'a> {
         Self { value, old, parent, names: RefCell::default() }
     }
 
-    /// Finds the last item with this name in a list. Long lists are indexed, because thousands of mounts may look up
-    /// volumes.
+    /// Finds the last list item that has this name. Long lists are indexed, because a pod may have thousands of volume
+    /// mounts, and each mount looks up its volume.
     pub fn find_by_name(&self, list: &'static [&'static str], name: &str) -> Option<&'a Value> {
         let items = self.value.path(list)?.as_list()?;
         if items.len() <= 16 {

@@ -1,5 +1,5 @@
-//! `union`: exactly one of several fields must be set, as for the members of a Go union: volume sources, probe
-//! handlers. Only the first field that is set is validated. Each additional field gets a Forbidden error.
+//! `union`: exactly one of several fields must be set, as in Go unions such as volume sources and probe handlers.
+//! If several fields are set, only the first is validated, and each of the others gets a Forbidden error.
 
 use super::text::MessageTemplate;
 use super::{Builder, Node, Scope};

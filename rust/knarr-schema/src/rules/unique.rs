@@ -11,9 +11,9 @@ use std::collections::BTreeSet;
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct Unique {
     by: Vec<Str>,
-    /// The item's field that errors are reported on. If None, they are reported on the item itself.
+    /// Errors are reported on this field of the item. If None, they are reported on the item itself.
     report: Option<Str>,
-    /// Ignore items whose (first) key is empty.
+    /// Ignore an item if its first key field (see `by`) is empty.
     skip_empty: bool,
     /// If set, report an Invalid error with this detail instead of Duplicate.
     invalid: Option<MessageTemplate>,
@@ -47,7 +47,7 @@ impl Unique {
             if self.skip_empty && self.by.first().is_some_and(|name| super::is_unset(key(name))) {
                 continue;
             }
-            // Compare items by the canonical JSON of their keys, which are short.
+            // Compare items by the canonical JSON of their keys. This is cheap, because keys are short.
             let mut text = Vec::new();
             if self.by.is_empty() {
                 knarr_value::json::write(item, &mut text);

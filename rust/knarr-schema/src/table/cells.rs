@@ -5,10 +5,10 @@ use knarr_value::Value;
 
 use super::{Row, time_since};
 
-/// The number of entries in a cell before `+ N more...`.
+/// The maximum number of entries that a cell shows. The rest are summarized as `+ N more...`.
 const ENTRIES_SHOWN_MAX: usize = 3;
 
-/// The items at a path; empty if it is not a list.
+/// The items of the list at a path; empty if there is no list.
 pub fn list<'a>(value: &'a Value, path: &[&str]) -> &'a [Value] {
     value.list_at(path)
 }

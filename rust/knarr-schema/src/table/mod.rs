@@ -119,7 +119,7 @@ impl Columns {
     }
 }
 
-/// Converts a value to a cell of a CRD's printer column. Returns null if it is missing or has the wrong type.
+/// Converts a value to a cell of a CRD's printer column. Returns null if the value is missing or has the wrong type.
 fn custom_cell(column_type: &str, value: Option<&Value>, now: WallTime) -> Value {
     let Some(value) = value else { return Value::Null };
     match (column_type, value) {

@@ -51,7 +51,7 @@ pub(super) struct Call {
 /// A client that watches all changes, and sometimes switches to another member.
 #[derive(Default)]
 pub(super) struct Watcher {
-    /// The watched member, its incarnation, and the position in its change log.
+    /// The watched member, the member's incarnation, and the watcher's position in the member's change log.
     at: Option<(MemberId, u64, usize)>,
     /// The next expected revision; 0 if the watcher must list first.
     next: Revision,
@@ -229,7 +229,7 @@ impl GroupSimulation {
         }
     }
 
-    /// Delivers and checks a watcher's new changes, or sometimes moves it to another member.
+    /// Delivers new changes to a watcher and checks them. Sometimes moves the watcher to another member instead.
     pub(super) fn step_watcher(&mut self, index: usize) -> Verdict {
         self.schedule_within(300, Event::Watcher(index));
         let leaves = self.rng.chance(0.1);
@@ -242,7 +242,7 @@ impl GroupSimulation {
         self.watchers[index].at = Some((member, incarnation, position + reported.len()));
         let next = &mut self.watchers[index].next;
         for (revision, changes) in reported {
-            // Skip known revisions, which a lagging member repeats.
+            // A lagging member may report revisions that the watcher has already seen, so skip them.
             if revision >= *next {
                 watches::check(&self.model, *next, revision, &changes)?;
                 *next = revision.next();
@@ -252,7 +252,7 @@ impl GroupSimulation {
         Ok(())
     }
 
-    /// Resumes a watcher at a random member, or lets it start over with a list.
+    /// Resumes a watcher at a random member. If that member's history is compacted, the watcher starts with a list.
     fn resume_watch(&mut self, index: usize) -> Verdict {
         let member = self.random_running_host();
         let Some((member, host)) = member.and_then(|id| Some((id, self.hosts.get(&id)?))) else { return Ok(()) };

@@ -105,7 +105,7 @@ impl GroupSimulation {
         }
     }
 
-    /// Schedules a power loss or a kill for one of the host's next disk operations.
+    /// Schedules a crash during one of the host's next disk operations. The crash is a power loss or a killed process.
     fn schedule_crash(&mut self, id: MemberId) {
         let (power, after) = (self.rng.chance(0.6), 1 + self.rng.below(40));
         if let Some(host) = self.hosts.get_mut(&id) {
@@ -123,7 +123,7 @@ impl GroupSimulation {
         }
     }
 
-    /// Asks a member to remove a random member, which may be itself or the leader.
+    /// Asks the member `asked` to remove a random member. The removed member may be `asked` or the leader.
     fn remove_member(&mut self, asked: MemberId) {
         let members = &self.members.members;
         let removed = members[self.rng.below(members.len() as u64) as usize].id;

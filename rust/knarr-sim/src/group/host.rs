@@ -14,7 +14,7 @@ use crate::disk::SimDisk;
 
 /// An input of a process. It comes from other members, from clients, or from the process's own threads.
 pub(super) enum ProcessInput {
-    /// This number of ticks has passed.
+    /// The given number of ticks has passed.
     Tick(u64),
     Message(Bytes),
     /// A received snapshot: the Raft message that offers it, the snapshot itself, and the id of its transfer.
@@ -29,7 +29,7 @@ pub(super) enum ProcessInput {
     TransferLeadership,
     Read(u64),
     Submit(u64, Vec<u8>),
-    /// Writing a snapshot has ended. The last field is the size of the durable file, or None if the disk is full.
+    /// A snapshot write has ended. The last field is the size of the durable file, or None if the disk is full.
     Written(Snapshot, SnapshotPin, Option<u64>),
 }
 
@@ -42,7 +42,7 @@ pub(super) enum ProcessExit {
     Broken(String),
 }
 
-/// A message that a process sent. `after_ms` is the time from the process's wake-up to the sending.
+/// A message from a process. It was sent `after_ms` milliseconds after the process woke up.
 pub(super) struct OutgoingMessage {
     pub to: MemberId,
     pub message: Bytes,
@@ -110,14 +110,14 @@ pub(super) struct Host {
     pub tick_ms: u64,
     /// Whether the host is switched off for good, as after its removal from the group.
     pub gone: bool,
-    /// Whether the next failure is a power loss, and not only the end of the process.
+    /// Whether the next failure is a power loss. If false, only the process is killed.
     pub loses_power: bool,
     /// The times of the last successful write and read.
     pub wrote_at: u64,
     pub read_at: u64,
 }
 
-/// The sending side of the network in a process.
+/// The interface through which a process sends messages to the network.
 struct Outbox<'a> {
     disk: &'a SimDisk,
     outgoing: Vec<OutgoingMessage>,
