@@ -1,4 +1,5 @@
-//! A simulator: it runs the store with faults that follow from a seed, checks invariants, and can repeat every run.
+//! A simulator that runs the store, injects faults and checks invariants. A seed determines the faults, so every run
+//! can be repeated.
 //!
 //! Knows: the pure cores, and every way in which disk, network and processes may fail. Does not know: real time,
 //! threads, disks. [`run`] simulates a single store from one number: writes, snapshots, compaction, power losses at any

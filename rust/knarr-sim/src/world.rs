@@ -1,5 +1,6 @@
-//! Simulates a single store from a seed: it writes, gets acknowledgements, loses power, recovers and is checked. All
-//! writes are known in advance, so each state can be compared completely. `group/` simulates several members.
+//! Simulates a single-member store from a seed. The store takes writes, acknowledges them, loses power, recovers and is
+//! checked. All writes are known in advance, so each state can be compared in full with a model. `group/` simulates
+//! several members.
 
 use std::sync::Arc;
 

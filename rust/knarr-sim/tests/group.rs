@@ -1,5 +1,5 @@
-//! Simulates groups of three and five members with all faults. Repeats the seeds of former bugs, reintroduces known
-//! bugs, and checks that runs are deterministic.
+//! Simulates groups of three and five members with all kinds of fault. Reruns the seeds that exposed past bugs,
+//! reintroduces known bugs, and checks that runs are deterministic.
 
 use knarr_sim::{GroupBug, GroupReport, run_fail_over, run_group};
 

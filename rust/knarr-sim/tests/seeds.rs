@@ -1,5 +1,5 @@
-//! Simulates thousands of single stores, some with a power loss at every possible point. Repeats the seeds of former
-//! bugs, reintroduces known bugs, and checks that runs are deterministic.
+//! Runs thousands of simulations of a single-member store. Some tests cut the power at every possible point. Others
+//! rerun the seeds that exposed past bugs, reintroduce known bugs, and check that runs are deterministic.
 
 use knarr_sim::{Bug, run, run_losing_power_at, run_with_bug};
 

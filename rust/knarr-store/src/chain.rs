@@ -31,10 +31,11 @@ use crate::sharing::HeldRecord;
 use crate::types::Record;
 use crate::wire::{Malformed, Reader, put_bytes, put_varint};
 
-/// The middle of a version is what remains without the prefix and suffix that it shares with its successor. A middle
-/// that is shorter than this is not compressed, because zstd would take microseconds to save a few bytes.
+/// A version shares a prefix and a suffix with its successor. The part between them is the version's middle. A middle
+/// shorter than this limit is not compressed, because zstd would take microseconds to save a few bytes.
 const UNCOMPRESSED_MIDDLE_BYTES_MAX: usize = 256;
-/// A run of differing bytes ends after this many equal bytes; skipping fewer would cost more than repeating them.
+/// A run of differing bytes ends where this many equal bytes follow. A shorter gap stays in the run, because starting a
+/// new run would take more space than storing the gap.
 const RUN_GAP: usize = 4;
 /// If the runs take more bytes than this, zstd is used instead.
 const RUNS_BYTES_MAX: usize = 96;
@@ -69,7 +70,7 @@ pub(crate) struct PackedVersion {
     /// Both are 0 if this version is not a delta.
     pub prefix: u32,
     pub suffix: u32,
-    /// The uncompressed length of the part between prefix and suffix. A shorter `middle` holds compressed data.
+    /// The uncompressed length of the part between prefix and suffix. If `middle` is shorter, it is compressed.
     pub middle_len: u32,
     /// Whether decoding this version needs the next newer version.
     pub delta: bool,
@@ -249,8 +250,8 @@ impl VersionChain {
         record.version.is_multiple_of(DELTA_CHAIN_MAX as u64) || next.is_deleted()
     }
 
-    /// Returns the version that was replaced at `revision` and its successor's value, for [`pack_version`].
-    /// None if it is packed already.
+    /// Returns the inputs for [`pack_version`]: the version that was replaced at `revision`, and the value of the next
+    /// newer version. Returns None if the replaced version is packed already.
     pub fn pack_inputs(&self, revision: Revision) -> Option<(Arc<Record>, Option<Bytes>)> {
         let index = self.index_at(revision)?.checked_sub(1)?;
         let Version::Live(record) = self.version(index) else { return None };
@@ -260,7 +261,7 @@ impl VersionChain {
         Some((record, newer.map(|newer| newer.value.clone())))
     }
 
-    /// Replaces a version by its packed form, if it is still there. Returns the sizes before and after.
+    /// Replaces a version by its packed form, if the chain still has that version. Returns the sizes before and after.
     pub fn replace_with_packed(&mut self, packed: PackedVersion) -> Option<(usize, usize)> {
         let index = self.index_at(packed.mod_revision)?;
         let version = self.older.as_mut()?.get_mut(index)?;

@@ -31,7 +31,7 @@ pub enum Command {
     Level { level: u32 },
 }
 
-/// Identifies a proposal by its proposer and number. It is applied once, however often it is repeated.
+/// Identifies a proposal by its proposer and number. A proposal is applied only once, even if it is repeated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProposalId {
     /// The proposer.
@@ -188,7 +188,7 @@ fn encode_op(out: &mut Vec<u8>, op: &Op) {
     }
 }
 
-/// Maps signed numbers so that small absolute values become small; [`zigzag_decode`] is the reverse.
+/// Maps signed numbers to unsigned numbers, so that values near zero stay small. [`zigzag_decode`] is the inverse.
 fn zigzag_encode(number: i64) -> u64 {
     ((number << 1) ^ (number >> 63)) as u64
 }

@@ -6,7 +6,7 @@
 //!
 //! zstd with a dictionary does the same job, but takes ten times as long in both directions.
 
-/// The maximum size of a value or base. It keeps offsets within 16 bits, and a search below a tenth of a millisecond.
+/// The maximum size of a value or base. With this limit, offsets fit in 16 bits, and a search takes less than 0.1 ms.
 pub(crate) const VALUE_BYTES_MAX: usize = 32 << 10;
 /// The length of a word: the shortest common piece that the search can find.
 const WORD_BYTES: usize = 16;
@@ -41,14 +41,14 @@ fn hash(word: &Word) -> usize {
     (folded.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> (64 - INDEX_BITS)) as usize
 }
 
-/// The number of equal bytes at the start of both.
+/// The length of the common prefix of two slices.
 pub(crate) fn common_prefix_len(one: &[u8], other: &[u8]) -> usize {
     let words = one.as_chunks::<WORD_BYTES>().0.iter().zip(other.as_chunks::<WORD_BYTES>().0);
     let equal = WORD_BYTES * words.take_while(|(one, other)| one == other).count();
     equal + one[equal..].iter().zip(&other[equal..]).take_while(|(one, other)| one == other).count()
 }
 
-/// The number of equal bytes at the end of both.
+/// The length of the common suffix of two slices.
 pub(crate) fn common_suffix_len(one: &[u8], other: &[u8]) -> usize {
     let words = one.as_rchunks::<WORD_BYTES>().1.iter().rev().zip(other.as_rchunks::<WORD_BYTES>().1.iter().rev());
     let equal = WORD_BYTES * words.take_while(|(one, other)| one == other).count();
@@ -60,7 +60,7 @@ pub(crate) fn common_suffix_len(one: &[u8], other: &[u8]) -> usize {
 pub(crate) fn find(value: &[u8], base: &[u8], words: &WordIndex, bytes_max: usize) -> Option<Box<[u8]>> {
     assert!(value.len().max(base.len()) <= VALUE_BYTES_MAX, "offsets have 16 bits");
     let mut edits = Vec::with_capacity(bytes_max);
-    // The ends of the last common piece in the value and in the base.
+    // Where the last common piece ends: `described` is the offset in the value, and `copied` the offset in the base.
     let (mut described, mut copied) = (0, 0);
     let mut at = 0;
     while let Some(word) = word_at(value, at) {

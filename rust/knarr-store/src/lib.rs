@@ -2,7 +2,7 @@
 //!
 //! Knows: keys, bytes, revisions, versions. Does not know: Kubernetes, Raft, disks, clocks; others provide time and
 //! durability. Start reading at [`Store`], the interface for callers, and [`Machine`], which applies the entries of a
-//! log. `chain.rs` shows the history of one key, and `sharing.rs` how similar values share their memory.
+//! log. `chain.rs` shows the history of one key, and `sharing.rs` shows how similar values share their memory.
 
 mod chain;
 mod command;

@@ -80,8 +80,8 @@ impl Machine {
         self.apply_state.lock().applied
     }
 
-    /// Applies the entry at `index` of `term` with the data `data`, and returns the outcome of each of its commands
-    /// that was not applied before.
+    /// Applies one log entry, and returns the outcomes of its commands. Commands that were applied before are skipped
+    /// and have no outcome.
     ///
     /// Panics unless the entries are passed in order, each once. All sinks have received the changes when this returns.
     /// Errors: the entry cannot be decoded. In that case nothing has changed, and no later entry can be applied.
@@ -178,7 +178,7 @@ impl Machine {
         }
     }
 
-    /// The last known incarnation of `member`; its next one has to be greater.
+    /// The last known incarnation number of `member`. After a restart, the member must use a greater number.
     #[must_use]
     pub fn incarnation(&self, member: MemberId) -> u64 {
         self.apply_state.lock().proposers.get(&member).map_or(0, |proposer| proposer.incarnation)
@@ -198,8 +198,8 @@ impl Machine {
         self.apply_state.lock().level
     }
 
-    /// Replaces this state by `newer`, a later state of the same log from another member. The sinks receive the
-    /// changes between the two states. These changes are read from the history of `newer`.
+    /// Replaces this state by `newer`, which comes from a member that has applied more of the same log. The sinks
+    /// receive the changes between the two states. These changes are read from the history of `newer`.
     ///
     /// Returns false if some of those changes are compacted. The caller must then restart the sinks.
     #[must_use]
@@ -508,7 +508,7 @@ impl Lessor {
     }
 }
 
-/// Extracts the outcome of a transaction from its result.
+/// Extracts a transaction's outcome from a `CommandOutcome`.
 #[must_use]
 pub fn txn_outcome(answer: CommandOutcome) -> TxnOutcome {
     match answer {

@@ -1,4 +1,4 @@
-//! An in-memory member of a group for tests. On demand it lags behind, loses its leader, or changes its term.
+//! An in-memory Raft member for tests. A test can make it lag behind, lose its leader, or change its term.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -22,7 +22,7 @@ pub struct MemoryMember {
 }
 
 struct State {
-    /// The committed changes that are not applied here yet, one revision each.
+    /// The committed changes that this member has not applied yet. Each element holds the changes of one revision.
     behind: VecDeque<Vec<Change>>,
     standing: Standing,
     waiting: Vec<Waker>,
@@ -52,7 +52,7 @@ impl MemoryMember {
         Arc::new(Self { group: Arc::clone(group), own: MemoryStore::new(), state })
     }
 
-    /// Changes the state of this member. While it does not serve, requests wait.
+    /// Changes the state of this member. Requests wait while `Standing::serves` is false.
     pub fn update_status(&self, change: impl FnOnce(&mut Standing)) {
         let mut state = self.state.lock();
         change(&mut state.standing);

@@ -23,7 +23,7 @@ impl Machine {
         }
     }
 
-    /// Ends the initial load of the other store's state at `revision`. There is no history before it.
+    /// Ends the initial load. `revision` is the revision of the loaded state. The mirror has no earlier history.
     pub fn finish_load(&self, revision: Revision) {
         // A mirror has no log. Set an applied index anyway, so that a new log can start from a snapshot of the mirror.
         self.apply_state.lock().applied = LogIndex(1);
@@ -47,7 +47,7 @@ impl Machine {
         self.notify_sinks(space, revision, &changes);
     }
 
-    /// Raises the feature level to `level`, so that knarr versions below it reject snapshots of this state.
+    /// Raises the feature level to `level`. knarr releases with a lower level then reject snapshots of this state.
     pub fn require_level(&self, level: u32) {
         let mut state = self.apply_state.lock();
         state.level = state.level.max(level);

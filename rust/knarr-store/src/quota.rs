@@ -15,7 +15,7 @@ const HISTORY_BYTES_MIN: usize = 16 << 20;
 pub struct StoreLimits {
     /// The quota of a key space. Once its live records take this many bytes, it rejects writes that make it larger.
     pub live_bytes_max: usize,
-    /// Bytes of superseded versions beyond which history is compacted early.
+    /// If superseded versions take more than this many bytes, history is compacted early.
     pub history_bytes_max: usize,
     /// The log size in bytes that forces a snapshot. The log is limited because it is read into memory at startup.
     pub log_bytes_max: u64,
@@ -61,7 +61,8 @@ impl Machine {
         if full && txn.then.iter().chain(&txn.otherwise).any(grows) { Err(StoreError::QuotaExceeded) } else { Ok(()) }
     }
 
-    /// Returns the revision to compact to if history exceeds `bytes_max`, chosen to drop the older half of the changes.
+    /// If history exceeds `bytes_max`, returns a revision to compact to. That compaction drops the older half of the
+    /// changes.
     /// Returns None while an earlier compaction has not freed its memory yet.
     #[must_use]
     pub fn early_compaction_revision(&self, space: KeySpace, bytes_max: usize) -> Option<Revision> {

@@ -21,15 +21,16 @@ use crate::types::Record;
 
 /// The minimum size of a shared value. Sharing a smaller value would save too little.
 const VALUE_BYTES_MIN: usize = 512;
-/// The minimum size of a shared value if its key has been updated. A small value that changes is most likely a
-/// heartbeat, so it is stored whole.
+/// Replaces `VALUE_BYTES_MIN` for a key that has been updated. A small value that changes is most likely a heartbeat,
+/// so it is stored whole.
 const CHANGED_VALUE_BYTES_MIN: usize = 2 << 10;
 /// Values are grouped by length into buckets of this many bytes, and compared only within a bucket.
 const LENGTH_STEP: usize = 128;
 /// The maximum number of cached bases, one per family of similar values. Each base needs its value plus a 4 KiB index.
 const FAMILIES_MAX: usize = 512;
 
-/// A record as the store holds it. Keeping a clone takes no extra memory, unlike keeping the result of [`Self::read`].
+/// A record in its in-memory form: either whole, or as edits to a shared base. Keeping a clone takes no extra memory,
+/// unlike keeping the result of [`Self::read`].
 #[derive(Clone, Debug)]
 pub struct HeldRecord(Form);
 
@@ -138,9 +139,9 @@ impl Base {
     }
 }
 
-/// Returns the id of a value's family: a hash of the value's approximate length and of its key up to the last hyphen or
-/// slash. The rest of the key is left out because it may be a generated suffix. The length is included so that objects
-/// at different stages of their life get different bases.
+/// Returns the id of a value's family, a group of values that are probably similar. The id is a hash of the value's
+/// approximate length and of its key up to the last hyphen or slash. The rest of the key is left out because it may be
+/// a generated suffix. The length is included so that objects at different stages of their life get different bases.
 fn family_of(key: &[u8], value_len: usize) -> u64 {
     let stem_len = key.iter().rposition(|byte| matches!(byte, b'-' | b'/')).unwrap_or(0);
     mix(u64::from(crc32fast::hash(&key[..stem_len])) << 32 | (value_len / LENGTH_STEP) as u64)

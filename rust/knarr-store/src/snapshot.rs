@@ -132,7 +132,7 @@ impl Machine {
         emit(compress(&end))
     }
 
-    /// Encodes a page of the keys after `from`. Also returns its last key, or None if no keys were left.
+    /// Encodes a page of the keys after `from`. Also returns the page's last key, or None if no keys were left.
     fn encode_keys_page(
         &self,
         space: KeySpace,
@@ -152,7 +152,8 @@ impl Machine {
         (page, last.cloned())
     }
 
-    /// Encodes the next page of changes. `after` is a revision and the number of its changes already written.
+    /// Encodes the next page of changes. `after` says where the previous page ended: the revision, and how many changes
+    /// of that revision were written.
     fn encode_changes_page(
         &self,
         space: KeySpace,
@@ -163,8 +164,8 @@ impl Machine {
         let mut page = vec![CHANGES_PAGE, space.number()];
         let mut last: Option<(Revision, usize)> = None;
         let (revision, skip) = after;
-        // Start after the `skip` changes of `revision` that are already written. On the first page `skip` is 0 and
-        // `revision` is the compacted revision. None of its changes are needed, so start after all of them.
+        // The first `skip` changes of `revision` are already written, so start after them. On the first page, `skip` is
+        // 0 and `revision` is the compacted revision. That revision's changes are not needed, so skip all of them.
         let start = if skip == 0 {
             guard.changes.partition_point(|(of, _)| *of <= revision)
         } else {
@@ -211,7 +212,7 @@ impl Machine {
             let pages = std::mem::take(&mut chains[usize::from(space.number())]);
             let mut sorted = Vec::with_capacity(pages.iter().map(Vec::len).sum());
             pages.into_iter().for_each(|page| sorted.extend(page));
-            // Building the tree at once needs no searches, and fills its nodes; insertions would leave them half empty.
+            // Build the tree in bulk, which needs no searches. Single insertions would leave its nodes half empty.
             machine.space(space).write().index = sorted.into_iter().collect();
         }
         for page in map_pages(&change_pages, run_jobs, |reader| machine.unpack_changes(reader.clone()))? {
@@ -272,7 +273,7 @@ impl Machine {
         }
     }
 
-    /// Decodes a page of changes, which share their keys with the index.
+    /// Decodes a page of changes. Each change refers to the index's copy of its key.
     fn unpack_changes(&self, mut reader: Reader) -> Result<ChangesPage, Malformed> {
         let space = KeySpace::from_number(reader.byte()?).ok_or(Malformed("snapshot: key space"))?;
         let guard = self.space(space).read();

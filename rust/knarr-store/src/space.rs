@@ -1,8 +1,8 @@
 //! One key space: an ordered index of version chains, and the list of changes that forms the history.
 //!
-//! A key needs [`KEY_BYTES`] plus its length, and its current record [`RECORD_BYTES`] plus
-//! its value. Each change in the history needs [`CHANGE_BYTES`] plus the packed version that it replaced. These sums
-//! are updated at every change, so quota and compaction need not scan the keys.
+//! Memory use is estimated as follows. A key takes [`KEY_BYTES`] plus its length. A current record takes
+//! [`RECORD_BYTES`] plus the length of its value. A change in the history takes [`CHANGE_BYTES`] plus the packed size
+//! of the replaced version. The totals are updated at every change, so quota and compaction need not scan the keys.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
@@ -19,7 +19,7 @@ use crate::types::{Change, Cmp, Compare, Op, OpResult, Page, Record, StoreError,
 
 /// The size of one entry in the list of changes: a revision and a shared key.
 pub(crate) const CHANGE_BYTES: usize = 48;
-/// A history scan limits its work under the lock. Skipping this many changes counts as much as reading one change.
+/// How many skipped changes count as one read change. A history scan uses this to limit its work under the lock.
 const SKIPS_PER_READ: usize = 32;
 
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(crate) struct Space {
     pub pinned: Option<Revision>,
     /// The sum of the hashes of all current records. A sum does not depend on the order of insertion.
     pub digest: u64,
-    /// The versions that were replaced up to this revision are packed.
+    /// Every version that was replaced at or before this revision is packed (compressed).
     pub packed: Revision,
     pub usage: Usage,
     pub bases: Bases,
@@ -182,15 +182,15 @@ impl Space {
     }
 
     /// Whether no key of a range was written or deleted after `since`, up to `at`. A deleted key stays in the index
-    /// until its deletion is compacted, so the index alone can answer this unless `since` is below the compacted
-    /// revision. The log decides what is compacted, so all members agree.
+    /// until its deletion is compacted. So the index is enough to answer this, unless `since` is below the compacted
+    /// revision. Compactions go through the log, so all members give the same answer.
     fn is_unchanged(&self, from: &[u8], to: &[u8], since: Revision, at: Revision) -> bool {
         let Some(range) = key_bounds(from, Some(to)) else { return true };
         let settled = |chain: &VersionChain| chain.last_change_until(at).is_none_or(|revision| revision <= since);
         since >= self.compacted && self.index.range::<[u8], _>(range).all(|(_, chain)| settled(chain))
     }
 
-    /// Runs a transaction whose leases exist. It creates one revision if it changes anything.
+    /// Runs a transaction, which creates one revision if it changes anything. The transaction's leases must exist.
     ///
     /// Errors: [`StoreError::DuplicateKey`], [`StoreError::EmptyKey`]; then nothing has changed.
     pub fn transact(&mut self, compare: &[Compare], then: &[Op], otherwise: &[Op]) -> Result<TxnEffects, StoreError> {
@@ -243,7 +243,7 @@ impl Space {
     }
 
     fn put(&mut self, key: &Bytes, value: &Bytes, lease: u64, revision: Revision) -> Change {
-        // Copy key and value out of the log's entry, because a slice would keep its whole megabyte in memory.
+        // Copy key and value out of the log entry. A slice would keep the entry's whole megabyte in memory.
         let value = Bytes::copy_from_slice(value);
         let previous = self.read_head(key);
         let record = Arc::new(Record {
@@ -311,7 +311,7 @@ impl Space {
         self.compacted = self.compacted.max(revision.min(self.revision));
     }
 
-    /// Drops history that is compacted and not pinned, at most `changes_max` changes. Returns whether some is left.
+    /// Drops up to `changes_max` changes that are compacted and not pinned. Returns whether more may be left to drop.
     pub fn drop_history(&mut self, changes_max: usize) -> bool {
         let end = self.pinned.map_or(self.compacted, |pinned| pinned.min(self.compacted));
         for _ in 0..changes_max {
@@ -327,8 +327,8 @@ impl Space {
         true
     }
 
-    /// Drops versions of `key` that were replaced at `end` or before, and the key itself if it was deleted at `revision`
-    /// or before. One call drops many versions, because each removal shifts all remaining versions in the vector.
+    /// Drops versions of `key` that were replaced at or before `end`. Also drops the key if it was deleted at or before
+    /// `revision`. Versions are dropped in batches, because each removal shifts all remaining versions in the vector.
     fn drop_old_versions(&mut self, key: &Bytes, revision: Revision, end: Revision) {
         const VERSIONS_MAX: usize = 64;
         let Some(chain) = self.index.get_mut(key) else { return };
@@ -373,9 +373,9 @@ impl Space {
         }
     }
 
-    /// Adds to `found` the changes of keys that begin with `prefix`, from revision `from` up to `to`, whole revisions
-    /// only. Stops after about `count` matches, where [`SKIPS_PER_READ`] skipped changes count as one match.
-    /// Returns the revision to continue from, or None at the end.
+    /// Collects in `found` the changes from revision `from` up to `to` whose keys begin with `prefix`. Stops after
+    /// about `count` matches, but never in the middle of a revision. Skipping [`SKIPS_PER_READ`] changes counts as one
+    /// match. Returns the revision to continue from, or None at the end.
     pub fn collect_history(
         &self,
         (from, to): (Revision, Revision),

@@ -10,8 +10,9 @@ use crate::types::{Change, KeySpace, Lease, Page, Record, Sink, Standing, StoreE
 
 /// A multi-version key-value store. Reads never wait for a disk. Writes return once they are durable and applied.
 pub trait Store: Send + Sync {
-    /// The state in memory, which the reads below use by default. Its values are as stored, so they may be encrypted. A
-    /// store that transforms values must override every method that returns records or changes.
+    /// The in-memory state. By default, the read methods below use this state. It holds values in their stored form, so
+    /// they may be encrypted. A store that transforms values must override every method that returns records or
+    /// changes.
     fn machine(&self) -> &Machine;
 
     /// The revision of the last applied change.
@@ -34,7 +35,8 @@ pub trait Store: Send + Sync {
         self.machine().get(space, key, at)
     }
 
-    /// Like [`Store::get`], but does not expand a shared value. This saves memory if the caller keeps many records.
+    /// Like [`Store::get`], but does not expand a value that is stored as edits to a shared base. This saves memory if
+    /// the caller keeps many records.
     fn get_held(&self, space: KeySpace, key: &[u8], at: Option<Revision>) -> Result<Option<HeldRecord>, StoreError> {
         let mut found = None;
         self.visit_held(space, key, &[key, b"\0"].concat(), at, &mut |_, record| {
@@ -44,8 +46,8 @@ pub trait Store: Send + Sync {
         Ok(found)
     }
 
-    /// The keys from `from` to `to` (exclusive; empty: to the end), all at one revision, which is returned too. `limit`
-    /// 0 means no limit.
+    /// Reads the keys in `from..to` at a single revision, and also returns that revision. An empty `to` means no upper
+    /// bound. A `limit` of 0 means no limit.
     fn range(
         &self,
         space: KeySpace,
@@ -57,9 +59,9 @@ pub trait Store: Send + Sync {
         self.machine().range(space, from, to, at, limit)
     }
 
-    /// Calls `visit` with the records from `from` to `to` in order, all at one revision, which is returned. `visit` can
-    /// end the walk by returning false. Nothing is kept, so this is the way to read many records at once. A writer
-    /// may be waiting meanwhile, so `visit` must be quick and must not use the store.
+    /// Calls `visit` with the records in `from..to`, in order and at a single revision. Returns that revision. `visit`
+    /// can end the scan by returning false. The records are not collected, so use this method to read many records. A
+    /// writer may be waiting meanwhile, so `visit` must be quick and must not use the store.
     fn visit(
         &self,
         space: KeySpace,
@@ -95,11 +97,11 @@ pub trait Store: Send + Sync {
     }
     /// Executes a transaction. It is durable and applied when the future resolves.
     fn txn(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>>;
-    /// Like [`Store::txn`], but the write may be delayed by up to two ticks to share a sync with others.
+    /// Like [`Store::txn`], but the write may wait up to two ticks, to share a disk sync with other writes.
     fn txn_deferrable(&self, txn: Txn) -> BoxFuture<Result<TxnOutcome, StoreError>> {
         self.txn(txn)
     }
-    /// Waits until this member has everything that was acknowledged before this call, so that a read after it is
+    /// Waits until this member has every write that was acknowledged before this call. A subsequent read is then
     /// linearizable. Never uses the disk. Returns the revision of [`KeySpace::Cluster`].
     fn barrier(&self) -> BoxFuture<Result<Revision, StoreError>>;
     /// Sends all changes from now on to `sink`.
@@ -113,18 +115,18 @@ pub trait Store: Send + Sync {
     fn standing_after(&self, _known: Standing) -> BoxFuture<Standing> {
         Box::pin(std::future::pending())
     }
-    /// Whether the store can be rolled back by restoring a backup. If so, a client may know a revision from before a
-    /// restore that is higher than the current revision. The client must not resume from such a revision.
+    /// Whether the store can be rolled back by restoring a backup. After a restore, a client may have seen a higher
+    /// revision than the current one. The client must not resume from that higher revision.
     fn can_roll_back(&self) -> bool {
         false
     }
-    /// Drops history up to and including `revision` early.
+    /// Drops history up to and including `revision`, without waiting for automatic compaction.
     fn compact(&self, space: KeySpace, revision: Revision) -> BoxFuture<Result<(), StoreError>>;
     /// Creates a lease that lasts `seconds`. `Op::Put` can attach keys to it. The keys are deleted when the lease ends.
     fn lease_grant(&self, lease: u64, seconds: i64) -> BoxFuture<Result<(), StoreError>>;
     /// Ends a lease and deletes its keys.
     fn lease_revoke(&self, lease: u64) -> BoxFuture<Result<(), StoreError>>;
-    /// Renews a lease for its whole duration, which is returned in seconds.
+    /// Renews a lease for its whole duration. Returns that duration in seconds.
     fn lease_keep_alive(&self, lease: u64) -> BoxFuture<Result<i64, StoreError>>;
     /// A lease with its keys, and its remaining seconds.
     fn lease(&self, lease: u64) -> BoxFuture<Result<(Lease, u64), StoreError>>;

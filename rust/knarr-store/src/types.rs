@@ -20,7 +20,7 @@ impl KeySpace {
     /// All key spaces, in the order of their numbers.
     pub const ALL: [Self; 2] = [Self::Cluster, Self::Etcd];
 
-    /// The number of the space in logs and snapshots.
+    /// The number that identifies the space in logs and snapshots.
     #[must_use]
     pub fn number(self) -> u8 {
         match self {
@@ -128,7 +128,7 @@ pub enum Op {
 /// twice, or both put and deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Txn {
-    /// The space that contains all its keys.
+    /// The key space of the transaction. All of the transaction's keys are in this space.
     pub space: KeySpace,
     pub compare: Vec<Compare>,
     /// The operations to execute if all conditions hold.
@@ -159,7 +159,7 @@ pub struct TxnOutcome {
     pub results: Vec<OpResult>,
 }
 
-/// One key changed in one revision.
+/// The change of one key in one revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Change {
     pub revision: Revision,
@@ -205,7 +205,7 @@ pub struct Usage {
     pub changes: usize,
 }
 
-/// This member's state in its group, as far as it knows.
+/// What this member knows about its own state in the Raft group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
     pub member: MemberId,
@@ -214,7 +214,7 @@ pub struct Standing {
     pub leader: Option<MemberId>,
     /// Whether this member leads and has applied everything that earlier terms committed.
     pub leads: bool,
-    /// Whether this member can serve: it is in contact with a leader, or leads a majority itself.
+    /// Whether this member can serve: it is in contact with a leader, or it is the leader and has a majority.
     pub serves: bool,
     /// Whether this is the only member. The store's state is then always current.
     pub alone: bool,
@@ -222,9 +222,9 @@ pub struct Standing {
     pub level: u32,
 }
 
-/// Receives the changes of a store. It is called on the thread that applies them, once per revision, in order and
-/// without gaps, before the writer gets its response. All writes wait for it, so it must only record the changes and
-/// return.
+/// Receives the changes of a store. The thread that applies the changes calls the sink once per revision, in order and
+/// without gaps. The call happens before the writer gets its response. All writes wait for the sink, so the sink must
+/// only record the changes and return.
 pub trait Sink: Send + Sync {
     /// Receives the changes of `revision`, in the order of the transaction. On an external store, `changes` is empty if
     /// the revision changed no key of this space.

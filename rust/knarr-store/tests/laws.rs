@@ -23,7 +23,7 @@ enum Step {
     Guarded(u8, bool),
     /// Asks whether a range is unchanged since an earlier revision.
     Unchanged(u8, u8, u8),
-    /// Adds to the only counter, unless that exceeds its bound.
+    /// Adds to the test's only counter, unless the sum would exceed the counter's limit.
     Count(i8),
     Compact(u8),
     Maintain,

@@ -1,5 +1,6 @@
-//! Goal: replicas are still in their shared form when `visit_held` or `get_held` returns them, and after a restore.
-//! Method: a record counts as shared if reading it makes a copy. Reading a whole record makes no copy.
+//! Goal: similar values, such as a Deployment's replicas, stay stored as edits to a shared base. This must hold when
+//! `visit_held` or `get_held` returns them, and after a restore.
+//! Method: a record counts as shared if reading it makes a copy. A record that is stored whole is read without a copy.
 
 use std::borrow::Cow;
 

@@ -20,7 +20,8 @@ pub const STDERR: u8 = 2;
 pub const ERROR: u8 = 3;
 pub const RESIZE: u8 = 4;
 const CLOSE: u8 = 255;
-/// The number of possible channels. In base64 the channel is one character, counted from `0`.
+/// The number of possible channels. The base64 protocols write the channel as one character: `0` for channel 0, and the
+/// following ASCII characters for the other channels.
 pub const CHANNELS_MAX: u8 = 64;
 
 /// The negotiated subprotocol.

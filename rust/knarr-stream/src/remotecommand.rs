@@ -1,4 +1,4 @@
-//! The end of an exec: the Status on the error channel, in protocol v4 and later.
+//! Builds the Status that reports how an exec ended. Protocol v4 and later send this Status on the error channel.
 //!
 //! Exit code 0 is `{"metadata":{},"status":"Success"}`. Another exit code is a Failure with reason `NonZeroExitCode`
 //! and one cause with reason `ExitCode`, which contains the code as text. Anything else is an InternalError. Source:

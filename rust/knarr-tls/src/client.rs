@@ -23,9 +23,9 @@ pub fn certified_key(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'st
     Ok(CertifiedKey::new(chain, key))
 }
 
-/// Verifies client certificates after the handshake instead of during it. So a client with an invalid one gets a 401,
-/// as in Kubernetes, and not a TLS alert. The handshake only proves that the client owns the certificate's key: the
-/// server must call [`ClientVerifier::verify`] before it believes the certificate.
+/// Verifies client certificates after the handshake instead of during it. So an invalid certificate results in a 401,
+/// as in Kubernetes, and not in a TLS alert. The handshake only proves that the client owns the certificate's key. The
+/// server must call [`ClientVerifier::verify`] before it trusts the certificate.
 #[derive(Debug)]
 pub struct ClientVerifier {
     standard: Arc<dyn ClientCertVerifier>,

@@ -1,4 +1,5 @@
-//! Verifies the signature with which a peer proves that it owns its certificate's key, for any version of X.509.
+//! Verifies a peer's handshake signature, which proves that the peer owns the certificate's key. The certificate may
+//! have any X.509 version.
 
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::crypto::{

@@ -49,8 +49,8 @@ fn parse_if_version_1(der: &[u8]) -> Option<X509Certificate<'_>> {
         .filter(|certificate| certificate.version() == X509Version::V1 && certificate.extensions().is_empty())
 }
 
-/// Parses a certificate if it is marked as a CA, as by `openssl req -x509 -CA`. It also runs rustls' parser, to reject
-/// unknown critical extensions.
+/// Parses a certificate if it is marked as a CA. For example, `openssl req -x509 -CA` creates such certificates. Also
+/// runs rustls' parser, to reject unknown critical extensions.
 fn parse_if_ca<'a>(der: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
     ParsedCertificate::try_from(der).ok()?;
     parse(der).ok().filter(|certificate| certificate.is_ca())

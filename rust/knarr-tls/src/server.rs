@@ -17,7 +17,7 @@ use crate::{check_dates_and_purpose, handshake, is_issued_by, parse, parse_if_ca
 pub struct ServerVerifier {
     /// The trusted CAs; None accepts any certificate.
     roots: Option<RootCertStore>,
-    /// The roots as they were given. A server may present one of them as its own certificate.
+    /// The root certificates in their original DER form. A server may present one of them as its own certificate.
     trusted: Vec<CertificateDer<'static>>,
     /// A CA file that is reread at each handshake and overrides the roots.
     file: Option<PathBuf>,
@@ -25,7 +25,7 @@ pub struct ServerVerifier {
 }
 
 impl ServerVerifier {
-    /// Trusts these certificates, and those that they have signed. Errors: one of them is malformed.
+    /// Trusts these root certificates, and every certificate signed by one of them. Errors: a root is malformed.
     pub fn with_roots(trusted: Vec<CertificateDer<'static>>) -> Result<Self, Error> {
         let mut roots = RootCertStore::empty();
         trusted.iter().try_for_each(|certificate| roots.add(certificate.clone()))?;

@@ -9,12 +9,12 @@ pub type Format = fn(&str) -> Vec<String>;
 const LABEL_1123: &str = "[a-z0-9]([-a-z0-9]*[a-z0-9])?";
 const QUALIFIED: &str = "([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9]";
 
-/// Finds a format by the name that declarations use for it.
+/// Finds a format's validator by name, such as `dns1123Label`.
 pub fn by_name(name: &str) -> Option<Format> {
     FORMATS.iter().find(|(known, _)| *known == name).map(|(_, format)| *format)
 }
 
-/// All formats, each with the name that declarations use for it.
+/// The name and the validator of each format. Schema declarations refer to a format by this name.
 pub const FORMATS: &[(&str, Format)] = &[
     ("dns1123Label", validate_dns1123_label),
     ("dns1123Subdomain", validate_dns1123_subdomain),
@@ -62,7 +62,7 @@ fn with_length_in_bytes(value: &str, max: usize, mut messages: Vec<String>) -> V
     messages
 }
 
-/// Starts a list of messages with the length error, if the value is longer than `max` bytes.
+/// Returns a new list of error messages. The list contains a length error if the value is longer than `max` bytes.
 fn check_length(value: &str, max: usize) -> Vec<String> {
     if value.len() > max { vec![format!("must be no more than {max} characters")] } else { Vec::new() }
 }

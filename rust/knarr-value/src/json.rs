@@ -3,9 +3,9 @@
 //! The reader first validates all bytes as UTF-8, then parses them in one pass. Strings without escapes are copied
 //! once, directly into their [`Str`](crate::Str). Syntax errors have Go's texts, because users see them.
 //!
-//! sonic-rs with serde would not be faster, because building the [`Value`] takes most of the time. For a 30 kB Pod it
-//! needs 138 us, and this reader needs 95 us (`benches/codec.rs`). sonic-rs also lacks Go's error texts, duplicate keys
-//! with their paths, Go's replacement of invalid surrogates, and a configurable depth limit.
+//! sonic-rs with serde would not be faster, because building the [`Value`] takes most of the time. For a 30 kB Pod,
+//! sonic-rs needs 138 us, and this reader needs 95 us (`benches/codec.rs`). sonic-rs also lacks Go's error texts,
+//! reports of duplicate keys with their paths, Go's replacement of invalid surrogates, and a configurable depth limit.
 
 mod read;
 mod write;
@@ -14,8 +14,8 @@ use crate::{Error, Value};
 pub use write::{write_f64, write_str};
 
 /// The maximum nesting of objects and arrays. Kubernetes' own decoder stops at 10,000, which no schema reaches. The
-/// deepest values are the JSONSchemaProps of a CustomResourceDefinition, with two levels per property. This lower limit
-/// protects the stack, because each level needs some 300 bytes.
+/// deepest values are the JSONSchemaProps of a CustomResourceDefinition, with two levels per property. knarr's limit is
+/// lower in order to protect the stack, because each level needs about 300 bytes.
 pub const DEPTH_MAX: usize = 512;
 
 /// The maximum nesting of a stored object. It exceeds [`DEPTH_MAX`], because earlier releases stored objects that were
@@ -26,8 +26,8 @@ const STORED_DEPTH_MAX: usize = 2 * DEPTH_MAX + 8;
 /// The maximum number of reported duplicates, as in sigs.k8s.io/json.
 pub const DUPLICATES_MAX: usize = 100;
 
-/// Collects the distinct paths of a document's duplicate keys. Their total size is limited, because a short key may
-/// have a long path.
+/// Collects the distinct paths of a document's duplicate keys. The total size of the paths is limited, because even a
+/// short key may have a long path.
 #[derive(Default)]
 pub(crate) struct DuplicateKeys {
     pub paths: Vec<String>,

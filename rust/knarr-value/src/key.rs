@@ -1,5 +1,5 @@
-//! Compares and hashes field names. They are short, and a request looks up about a thousand of them, so a call of
-//! `memcmp` or of a general hash function would cost more than the work itself.
+//! Compares and hashes field names. A request looks up about a thousand names. The names are short, so the overhead of
+//! calling `memcmp` or a general hash function would exceed the work itself.
 
 /// The number of values that [`bucket`] returns.
 pub(crate) const BUCKETS: usize = 64;

@@ -2,8 +2,8 @@
 //!
 //! Nearly every map of a Kubernetes object has fewer than 16 keys, and there a linear search in a vector is faster than
 //! any hash table. But a ConfigMap, or an object with many annotations, may have tens of thousands. So above
-//! `SMALL_MAX` keys, the map also has a hash index, which keeps insertions constant in cost. Most lookups are for
-//! absent fields, and a filter of 64 bits answers those without a search.
+//! `SMALL_MAX` keys, the map also has a hash index, so that an insertion takes constant time. Most lookups are for
+//! absent fields. A 64-bit filter answers those lookups without a search.
 
 use crate::key::{fingerprint, same};
 use crate::{Str, Value};
@@ -35,7 +35,7 @@ struct IndexedEntries {
 }
 
 /// Hashes a key with a fixed seed, so that runs are reproducible. An attacker could precompute collisions, but they
-/// only cost time: keys are compared in full, and the request size limits their number.
+/// only cost time, because keys are compared in full. The limit on request size also bounds the number of keys.
 fn hash(key: &str) -> u64 {
     FixedState::with_seed(0x6b6e_6172_7221).hash_one(key)
 }
@@ -162,7 +162,7 @@ impl Map {
         self.position(key).is_some()
     }
 
-    /// Sets a key. An existing key keeps its place, and its previous value is returned; a new one is appended.
+    /// Sets a key. A new key is appended. An existing key keeps its position, and its previous value is returned.
     pub fn insert(&mut self, key: impl Into<Str>, value: impl Into<Value>) -> Option<Value> {
         self.insert_value(key.into(), value.into())
     }

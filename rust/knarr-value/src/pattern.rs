@@ -1,7 +1,8 @@
 //! [`Pattern`]: a regular expression in Go's syntax, as in the schemas of custom kinds.
 //!
-//! Go and the crate `regex` mostly agree. [`translate_go_syntax`] rewrites the rest: Go's `\d`, `\w`, `\s` and `\b`
-//! are ASCII only, its character classes have no set operations, and a brace outside a repetition is literal.
+//! Go and the crate `regex` have mostly the same syntax. [`translate_go_syntax`] handles the differences. In Go, `\d`,
+//! `\w`, `\s` and `\b` are ASCII only, character classes have no set operations, and a brace outside a repetition is
+//! literal.
 
 use std::sync::OnceLock;
 

@@ -10,8 +10,8 @@
 //! - A list inside a map, or of a named type, is a message with `items = 1`.
 //! - Embedded structs are messages.
 //!
-//! An object is sent in an envelope, `k8s\0` + runtime.Unknown, see [`wrap`] and [`unwrap`]. The frames of a watch
-//! stream contain a bare WatchEvent, whose object is in an envelope, see [`encode_watch_event`].
+//! An object is sent in an envelope: `k8s\0` + runtime.Unknown (see [`wrap`] and [`unwrap`]). In a watch stream, each
+//! frame contains a WatchEvent. The event has no envelope, but its object does (see [`encode_watch_event`]).
 
 mod read;
 mod wire;
@@ -34,7 +34,7 @@ pub enum UnknownFields {
 
 /// Encodes a value as protobuf, without `kind` and `apiVersion`, which belong to the envelope.
 ///
-/// Errors: [`Error::Protobuf`] with the path of a value of the wrong type; fields that the type does not have are
+/// Errors: [`Error::Protobuf`] if a value has the wrong type. The error names the value's path. Unknown fields are
 /// ignored.
 pub fn encode(types: &TypeTable, id: TypeId, value: &Value) -> Result<Vec<u8>> {
     let mut out = Vec::with_capacity(1024);
@@ -45,7 +45,7 @@ pub fn encode(types: &TypeTable, id: TypeId, value: &Value) -> Result<Vec<u8>> {
 /// Decodes a message into a canonical value: its fields are in table order and include the zero values that Go's JSON
 /// has. `kind` and `apiVersion` are not included.
 ///
-/// Errors: [`Error::Protobuf`] with the path, also for unknown fields; [`Error::TooDeep`].
+/// Errors: [`Error::TooDeep`], or [`Error::Protobuf`] with the path of the bad field. An unknown field is an error too.
 pub fn decode(types: &TypeTable, id: TypeId, bytes: &[u8]) -> Result<Value> {
     decode_with(types, id, bytes, UnknownFields::Refuse)
 }

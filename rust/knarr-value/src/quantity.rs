@@ -45,7 +45,8 @@ fn suffix_error() -> Error {
 /// The parts of a quantity string, as in apimachinery's parseQuantityString.
 struct QuantityParts<'a> {
     positive: bool,
-    /// Digits before the point, without leading zeros; "0" if there are none left (`m` is 0m, as in Kubernetes).
+    /// The digits before the decimal point, without leading zeros, or "0" if no digits remain. So `m` is parsed as
+    /// `0m`, as in Kubernetes.
     num: &'a str,
     denom: &'a str,
     suffix: &'a str,
@@ -177,7 +178,8 @@ impl Quantity {
         let p = split_parts(text)?;
         let (binary, decimal, mut format) = parse_suffix(p.suffix)?;
         if binary >= 50 && !text.bytes().any(|b| b.is_ascii_digit()) {
-            // Kubernetes requires a number, except on its fast path, which reads `Ki` as 0Ki.
+            // Kubernetes accepts a suffix without a number only on its fast path, which reads `Ki` as `0Ki`.
+            // So reject the larger suffixes `Pi` and `Ei` if they have no number.
             return Err(Error::Quantity("unable to parse numeric part of quantity".to_owned()));
         }
         let digits = p.num.bytes().chain(p.denom.bytes()).map(|b| b - b'0');
@@ -299,7 +301,8 @@ pub fn canonicalize(text: &str) -> Result<Str> {
     let last =
         |n: usize| p.num.bytes().chain(p.denom.bytes()).skip(length.saturating_sub(n)).map(|b| u32::from(b - b'0'));
     let kept = match format {
-        // The fast path keeps the text only if the number is not a multiple of 8. Its last three digits decide that.
+        // The fast path keeps the text only if the number is not a multiple of 8. The number's last three digits are
+        // enough to test this.
         Format::BinarySi => {
             p.denom.is_empty()
                 && length + (binary as usize) * 3 / 10 < 15

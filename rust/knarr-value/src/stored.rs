@@ -9,9 +9,9 @@
 //! strings, and owners are 16 bytes each. The version is a string: the API version that the object is stored in.
 //! Records of format 1 have no version.
 //!
-//! The gap is for the revision, which is not known before the write is committed. A stored revision would also make a
-//! write that changes nothing look like a change. So the JSON contains `"resourceVersion":""`, and `hole` is the offset
-//! of the empty value from `json_at`.
+//! The gap is for the revision, which is not known before the write is committed. Also, if the revision were stored, a
+//! no-op write would look like a change. So the JSON contains `"resourceVersion":""`, and `hole` is the offset of the
+//! empty value from `json_at`.
 //!
 //! The stored JSON begins with `{"metadata":{` and contains neither kind nor apiVersion. A response starts with the
 //! kind and the requested apiVersion. Then come the JSON before the gap, the revision, and the JSON after the gap.
@@ -30,7 +30,7 @@ const FINALIZERS: u8 = 2;
 /// The properties of an object that can be read without parsing its JSON. Its name and namespace are in its key.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Header {
-    /// The version of the kind in which the object is stored; empty if it is not recorded.
+    /// The API version in which the object is stored; empty if the version is not recorded.
     pub version: Str,
     /// The object's uid, packed by [`uid_bytes`].
     pub uid: [u8; 16],
@@ -345,7 +345,7 @@ fn write_json(value: &Value, out: &mut Vec<u8>) -> u32 {
     hole as u32
 }
 
-/// Whether two records are identical, or differ only in that `new` records its API version.
+/// Whether two records are identical, apart from an API version that `new` may have and `old` lacks.
 pub fn has_same_content(old: &[u8], new: &[u8]) -> bool {
     if old == new {
         return true;
@@ -357,7 +357,7 @@ pub fn has_same_content(old: &[u8], new: &[u8]) -> bool {
 }
 
 /// Encodes a canonical object as a record, without kind, apiVersion and resourceVersion. `version` is the object's API
-/// version; it is empty while some members cannot read versioned records.
+/// version. It is empty while some Raft members cannot read records that include a version.
 pub fn from_value(version: &str, value: &Value, selectable: &[(Str, Str)]) -> Vec<u8> {
     let mut text = Vec::with_capacity(4096);
     let hole = write_json(value, &mut text);

@@ -224,7 +224,8 @@ impl TypeTable {
         Ok(table)
     }
 
-    /// Check that all ids in shapes and all protobuf positions exist, because `get` relies on it.
+    /// Checks that every type id in a shape refers to an existing type, because `get` panics otherwise. Also checks
+    /// that all protobuf positions exist.
     fn check_references(&self) -> Result<()> {
         fn visit_ids(shape: &Shape, f: &mut impl FnMut(TypeId)) {
             match shape {
@@ -281,8 +282,8 @@ impl TypeTable {
         self.types.iter().enumerate().map(|(i, t)| (TypeId(i as u32), t))
     }
 
-    /// Returns the zero value that canonical JSON has for a missing `always` field: `""`, 0, false, null, or a struct
-    /// of zero values.
+    /// Returns the zero value to write in canonical JSON when a field is marked `always` but is not set. The value is
+    /// `""`, 0, false, null, or a struct of zero values.
     pub fn zero_value(&self, field: &Field) -> Value {
         if field.pointer { Value::Null } else { self.zero_of_shape(&field.shape) }
     }

@@ -19,10 +19,10 @@ use crate::{Document, Error, Value};
 pub use read::Step;
 pub use tree::{Content, Node};
 
-/// The base memory budget for expanding aliases, which guards against "billion laughs" input. It is more than the
-/// largest object needs.
+/// The base memory budget for expanding aliases. The budget guards against "billion laughs" input, but is large enough
+/// for the largest object.
 pub const COPIED_BYTES_BASE: usize = 8 << 20;
-/// The extra alias budget per input byte. It is enough to alias an entire input of small values.
+/// The extra alias budget per input byte. With it, an alias can copy the whole input, even if all values are small.
 pub const COPIED_BYTES_PER_BYTE: usize = 16;
 
 /// Parses all documents of a stream; empty ones are left out (`---` twice, only comments). Duplicate keys are reported

@@ -1,5 +1,5 @@
-//! Counts the objects of a controller that have equal values in some fields. The counts are updated at each change, so
-//! that nobody has to read 10,000 objects to count them.
+//! Groups each controller's objects by their values in some fields, and counts each group. The counts are updated at
+//! each change, so that nobody has to read 10,000 objects to count them.
 //!
 //! ```text
 //!   pods of ReplicaSet a, by (labels, phase, ready):   {app=web} Running True    9,998
@@ -52,7 +52,7 @@ impl GroupCounts {
         &self.slots[1..]
     }
 
-    /// Whether a change cannot affect these counts. `same` lists the unchanged slots.
+    /// Whether these counts stay the same after a change. `same` lists the unchanged slots.
     pub fn is_unaffected(&self, same: &[usize]) -> bool {
         same.contains(&OWNERS) && self.slots.iter().all(|slot| same.contains(slot))
     }

@@ -9,7 +9,7 @@ pub const EVENT_BYTES_MAX: usize = 64 << 20;
 
 /// Receives the responses of a list and its watch.
 pub trait Receiver: Send + Sync {
-    /// Starts a list. Objects that it does not contain are removed when it finishes.
+    /// Starts receiving a list response. `finish_list` then removes the objects that were not listed.
     fn begin_list(&self);
     fn apply_page(&self, body: &[u8]) -> Result<Page, Error>;
     /// Finishes a list that was read at `revision`.

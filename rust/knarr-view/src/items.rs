@@ -11,7 +11,7 @@ use crate::scan::{Cursor, unquote_json};
 /// A member's value, the atom of the record's namespace, and the record's id.
 type Entry = (Box<str>, u32, u32);
 
-/// An index of the list field in `slot`. Given a string, it finds the records in which some item's `member` equals it.
+/// An index of the list field in `slot`. It finds the records in which some item's `member` equals a given string.
 pub(crate) struct ItemIndex {
     pub slot: usize,
     pub member: Box<str>,

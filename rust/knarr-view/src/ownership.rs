@@ -73,8 +73,8 @@ impl TrackedKind {
 }
 
 impl Ownership {
-    /// Adds a kind and returns its number. Its existing objects count as changed if they have owners, finalizers or a
-    /// deletion timestamp. Errors: the view does not store finalizers and deletion timestamps.
+    /// Adds a kind and returns its id. The kind's existing objects count as changed if they have owners, finalizers or
+    /// a deletion timestamp. Errors: the view does not store finalizers and deletion timestamps.
     pub fn add_kind(
         &mut self,
         view: Arc<Mutex<View>>,
@@ -106,7 +106,7 @@ impl Ownership {
         }
     }
 
-    /// Returns the uids to check because of this kind's changes since the last call.
+    /// Looks at this kind's changes since the last call, and returns the uids that the garbage collector must check.
     pub fn take_uids_to_check(&self, number: usize) -> BTreeSet<Uid> {
         let Some(tracked) = self.kinds.get(number).and_then(Option::as_ref) else { return BTreeSet::new() };
         let mut to_check = BTreeSet::new();

@@ -88,7 +88,7 @@ pub struct Page {
 }
 
 impl Batch {
-    /// The newest revision of its changes, including bookmarks; 0 if it has none.
+    /// The newest revision among the batch's changes and bookmarks; 0 if the batch is empty.
     pub fn newest_revision(&self) -> u64 {
         self.changes.iter().map(|change| change.field_ranges.revision(&self.text)).max().unwrap_or(0)
     }
@@ -141,7 +141,7 @@ impl Projection {
         &self.paths
     }
 
-    /// The part of a field's text that its slot stores.
+    /// Returns the part of a field's JSON text that is stored in `slot`.
     pub(crate) fn stored_text<'t>(&self, slot: usize, text: &'t [u8]) -> Cow<'t, [u8]> {
         let members = self.kept_members.iter().find(|(known, _)| *known == slot);
         members.and_then(|(_, members)| keep_members(text, members).ok()).map_or(Cow::Borrowed(text), Cow::Owned)
@@ -225,8 +225,8 @@ impl Projection {
         Ok((page, Batch { text: body.into(), changes }))
     }
 
-    /// Parses complete lines of a watch: `{"type":"ADDED","object":{...}}` each. An ERROR event results in the error
-    /// `Status`.
+    /// Parses complete lines of a watch. Each line has the form `{"type":"ADDED","object":{...}}`. An ERROR event is
+    /// returned as `Error::Status`.
     pub fn parse_watch(&self, lines: &[u8]) -> Result<Batch, Error> {
         let mut changes = Vec::new();
         let mut cursor = Cursor::new(lines);

@@ -136,7 +136,7 @@ impl TextPool {
         }
     }
 
-    /// The labels of an atom that was parsed as labels; otherwise none.
+    /// Returns the atom's labels. The result is empty unless the atom was parsed as labels.
     pub fn labels(&self, atom: Atom) -> &Labels {
         match self.parsed(atom) {
             Some(Parsed::Labels(labels)) => labels,
@@ -144,7 +144,7 @@ impl TextPool {
         }
     }
 
-    /// The owners of an atom that was parsed as owners; otherwise none.
+    /// Returns the atom's owner references. The result is empty unless the atom was parsed as owner references.
     pub fn owners(&self, atom: Atom) -> &[Owner] {
         match self.parsed(atom) {
             Some(Parsed::Owners(owners)) => owners,

@@ -3,7 +3,8 @@
 use crate::pool::Atom;
 use crate::uid::Uid;
 
-/// The stored part of one object: its identity, and one atom per declared field (0: absent or null).
+/// The stored part of one object: its identity, and one atom (the id of an interned JSON text) per declared field. The
+/// atom is 0 if the field is absent or null.
 #[derive(Debug)]
 pub struct Record {
     pub uid: Uid,

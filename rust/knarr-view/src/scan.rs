@@ -139,8 +139,8 @@ impl<'t> Cursor<'t> {
     }
 }
 
-/// Returns the offset of the first quote or backslash. It starts by comparing eight bytes at a time, because most
-/// strings are so short that this costs less than calling memchr.
+/// Returns the offset of the first quote or backslash. The search starts by comparing eight bytes at a time. Most
+/// strings are short, and for short strings this is faster than a call to memchr.
 #[inline]
 fn find_quote_or_escape(text: &[u8]) -> Option<usize> {
     const ONES: u64 = u64::from_le_bytes([1; 8]);

@@ -15,7 +15,8 @@ enum Requirement {
     Never,
 }
 
-/// All requirements must match. An empty LabelSelector matches everything, an absent one nothing.
+/// A label selector: a list of requirements that must all match. An empty LabelSelector matches everything, and an
+/// absent LabelSelector matches nothing.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Selector {
     requirements: Vec<Requirement>,

@@ -64,7 +64,8 @@ pub struct View {
     by_item: Vec<ItemIndex>,
     counts: Vec<GroupCounts>,
     subscriptions: Vec<Subscription>,
-    /// The slots that a garbage collector watches, and its pending changes. None without a garbage collector.
+    /// The slots that the garbage collector watches, and the changes that it has not taken yet. None if there is no
+    /// garbage collector.
     ownership_changes: Option<([usize; 3], OwnershipChanges)>,
     revision: u64,
     /// The number of insertions and removals.
@@ -101,8 +102,8 @@ impl View {
         })
     }
 
-    /// Masks the random names of token volumes, so that replicas share the texts of their volumes and containers. Use
-    /// it only if no reader needs those names.
+    /// Masks the random names of ServiceAccount token volumes, so that replicas share the interned JSON of their
+    /// volumes and containers. Call this only if no reader needs those names.
     pub fn mask_token_volumes(&mut self) {
         self.masks_token_volumes = true;
     }
@@ -162,7 +163,7 @@ impl View {
         self.slab.iter().flatten()
     }
 
-    /// Records with an owner reference to this uid.
+    /// The records with an owner reference to this uid.
     pub fn owned_by(&self, uid: &Uid) -> impl Iterator<Item = &Record> + use<'_> {
         self.records_of(self.by_owner.get(uid))
     }
@@ -177,13 +178,14 @@ impl View {
         field.len() >= text.len() && memchr::memmem::find(field, text.as_bytes()).is_some()
     }
 
-    /// Records whose field (declared as indexed) has this JSON text. Errors: not indexed.
+    /// Returns the records whose field `path` has this JSON text. Errors: the field is not indexed.
     pub fn with_field(&self, path: &str, json: &[u8]) -> Result<impl Iterator<Item = &Record> + use<'_>, Error> {
         let index = self.field_index(path)?;
         Ok(self.records_of(self.pool.find(json).and_then(|atom| index.get(&atom))))
     }
 
-    /// The JSON texts in an indexed field, in any order, each with the number of its records. Errors: not indexed.
+    /// Returns each distinct JSON text of an indexed field, and how many records have that text. The order is
+    /// arbitrary. Errors: the field is not indexed.
     pub fn field_values(&self, path: &str) -> Result<impl Iterator<Item = (&[u8], usize)> + use<'_>, Error> {
         Ok(self.field_index(path)?.iter().map(|(atom, ids)| (self.pool.text(*atom), ids.len())))
     }
@@ -194,7 +196,7 @@ impl View {
         found.map(|(_, index)| index).ok_or_else(|| Error::NotIndexed { field: path.to_owned() })
     }
 
-    /// Starts indexing the list field `path` by the `member` of its items. Returns the number to pass to `with_item`.
+    /// Starts indexing the list field `path` by the `member` of its items. Returns an id to pass to `with_item`.
     /// Errors: the view does not store the field.
     pub fn index_items(&mut self, path: &str, member: &str) -> Result<usize, Error> {
         let slot = self.slots(&[path])?[0];
@@ -216,7 +218,8 @@ impl View {
         self.by_item[number].find(value, namespace).filter_map(|id| self.record(id)).collect()
     }
 
-    /// Records that match a selector; namespace None: all namespaces. Uses the smallest suitable index.
+    /// Returns the records that match a selector. If `namespace` is None, all namespaces are searched. Uses the
+    /// smallest suitable index.
     pub fn select(&self, selector: &Selector, namespace: Option<&str>) -> Vec<&Record> {
         let mut smallest: Option<&Ids> = None;
         if let Some(index) = &self.by_label {
@@ -248,12 +251,12 @@ impl View {
         controller_uid(&self.pool, record)
     }
 
-    /// Records with this controller.
+    /// The records whose controller has this uid.
     pub fn controlled_by<'v>(&'v self, uid: &'v Uid) -> impl Iterator<Item = &'v Record> {
         self.owned_by(uid).filter(move |record| self.controller_of(record) == Some(uid))
     }
 
-    /// Records of a namespace that match a selector and have no controller.
+    /// Returns the records in `namespace` that match a selector and have no controller.
     pub fn orphans(&self, selector: &Selector, namespace: &str) -> Vec<&Record> {
         if self.by_label.is_none() {
             let found = self.select(selector, Some(namespace)).into_iter();
@@ -263,9 +266,10 @@ impl View {
         self.records_of(ids).filter(|record| selector.matches(self.labels(record))).collect()
     }
 
-    /// Records with this controller that do not match the selector.
+    /// Returns the records that have this controller but do not match the selector.
     pub fn controlled_not_matching(&self, uid: &Uid, selector: &Selector) -> Vec<&Record> {
-        // Fast path: usually all records match. Checking the labels of each group proves that without visiting records.
+        // Fast path: usually all records match. The records of a counted group have the same labels, so one check per
+        // group is enough.
         if let Some(counts) = self.counts.first()
             && counts.groups(uid).all(|group| selector.matches(self.pool.labels(group.labels)))
         {
@@ -276,7 +280,7 @@ impl View {
         self.owned_by(uid).filter(stray).collect()
     }
 
-    /// Starts counting each controller's records, grouped by their values in these fields. Returns the number to pass
+    /// Starts counting each controller's records, grouped by their values in these fields. Returns an id to pass
     /// to `groups`. Errors: the view does not store a field.
     pub fn count_by(&mut self, fields: &[&str]) -> Result<usize, Error> {
         let slots = self.slots(fields)?;
@@ -318,7 +322,7 @@ impl View {
 
     // ---- changing ----
 
-    /// Starts a list. Objects that it does not contain are removed by `finish_list`.
+    /// Starts applying a list response. `finish_list` then removes the objects that were not listed.
     pub fn begin_list(&mut self) {
         self.apply_or_defer(PendingStep::BeginList);
     }

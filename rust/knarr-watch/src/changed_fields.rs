@@ -1,5 +1,6 @@
-//! Lets a watch skip modifications that change none of the fields that it names. Every agent watches all Nodes for
-//! their addresses. Without this filter, each agent would receive every status report of every other node.
+//! Lets a watch name some fields, and skip the modifications that leave all those fields unchanged. Every agent watches
+//! all Nodes for their addresses. Without this filter, each agent would receive every status report of every other
+//! node.
 
 use std::cell::RefCell;
 use std::fmt;
@@ -41,7 +42,7 @@ impl fmt::Display for ChangedFields {
     }
 }
 
-/// The new and the old state of an object. Each of its fields is compared once, however many watches name it.
+/// Compares the new and the old state of an object. Each field is compared only once, even if many watches name it.
 pub(crate) struct FieldComparison {
     states: [Value; 2],
     differs: RefCell<HashMap<Str, bool>>,

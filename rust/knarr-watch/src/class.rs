@@ -2,9 +2,9 @@
 //! an index finds the classes that may match.
 //!
 //! Each class is in exactly one index, the most selective one that its selection allows: by object name, by an indexed
-//! field (`spec.nodeName=n1`), by a required label value, by namespace, or none. For example, 5,000 agents that watch
-//! the pods of their own node form 5,000 classes, and a change of one pod is matched against one of them (or two, if
-//! the pod moved).
+//! field (`spec.nodeName=n1`), by a required label value, by namespace, or none. For example, if 5,000 agents each
+//! watch the pods of their own node, there are 5,000 classes. A pod's change is matched against only one class (or two,
+//! if the pod moved).
 
 use std::borrow::Cow;
 use std::cell::OnceCell;
@@ -159,11 +159,11 @@ impl WatcherSlot {
     }
 }
 
-/// The watchers with one selection, and the events that at least one of them has not read yet.
+/// A group of watchers with the same selection, and a log of the events that some watcher has not read yet.
 ///
 /// `log[0]` has position `first`, and each watcher has the position of its next event. The log is emptied as soon as
-/// all have read it, so an idle class stores nothing. Events that the ring has dropped are removed, and a watcher that
-/// still needs them resumes from the store's history.
+/// all watchers have read it, so an idle class stores nothing. Events that the ring has dropped are removed from the
+/// log. A watcher that still needs those events resumes from the store's history.
 #[derive(Debug)]
 pub(crate) struct WatcherClass {
     pub selection: Selection,
@@ -391,7 +391,7 @@ impl WatcherClasses {
         id
     }
 
-    /// Removes a watcher from its class, and also the class if it is empty.
+    /// Removes a watcher from its class. If the class is then empty, removes the class too.
     pub fn remove_watcher(&mut self, id: u32, slot: u32, position: u64) {
         if !self.get_mut(id).detach(slot, position) {
             return;

@@ -8,8 +8,9 @@ use knarr_store::Record;
 
 use crate::changed_fields::ChangedFields;
 
-/// What a change means for one watcher. The same change may be `Added` for a watcher whose selection the object enters,
-/// `Modified` for one that saw it before, and `Deleted` for one whose selection it leaves.
+/// The type of event that a change causes for one watcher. The same change can have different types for different
+/// watchers. It is `Added` if the object enters the watcher's selection, `Modified` if the object stays in the
+/// selection, and `Deleted` if the object leaves the selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Kind {
     Added,
@@ -19,8 +20,8 @@ pub enum Kind {
     Bookmark,
     /// Like `Bookmark`, with the annotation `k8s.io/initial-events-end`.
     InitialEventsEnd,
-    /// The changes that the watcher needs have been compacted (410). `revision` is its position, and `oldest` is the
-    /// oldest available revision.
+    /// The changes that the watcher needs have been compacted (410). `revision` is the watcher's position, and `oldest`
+    /// is the oldest available revision.
     Expired,
 }
 
@@ -66,13 +67,14 @@ pub(crate) struct RingEntry {
     pub previous: Option<Arc<Record>>,
     /// The change's arrival time, in nanoseconds of the hub's clock.
     pub at: u64,
-    /// Caches the first `ChangedFields` comparison, which thousands of resuming agents would repeat.
+    /// The result of the first `ChangedFields` comparison. It is cached, because thousands of agents would repeat the
+    /// comparison when they resume their watches.
     pub compared: OnceLock<Box<(ChangedFields, bool)>>,
     frames: OnceLock<Box<Frame>>,
 }
 
-/// One frame in a list that only grows. Reading takes no lock: with 1,000 watchers an event is read 1,000 times and
-/// encoded once, and most resources have one or two encodings in use.
+/// One frame in an append-only list. Reads take no lock, because they are frequent: with 1,000 watchers, an event is
+/// encoded once and read 1,000 times. The list is short, because most resources have one or two encodings in use.
 #[derive(Debug)]
 struct Frame {
     encoding: EncodingId,

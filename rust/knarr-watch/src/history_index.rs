@@ -40,9 +40,9 @@ pub(crate) struct Revisions {
 }
 
 impl HistoryIndex {
-    /// Looks in the revisions `wanted` for changes whose old or new object has `value` in `field`. The result may also
-    /// contain changes that do not match. Returns None if too much of the range is not indexed yet. `now` is in seconds
-    /// of the hub's clock.
+    /// Finds the changes whose old or new object has `value` in `field`. `wanted` is the range of revisions to search.
+    /// The result may also contain changes that do not match. Returns None if too much of the range is not indexed yet.
+    /// `now` is in seconds of the hub's clock.
     pub fn changes(
         &self,
         store: &dyn Store,

@@ -24,7 +24,7 @@ use crate::ring::Ring;
 use crate::wheel::TimerWheel;
 use wake_queue::{PendingWake, WakeQueue};
 
-/// Number of attempts to read an index while changes arrive. Each takes some microseconds.
+/// Maximum number of attempts to read an index while changes arrive. Each attempt takes a few microseconds.
 const INDEX_LOOKUP_ATTEMPTS: usize = 100;
 
 /// The size and age limits of the hub's ring buffers, and its bookmark interval.
@@ -32,7 +32,7 @@ const INDEX_LOOKUP_ATTEMPTS: usize = 100;
 pub struct Limits {
     /// Bytes of objects and frames in one resource's ring.
     pub ring_bytes_max: usize,
-    /// A ring drops events older than this many seconds. The store's history (five minutes) covers older ones.
+    /// A ring drops events older than this many seconds. Those events remain in the store's history (five minutes).
     pub ring_age_seconds_max: u64,
     /// Seconds between two bookmarks of a watcher.
     pub bookmark_seconds: u32,
@@ -69,7 +69,7 @@ pub(crate) struct Shared {
     /// The revision up to which all changes have reached the rings.
     seen: AtomicU64,
     resources: RwLock<Resources>,
-    /// A placeholder for requests whose resource has been unregistered.
+    /// An empty resource. It is used when a request refers to a resource that has been unregistered.
     gone: Arc<Resource>,
 }
 
@@ -87,7 +87,7 @@ pub(crate) struct Resource {
     encoders: RwLock<Vec<(u64, Encoder)>>,
     /// Caches the last bookmark frame, because most bookmarks of a tick are identical.
     bookmark: Mutex<Option<(EncodingId, Revision, Bytes)>>,
-    /// Serializes loads from the store's history.
+    /// Lets only one thread at a time load changes from the store's history.
     history_lock: Mutex<()>,
     pub replays: ReplayCache,
     pub history_index: HistoryIndex,
@@ -146,7 +146,7 @@ impl Hub {
         id
     }
 
-    /// Ends the watches of a resource and drops its data. If its prefix is registered again, it is a new resource.
+    /// Ends the watches of a resource and drops its data. Registering the same prefix again creates a new resource.
     pub fn unregister(&self, resource: ResourceId) {
         let unregistered = {
             let mut resources = self.shared.resources.write();
@@ -218,8 +218,8 @@ impl Hub {
         state.index.as_ref().filter(|index| index.field() == field).map_or_else(Vec::new, |index| index.keys(value))
     }
 
-    /// Registers the encoder from `make` under `identity`. If that is already registered, returns its id without
-    /// calling `make`.
+    /// Calls `make` to create an encoder, and registers the encoder under `identity`. If `identity` is already
+    /// registered, returns the existing id without calling `make`.
     pub fn register_encoding(&self, resource: ResourceId, identity: u64, make: impl FnOnce() -> Encoder) -> EncodingId {
         let resource = self.shared.resource(resource);
         let find = |encoders: &[(u64, Encoder)]| encoders.iter().position(|(known, _)| *known == identity);
@@ -250,8 +250,8 @@ impl Hub {
     }
 
     /// Runs the periodic tasks; call it once a second. Ends expired streams, marks bookmarks as due, and removes old
-    /// events from the rings. The watches of one connection get their bookmarks in the same second. Different
-    /// connections are spread over a minute.
+    /// events from the rings. The watches of one connection get their bookmarks in the same second. The bookmarks of
+    /// different connections are spread over a minute.
     pub fn tick(&self) {
         let now = self.shared.now_seconds();
         let mut due = Vec::new();
@@ -279,8 +279,8 @@ impl Hub {
         self.shared.wakes.add(due.into_iter().map(|(_, wake)| wake));
     }
 
-    /// Wakes watchers in batches, so that other requests need not wait for thousands of them. The server runs this as a
-    /// single task; without it, all watchers are woken at once.
+    /// Wakes watchers in batches, so that other requests need not wait for thousands of watchers. The server runs this
+    /// as a single task. Without that task, all watchers are woken at once.
     pub async fn run_wake_queue(&self) {
         self.shared.wakes.wake_in_batches().await;
     }

@@ -1,5 +1,5 @@
-//! An index of a resource's keys by the value of one field. Lists use it to find, for example, a node's pods among a
-//! million.
+//! An index of a resource's keys by the value of one field. For example, a list request uses it to find a node's pods
+//! among a million pods.
 //!
 //! Source: kube-apiserver's watch cache has such an index of pods by `spec.nodeName`.
 

@@ -1,4 +1,4 @@
-//! The labels of a stored object, for comparing them with many selectors or terms.
+//! Looks up the labels of a stored object, so that they can be matched against many selectors or selector terms.
 
 use std::cell::OnceCell;
 

@@ -9,10 +9,10 @@
 //! clock from outside.
 //!
 //! The guarantee (docs/maintainers/invariants.md, 2): each watcher gets every event that matches its selection, once
-//! and in revision order. This includes reconnects from a revision that it has received; if that is too old, it gets a
-//! 410. A slow watcher loses nothing: it continues from the ring buffer, then from the store's history. All writers
-//! must follow one rule for this: a transaction changes at most one object of a resource. Otherwise a client that
-//! resumes from a revision could have seen only a part of it.
+//! and in revision order. This also holds if the watcher reconnects from a revision that it has received. If that
+//! revision is too old, the watcher gets a 410. A slow watcher loses nothing: it continues from the ring buffer, then
+//! from the store's history. The guarantee requires that a transaction changes at most one object of a resource.
+//! Otherwise a client could resume from a revision after seeing only some of that revision's changes.
 //!
 //! Start reading at [`hub`], then `watcher`.
 

@@ -38,7 +38,8 @@ impl MissedEvents {
         self.0.is_empty()
     }
 
-    /// Takes the next event. Returns None at the end, or if the store has compacted the event, which then stays queued.
+    /// Takes the next event. Returns None at the end. Also returns None if the store has compacted the event. In that
+    /// case the event stays queued.
     pub fn pop(&mut self, store: &dyn Store) -> Option<(Arc<RingEntry>, Kind)> {
         let next = self.0.front()?;
         let entry = next.entry.upgrade().or_else(|| next.read_again(store))?;

@@ -48,8 +48,9 @@ pub(crate) fn for_each_value(
 }
 
 impl PositionIndex {
-    /// Looks from position `start` on for changes whose old or new object has `value` in `field`, and returns their
-    /// sorted positions. Hash collisions may add false matches. `prefix` is the length of the resource's key prefix.
+    /// Finds the changes whose old or new object has `value` in `field`, and returns their sorted positions. The search
+    /// begins at position `start`. Hash collisions may add false matches. `prefix` is the length of the resource's key
+    /// prefix.
     pub fn since(&mut self, ring: &Ring, prefix: usize, start: u64, field: &str, value: &str) -> Vec<u64> {
         if start == ring.end_position() {
             return Vec::new();

@@ -79,7 +79,7 @@ impl Ring {
         self.floor = floor;
     }
 
-    /// Drops the oldest entries until the ring fits in `bytes_max`, and all entries that arrived before `oldest`
+    /// Drops the oldest entries until the ring fits in `bytes_max`. Also drops all entries that arrived before `oldest`
     /// (nanoseconds). The newest entry is dropped only for its age, never for its size.
     pub fn evict(&mut self, bytes_max: usize, oldest: u64) {
         while let Some(entry) = self.entries.front() {

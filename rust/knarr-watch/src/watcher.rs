@@ -1,5 +1,5 @@
-//! A watcher is a cursor over the changes of a resource. An idle watcher is only an entry and a waker in its class. It
-//! has no task, timer or buffer.
+//! A watcher is a cursor over the changes of a resource. Watchers with the same selection form a class. An idle watcher
+//! is only an entry and a waker in its class. It has no task, timer or buffer.
 //!
 //! It delivers, in this order: the initial objects (if requested), the changes between its start revision and the
 //! moment when it joined its class (`backlog`), then the log of its class. If the ring no longer has the next change,
@@ -83,7 +83,7 @@ pub fn hash_user(user: &str) -> u32 {
 pub enum WatchItem {
     /// One event, framed for its encoding.
     Frame(Bytes),
-    /// Reports the watch's progress. May be delayed, to share a write with others on the connection.
+    /// Reports the watch's progress. May be delayed, so that one write sends several frames on the connection.
     Bookmark(Bytes),
     /// The last frame, an ERROR event: a Status 410, or why the objects cannot be converted. Nothing follows it.
     End(Bytes),
@@ -116,7 +116,7 @@ pub struct Watcher {
     last: Revision,
     last_count: u32,
     ended: bool,
-    /// The oldest available revision, set if the changes that the watch needs next are gone.
+    /// Set if the watch's next changes are no longer available. Holds the oldest available revision.
     lost: Option<Revision>,
     initial: Option<Box<InitialState>>,
     backlog: Option<Box<Backlog>>,
@@ -218,8 +218,8 @@ impl Watcher {
         self.job.is_some() || !self.pending.is_empty()
     }
 
-    /// Estimates the memory of the undelivered initial objects, plus two frames. The watch shares the records with the
-    /// store. They are counted anyway, because a slow watch keeps them alive after the store has dropped them.
+    /// Estimates the memory of the undelivered initial objects, plus two frames. The watch shares these objects with
+    /// the store. The estimate includes them anyway, because a slow watch keeps them alive after the store drops them.
     pub fn initial_bytes(&self) -> usize {
         self.initial.as_ref().map_or(0, |initial| initial.objects.len() * INITIAL_OBJECT_BYTES + 2 * initial.largest)
     }
@@ -450,7 +450,7 @@ enum ReadOutcome {
     Some,
     Nothing,
     Bookmark(Revision),
-    /// The stream's time is over.
+    /// The watch has reached its timeout.
     TimedOut,
     /// The ring no longer contains the next event.
     Lost,

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
-/// A watcher's class and its slot in it.
+/// Identifies a watcher by the id of its `WatcherClass` and by its slot in that class.
 pub(crate) type WatcherId = (u32, u32);
 
-/// Watchers by the second of their next bookmark or timeout. Entries can be stale, so check `WatcherSlot::next`.
+/// Maps a time in seconds to the watchers whose next bookmark or timeout is due then. An entry can be stale, so compare
+/// its time with `WatcherSlot::next`.
 #[derive(Debug, Default)]
 pub(crate) struct TimerWheel(BTreeMap<u32, Vec<WatcherId>>);
 
@@ -14,7 +15,7 @@ impl TimerWheel {
         self.0.entry(second).or_default().push(watcher);
     }
 
-    /// Removes and returns the earliest second that is due, with its watchers.
+    /// Removes the earliest entry if it is due at `now`. Returns the entry's time and its watchers.
     pub fn pop(&mut self, now: u32) -> Option<(u32, Vec<WatcherId>)> {
         let first = self.0.first_entry().filter(|entry| *entry.key() <= now)?;
         Some(first.remove_entry())

@@ -375,7 +375,7 @@ impl GroupSimulation {
         Ok(())
     }
 
-    /// Returns the host if incarnation `incarnation` is still running on it.
+    /// Returns the host if the process with this incarnation number is still running on it.
     fn running_host(&mut self, id: MemberId, incarnation: u64) -> Option<&mut Host> {
         self.hosts.get_mut(&id).filter(|host| host.incarnation == incarnation && host.process.is_some())
     }
@@ -383,7 +383,7 @@ impl GroupSimulation {
     /// Adds an input to the inbox of the host's process. Does nothing if the host is down.
     fn deliver(&mut self, id: MemberId, input: ProcessInput) {
         if let Some(process) = self.hosts.get_mut(&id).and_then(|host| host.process.as_mut()) {
-            // Merge the ticks that pile up while the process is busy into one input.
+            // Ticks pile up while the process is busy. Merge them into one input.
             match (process.inbox.iter_mut().find(|known| matches!(known, ProcessInput::Tick(_))), &input) {
                 (Some(ProcessInput::Tick(passed)), ProcessInput::Tick(more)) => *passed += more,
                 _ => process.inbox.push(input),
@@ -451,7 +451,7 @@ impl GroupSimulation {
         }
     }
 
-    /// Ends the process of a host; another one starts later.
+    /// Ends the process of a host. A new process starts on that host later.
     fn stop_process(&mut self, id: MemberId) {
         let Some(host) = self.hosts.get_mut(&id) else { return };
         self.report.ends += 1;
@@ -486,7 +486,7 @@ impl GroupSimulation {
     fn handle_output(&mut self, id: MemberId, step_output: Result<StepOutput, ProcessExit>) -> Verdict {
         let step_output = match step_output {
             Ok(step_output) => step_output,
-            // The output of the last step is lost. Its applied entries are checked after the restart.
+            // The output of the last step is lost. The entries applied in that step are checked after the restart.
             Err(end) => return self.handle_exit(id, Some(end)),
         };
         self.check_member(id)?;

@@ -16,7 +16,7 @@ pub(super) struct Network {
     rng: SeededRng,
     loss: f64,
     repeat: f64,
-    /// The share of messages that take much longer, so that others overtake them.
+    /// The fraction of messages that are delayed so much that later messages overtake them.
     late: f64,
     delay_ms: u64,
     /// Links that are cut until the given time.
@@ -31,7 +31,7 @@ impl Network {
         Self { rng, loss, repeat, late, delay_ms, cut: BTreeMap::new() }
     }
 
-    /// Restores all links, and stops losing and repeating messages.
+    /// Restores all links. From then on, no message is lost or duplicated.
     pub fn heal(&mut self) {
         (self.loss, self.repeat, self.late, self.delay_ms) = (0.0, 0.0, 0.0, 2);
         self.cut.clear();
@@ -46,7 +46,7 @@ impl Network {
         self.cut.get(&(from, to)).is_some_and(|until| now < *until)
     }
 
-    /// When a message that is sent at `now` arrives: never, once or several times.
+    /// Returns the arrival times of a message that is sent at `now`. It may arrive once, several times, or never.
     pub fn arrival_times(&mut self, from: MemberId, to: MemberId, now: u64) -> Vec<u64> {
         let mut arrivals = Vec::new();
         if self.is_cut(from, to, now) || self.rng.chance(self.loss) {

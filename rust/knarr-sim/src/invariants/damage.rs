@@ -6,8 +6,8 @@ use knarr_raft::OpenError;
 
 use super::Verdict;
 
-/// Checks that `outcome`, the error from opening, names the damaged file and `sector`. Unless `exact`, an earlier
-/// offset is accepted too, because snapshots report the start of a page.
+/// Checks that the error from opening the store (`outcome`) names the damaged file and `sector`. If `exact` is false,
+/// an earlier offset is accepted too, because the error for a snapshot names the start of a page.
 pub fn check(outcome: Option<&OpenError>, file: &str, sector: u64, exact: bool) -> Verdict {
     match outcome {
         Some(OpenError::Damaged { file: named, offset, .. })

@@ -1,4 +1,4 @@
-//! The history contains every change since the compaction once, in order, and with the previous value.
+//! Every change since the last compaction appears in the history exactly once, in order, and with the previous value.
 //!
 //! Source: docs/maintainers/invariants.md, 2; etcd, "Watch API guarantees": ordered, unique, reliable, atomic.
 

@@ -1,5 +1,5 @@
-//! The invariants, one file each. Each file names its source and has a test that shows that the check can fail. The
-//! checks are pure functions, so they also work on data of real clusters.
+//! The invariants, one file each. Each file cites the source of its invariant, and tests that the check can fail. The
+//! checks are pure functions, so they also work on data from real clusters.
 
 pub mod acknowledged;
 pub mod agreement;

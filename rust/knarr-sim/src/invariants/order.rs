@@ -1,8 +1,8 @@
 //! Reads and writes are linearizable: a request that starts after a response sees at least the state of that response.
 //!
-//! The store numbers its states, and each response contains the number of its state. So the order is already known and
-//! need not be searched for. What remains to be checked is that the numbers agree with real time, and that each
-//! response matches its state (`reads.rs`, `outcomes.rs`).
+//! Each response contains the revision of the state that it saw. So the order of operations is already known, and the
+//! checker need not search for one. Two checks remain: the revisions must agree with real time, and each response must
+//! match the state at its revision (`reads.rs`, `outcomes.rs`).
 //!
 //! Source: Herlihy and Wing 1990; etcd, "KV API guarantees", strict serializability.
 

@@ -18,7 +18,7 @@ pub struct FinalState {
     pub digest: u64,
 }
 
-/// Checks that `members` members exist, that exactly one leads, and that all vote, serve and agree.
+/// Checks that the group has the size `members` and exactly one leader, and that all members vote, serve and agree.
 pub fn check(members: usize, seen: &[FinalState]) -> Verdict {
     if seen.len() != members {
         return Err(format!("{} of {members} members are there", seen.len()));

@@ -77,7 +77,7 @@ async fn comparisons(store: &Shared) {
         (Compare::Version { key: missing(), op: Cmp::NotEqual, version: 0 }, false),
         (Compare::Value { key: a(), op: Cmp::Equal, value: key("2") }, true),
         (Compare::Value { key: a(), op: Cmp::Less, value: key("2") }, false),
-        // As in etcd, no comparison of a missing value succeeds.
+        // As in etcd, comparing the value of a missing key always fails.
         (Compare::Value { key: missing(), op: Cmp::NotEqual, value: key("2") }, false),
         (Compare::Lease { key: a(), op: Cmp::Equal, lease: 0 }, true),
     ];

@@ -52,7 +52,7 @@ pub enum Error {
     /// The header block cannot be decompressed or parsed.
     #[error("SPDY header block cannot be read")]
     HeaderBlock,
-    /// A stream id that belongs to the other side, is zero, or does not exceed the last one.
+    /// A new stream's id is zero, has the wrong parity for its sender, or does not exceed the previous id.
     #[error("SPDY stream id {0} out of order")]
     StreamId(u32),
 }

@@ -56,7 +56,8 @@ impl Intermediary {
         Ok(output.freeze())
     }
 
-    /// Records which streams the runtime replies to in `bytes`. The caller sends those bytes to the client unchanged.
+    /// Scans the runtime's output, and records which streams got a reply. The caller sends `bytes` to the client
+    /// unchanged.
     pub fn observe_runtime(&mut self, bytes: &[u8]) -> Result<(), Error> {
         self.from_runtime.feed(bytes);
         while let Some(next) = self.from_runtime.next()? {
@@ -72,7 +73,7 @@ impl Intermediary {
         self.has_client_left
     }
 
-    /// Whether the runtime's connection must stay open, because it still has to reply to a stream.
+    /// Whether the runtime still has to reply to a stream. If so, the connection to the runtime must stay open.
     pub fn awaits_replies(&self) -> bool {
         !self.unanswered.is_empty()
     }

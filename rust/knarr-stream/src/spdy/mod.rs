@@ -8,9 +8,9 @@
 //!                   --FIN received--> half closed (remote) --FIN sent--> gone        RST at any time: gone
 //! ```
 //!
-//! There is no flow control by windows, because the peers in use (Go programs with moby/spdystream) neither send nor
-//! respect WINDOW_UPDATE. It is ignored, like SETTINGS. The socket provides back-pressure: the caller stops reading
-//! while the receivers are full. Source: SPDY protocol draft 3.1; behaviour of spdystream 0.5.
+//! There is no window-based flow control, because the peers in use (Go programs with moby/spdystream) neither send nor
+//! respect WINDOW_UPDATE. A session ignores WINDOW_UPDATE and SETTINGS frames. The socket provides back-pressure: the
+//! caller stops reading while the receivers are full. Source: SPDY protocol draft 3.1; behaviour of spdystream 0.5.
 
 mod frame;
 mod intermediary;

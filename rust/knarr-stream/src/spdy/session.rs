@@ -118,7 +118,7 @@ impl Session {
         frame::put_control(&mut self.output, frame::SYN_REPLY, 0, &payload);
     }
 
-    /// Sends bytes, split into frames. False if this direction is already closed: the bytes are dropped.
+    /// Sends bytes, split into frames. If the stream is already closed for sending, drops the bytes and returns false.
     pub fn send_data(&mut self, stream: StreamId, bytes: &[u8]) -> bool {
         if self.streams.get(&stream).is_none_or(|halves| halves.sent_fin) {
             return false;
@@ -129,7 +129,7 @@ impl Session {
         true
     }
 
-    /// Closes this direction: the peer sees the end of the stream and may continue to send.
+    /// Closes the stream for sending. The peer sees the end of the stream, and may continue to send.
     pub fn finish(&mut self, stream: StreamId) {
         if let Some(halves) = self.streams.get_mut(&stream)
             && !halves.sent_fin
@@ -179,7 +179,7 @@ impl Session {
     }
 
     fn handle_data(&mut self, stream: StreamId, fin: bool, part: Bytes, events: &mut Vec<Event>) {
-        // Data for a stream that was reset here may still arrive; it is dropped, as in spdystream.
+        // Data may still arrive after this side has reset a stream. Drop that data, as spdystream does.
         if self.streams.get(&stream).is_none_or(|halves| halves.received_fin) {
             return;
         }

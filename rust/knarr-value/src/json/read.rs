@@ -33,7 +33,7 @@ fn stop_mask(word: u64) -> u64 {
 /// The number of slots allocated at a time. Most documents need no more.
 const SLOTS_PER_ALLOCATION: usize = 32;
 
-/// A parsed value of an unfinished array or object. The key is empty for an array item.
+/// A parsed key and value, held until the enclosing array or object is complete. The key is empty for an array item.
 type Slot = (Str, Value);
 
 /// An unused slot.
@@ -326,7 +326,7 @@ impl<'t> Reader<'t> {
         }
     }
 
-    /// Moves the fields of a large object into its map, whose index finds duplicates faster.
+    /// Moves the fields of a large object from their slots into `map`, because the map's index finds duplicates faster.
     #[cold]
     fn move_fields_to_map(&mut self, map: &mut Map, first: usize, newest: &PathLink<'_>) {
         self.merge_duplicate(first, newest);

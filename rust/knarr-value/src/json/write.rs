@@ -164,7 +164,8 @@ fn write_integer(i: i64, out: &mut Vec<u8>) {
     out.extend_from_slice(&digits[at..]);
 }
 
-/// Appends a float as encoding/json does, with the fewest digits. It uses an exponent below 1e-6 and from 1e21 on.
+/// Appends a float as encoding/json does, with the fewest digits. Uses exponent notation if the magnitude is below 1e-6
+/// (but not zero), or at least 1e21.
 pub fn write_f64(f: f64, out: &mut Vec<u8>) {
     use std::io::Write;
     if !f.is_finite() {

@@ -1,6 +1,6 @@
 //! Goal: the encoding matches that of the Go types byte for byte. Method: k8s.io/api contains golden objects of every
-//! kind as JSON and protobuf, and each is converted in all four directions. They are read from the Go module cache. If
-//! they are missing, the test fails and says how to get them.
+//! kind as JSON and protobuf. Each object is converted in all four directions. The objects are read from the Go module
+//! cache. If they are missing, the test fails and says how to get them.
 
 use super::*;
 use crate::{json, value};

@@ -125,7 +125,7 @@ impl<'a> Reader<'a> {
         std::str::from_utf8(self.read_bytes(kind)?).map_err(|_| wire_error("a string that is not UTF-8"))
     }
 
-    /// Skips to the next field with the number 1, the only field of a wrapper message. Returns its wire type.
+    /// Skips to the next occurrence of field 1, and returns its wire type. A wrapper message defines no other field.
     pub(super) fn next_wrapped_field(&mut self) -> Result<Option<u8>> {
         while let Some((number, kind)) = self.read_tag()? {
             if number == 1 {

@@ -77,7 +77,7 @@ impl FieldSelector {
     }
 }
 
-/// Split at commas without a preceding backslash.
+/// Splits the text at each comma that is not escaped by a backslash.
 fn split_terms(text: &str) -> Vec<&str> {
     let (mut parts, mut start, mut escaped) = (Vec::new(), 0, false);
     for (i, c) in text.char_indices() {

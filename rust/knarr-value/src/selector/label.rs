@@ -23,7 +23,7 @@ impl Labels for Vec<(Str, Str)> {
         self.as_slice().label(key)
     }
 }
-/// The labels map of a value (`metadata.labels`); anything but a map has no labels.
+/// Treats the value as a map of labels, such as `metadata.labels`. A value that is not a map has no labels.
 impl Labels for Value {
     fn label(&self, key: &str) -> Option<&str> {
         self.as_map()?.label(key)

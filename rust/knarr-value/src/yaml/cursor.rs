@@ -83,7 +83,7 @@ impl<'t> Cursor<'t> {
         &start[..start.len() - self.rest.len()]
     }
 
-    /// Consumes a line break and returns it as `\n`. Unicode's line and paragraph separators are kept.
+    /// Consumes a line break and returns it as `\n`. Unicode's line and paragraph separators are returned unchanged.
     pub fn take_break(&mut self) -> Option<char> {
         if !is_line_break(self.peek()) {
             return None;

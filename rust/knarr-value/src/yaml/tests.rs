@@ -140,7 +140,7 @@ fn depth_and_aliases_are_bounded() {
 }
 
 /// The limit on aliases counts bytes, not values, because one aliased value may be as large as the request body.
-/// Anchors alone copy nothing, even if they are nested.
+/// An anchor without an alias copies nothing, even if anchors are nested.
 #[test]
 fn copies_are_bounded_by_their_bytes() {
     let excessive = |text: String| parse_all(text.as_bytes()).unwrap_err().to_string().contains("excessive aliasing");

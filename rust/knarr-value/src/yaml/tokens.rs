@@ -69,7 +69,7 @@ pub(super) struct Tokenizer<'t> {
     /// The columns of the open block collections.
     indents: Vec<usize>,
     candidate: Option<KeyCandidate>,
-    /// The key candidate that was saved when each open flow collection began.
+    /// For each open flow collection, the key candidate that was pending when the collection began.
     outer: Vec<Option<KeyCandidate>>,
     key_allowed: bool,
     /// The last token opened a flow collection, or was a comma or a colon.
@@ -184,9 +184,10 @@ impl<'t> Tokenizer<'t> {
         self.key_allowed = false;
         let token = match c {
             END => {
-                // No colon can follow now, so release the tokens that an unclosed flow collection left waiting.
+                // After an unclosed flow collection, tokens may still wait for a colon. No colon can follow now, so
+                // release those tokens.
                 self.queue.iter_mut().for_each(|queued| queued.may_be_key = false);
-                // Report an error at the end of the input on the last line, not on the line after it.
+                // Place the end of the input on the last line, so that an error does not name the line after it.
                 mark.line -= usize::from(mark.column == 0 && mark.line > 1);
                 Token::End
             }

@@ -281,7 +281,7 @@ impl<'t> Parser<'t> {
         }
     }
 
-    /// Whether the flow collection that ends with `bracket` has another element. Takes the comma or the bracket.
+    /// Whether a flow collection has another element. Consumes the comma or the closing `bracket`.
     fn has_next_element(&mut self, bracket: char, is_first: bool) -> Result<bool, Error> {
         if !is_first && self.tokens.take_if(&Token::Comma)?.is_none() {
             let what = if bracket == ']' { "',' or ']'" } else { "',' or '}'" };

@@ -269,7 +269,7 @@ fn current_column(out: &str) -> usize {
     out.rsplit('\n').next().map_or(0, |line| line.chars().count())
 }
 
-/// Writes a single-line string, wrapping it at single spaces once a line exceeds [`WIDTH`].
+/// Writes a string that has no line breaks. Once an output line exceeds [`WIDTH`], it is wrapped at a single space.
 fn write_folded(s: &str, indent: usize, key: bool, quoted: bool, out: &mut String) {
     let mut at = current_column(out);
     let mut last = '\n';

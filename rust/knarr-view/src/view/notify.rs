@@ -44,7 +44,8 @@ impl View {
 
     // ---- subscriptions ----
 
-    /// Subscribes to creations, deletions and changes of `fields`. None subscribes to every change.
+    /// Subscribes to the creation and deletion of objects, and to changes of `fields`. If `fields` is None, every
+    /// change is reported.
     pub fn subscribe(&mut self, fields: Option<&[&str]>, mapping: Mapping) -> Result<SubscriptionId, Error> {
         let slots = fields.map(|paths| self.slots(paths)).transpose()?;
         let subscription = Subscription {
@@ -95,8 +96,8 @@ impl View {
         self.is_awaited = is_awaited;
     }
 
-    /// Whether a reader should be notified of the latest changes at once. Changes that a hold has deferred count as
-    /// urgent, because their keys are not known yet.
+    /// Whether a reader should be notified of the latest changes at once. If `hold` has deferred changes, they are
+    /// treated as urgent, because their keys are not known yet.
     pub fn has_urgent_changes(&self) -> bool {
         let has_keys = |each: &Subscription| !each.is_lazy && !each.pending.is_empty();
         self.is_awaited || !self.waiting.is_empty() || self.subscriptions.iter().any(has_keys)

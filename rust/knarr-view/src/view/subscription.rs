@@ -1,5 +1,5 @@
-//! Maps a changed object to the keys that a controller must reconcile. The mappings are declared and run without
-//! Python.
+//! Maps a changed object to the keys that a controller must reconcile. The mappings are declarative, so no Python code
+//! runs to evaluate them.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
@@ -22,23 +22,23 @@ pub enum Mapping {
     Containing { slot: usize, text: Box<str> },
     /// The key of the object's controller, but only if the controller's kind is `kind`.
     Controller { kind: Box<str> },
-    /// The key of its namespace: `/namespace`.
+    /// The key of the object's namespace: `/namespace`.
     Namespace,
-    /// The key of its namespace, but only while the JSON of a field contains `text`.
+    /// The key of the object's namespace, but only while the JSON of a field contains `text`.
     NamespaceContaining { slot: usize, text: Box<str> },
     /// The value of a field: `/value`.
     Field { slot: usize },
     /// `namespace/value`, where `value` is the value of the object's label `name`.
     Label { name: Box<str> },
-    /// The keys of the objects in `view` that select the changed object. They must be in its namespace, and their
-    /// selector at `slot` must match its labels. If `map` is set, that selector is a plain label map. If `orphans` is
+    /// The keys of the objects in `view` whose selector matches the changed object's labels. Only objects in the same
+    /// namespace count. The selector is in `slot`. If `map` is set, the selector is a plain label map. If `orphans` is
     /// set, a changed object that has a controller yields no keys.
     Selected { view: Arc<Mutex<View>>, slot: usize, map: bool, orphans: bool },
 }
 
 impl Mapping {
-    /// Returns the atoms that determine a record's keys, so that callers can skip records with equal inputs. Returns
-    /// None for mappings where few records would have equal inputs.
+    /// Returns the interned values that determine a record's keys. Records with equal values map to the same keys, so
+    /// callers can skip the repeats. Returns None for mappings where few records would have equal values.
     pub(crate) fn inputs(&self, record: &Record) -> Option<[Atom; 3]> {
         match self {
             Self::Itself | Self::Containing { .. } | Self::NamespaceContaining { .. } => None,

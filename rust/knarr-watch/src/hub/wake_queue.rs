@@ -1,8 +1,8 @@
 //! Wakes the watchers of a change in batches.
 //!
 //! An EndpointSlice change goes to every node. Waking thousands of watchers at once would stall all other requests, so
-//! they are woken in batches and new requests run in between. A queued watcher also sends later changes when it wakes,
-//! which saves work.
+//! the watchers are woken in batches and new requests run in between. When a queued watcher wakes, it also sends the
+//! changes that arrived while it waited. This saves work.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -44,7 +44,7 @@ pub(crate) struct WakeQueue(Mutex<Queue>);
 #[derive(Default)]
 struct Queue {
     pending: VecDeque<PendingWake>,
-    /// The task that wakes the watchers. Without it, they are woken at once.
+    /// The task that wakes the watchers in batches. If there is no such task, all watchers are woken at once.
     pacer: Option<Waker>,
 }
 

@@ -15,7 +15,7 @@ use crate::hub::ResourceWatchState;
 use crate::missed::MissedEvents;
 use crate::replays::Replay;
 
-/// A change in the ring that may concern a class: its position, and its effect if that is already known.
+/// A ring entry that may match a watcher class: the position, the entry, and the event kind if it is already known.
 type Candidate = (u64, Arc<RingEntry>, Option<Kind>);
 
 impl Watcher {

@@ -211,7 +211,7 @@ impl World {
     }
 }
 
-/// One frame, if there is one now.
+/// Returns the watcher's next frame, or None if no frame is ready.
 fn next(watcher: &mut Watcher) -> Option<String> {
     let mut cx = Context::from_waker(Waker::noop());
     match watcher.poll_next(&mut cx) {
@@ -333,7 +333,7 @@ proptest! {
         run(steps, 600);
     }
 
-    /// A ring of about ten entries: some of the matches that were cached for earlier watchers have been evicted.
+    /// The ring holds about ten entries. So the match cache refers to some entries that the ring has evicted.
     #[test]
     fn a_short_ring_loses_nothing(steps in steps()) {
         run(steps, 6_000);
@@ -480,8 +480,8 @@ fn a_parked_watcher_is_woken_by_its_event_and_no_other() {
     assert_eq!(world.hub.usage().0, 0, "the class goes with its last watcher");
 }
 
-/// A clock that looks up the index on its next read. The hub reads the clock while it adds a change, so the lookup runs
-/// in the middle of that change.
+/// A clock that calls `Hub::lookup_index` when it is read, if `next` is set. The hub reads the clock while it adds a
+/// change, so the lookup runs in the middle of that change.
 #[derive(Default)]
 struct Looking {
     next: AtomicBool,

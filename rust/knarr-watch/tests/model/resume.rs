@@ -58,8 +58,8 @@ fn nodes_resume_from_far_behind_and_share_one_pass_over_the_history() {
     let restarted = World::over(Arc::clone(&world.store), Arc::clone(&world.clock), 1 << 20);
     for world in [&world, &restarted] {
         let watch = |node, from| world.watch(&Selects { node: Some(node), ..all() }, from, None);
-        // The history is too long for one watch to index, so the first watch expires. Later watches succeed only
-        // because they continue its indexing.
+        // One watch cannot index such a long history, so the first watch expires. Later watches succeed only because
+        // they continue indexing where the first watch stopped.
         let first = watch(0, from).poll_next(&mut Context::from_waker(Waker::noop()));
         assert!(matches!(first, Poll::Ready(Some(WatchItem::End(frame))) if frame.starts_with(b"Expired")));
         for (node, revision) in (0..).zip(own) {
