@@ -28,8 +28,7 @@ const _: () = {
 /// Bytes of one encoded transaction. This is etcd's `--max-request-bytes`, so that knarr accepts and refuses the same
 /// transactions, with the same message.
 pub const TXN_BYTES_MAX: usize = 1_572_864;
-/// Operations of one transaction, for each branch: 1,024. etcd's default is 128, but namespaces are deleted in pages of
-/// this size.
+/// Operations of one transaction, for each branch: 1,024. etcd's default is 128.
 pub const TXN_OPS_MAX: usize = 1_024;
 /// Bytes of proposals that wait for the Raft thread: one second of writing at full speed. Beyond this, writers wait.
 pub const PROPOSAL_QUEUE_BYTES_MAX: usize = 64 << 20;

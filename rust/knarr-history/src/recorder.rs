@@ -23,8 +23,8 @@ const SPACE: KeySpace = KeySpace::Cluster;
 /// How long a batch without lasting changes may stay in memory while it fills. A crash loses nothing, because the
 /// store's own history still has these changes.
 const FLUSH_DELAY: Duration = Duration::from_secs(10);
-/// The flush delay if the store is an etcd. It is short, because a master on etcd starts without the store's history.
-/// A crash therefore loses the unflushed changes.
+/// The flush delay if the store is an etcd. It is short, because a master on etcd starts with only the last revisions
+/// of the store's history. A crash may therefore lose unflushed changes.
 const ETCD_FLUSH_DELAY: Duration = Duration::from_secs(1);
 /// How long a written block may stay unsynced. The delay is safe, because the store keeps its own history for five
 /// minutes.

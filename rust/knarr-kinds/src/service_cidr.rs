@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! servicecidrs/10.97.0.0/24/more   held by more       supplies Service addresses until marked for deletion
-//! clusterips/10.96.0.7             held by 10.96.0.7  an IPAddress whose parent is not a Service
+//! clusterips/10.96.0.7             held by 10.96.0.7  an IPAddress that was not made for a Service
 //! ```
 
 use std::collections::BTreeSet;
@@ -92,8 +92,9 @@ fn reserved_range_keys(cluster: &dyn Cluster, name: &str) -> BTreeSet<String> {
         .collect()
 }
 
-/// An IPAddress reserves its address, unless its parent is a Service, which holds the reservation itself. The exception
-/// is needed because a controller may write a Service's IPAddress after the Service has released the address.
+/// An IPAddress reserves its address, unless its `managed-by` label says that it was made for a Service. The Service
+/// holds that reservation itself, because a controller may write the IPAddress after the Service has released the
+/// address.
 struct IpAddressBehavior;
 
 impl Behavior for IpAddressBehavior {

@@ -177,7 +177,8 @@ impl Machinery {
         QuotaUsage { quota, used: live_bytes.saturating_sub(events), events, events_max: quota / 4 }
     }
 
-    /// Admits a put. Errors: 503 if there is no room for it, 429 while history waits for its compaction.
+    /// Admits a put. Errors: 503 if there is no room for it. 429 while history waits for its compaction, or if a
+    /// namespace's write rate or the limit of Events is exceeded.
     pub(crate) async fn reserve_space(&self, put: &Put<'_>) -> Result<PendingBytes<'_>, Status> {
         self.charge_write_rate(put)?;
         let seen = self.revision();

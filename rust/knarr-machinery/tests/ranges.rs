@@ -48,7 +48,7 @@ fn each_node_has_its_own_until_it_goes() {
     world.ok("DELETE nodes/a", "");
     assert_eq!(make("d"), "10.244.3.0/24");
     assert_eq!(make("e"), "10.244.0.0/24");
-    // A Node that got its range before ranges were recorded does not release another node's range.
+    // An update keeps the node's range.
     world.ok("PATCH nodes/b", r#"{"metadata":{"labels":{"x":"y"}}}"#);
     assert_eq!(range(&world.ok("GET nodes/b", "")), "10.244.1.0/24");
 }

@@ -5,7 +5,7 @@
 //! are written.
 //!
 //! ```text
-//!   node(..) pod(..)            schedule(now)                        forget(..)
+//!   put_node, put_pod           schedule(now)                        forget(..)
 //!  -----------------> columns -----------------> assigned (assumed) -----------> back into the queue: the binding failed
 //!                     classes                    unschedulable, with the reasons
 //!                     queue

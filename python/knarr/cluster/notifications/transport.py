@@ -91,7 +91,7 @@ def _request(method: str, url: SplitResult, body: Body | None) -> Response:
 def run_command(words: Sequence[str], text: bytes, shows_errors: bool) -> None:
     """Run a command with `text` as its input. Raises DeliveryError.
 
-    The command's output is discarded, because it may repeat a secret.
+    The command's output is discarded, because it may repeat a secret. With `shows_errors`, its stderr is shown.
     """
     errors = None if shows_errors else subprocess.DEVNULL
     try:

@@ -1,5 +1,5 @@
 //! A fast path for an update that differs from the previous update only in a timestamp. Each node renews its Lease with
-//! such an update every ten seconds.
+//! such an update, by default every ten seconds.
 //!
 //! `CompiledKind::heartbeat_path` names the field that such updates change. The body of a normal update is cached, with
 //! holes for that field and the resourceVersion. If the same user's next update differs only in the holes, the fast
