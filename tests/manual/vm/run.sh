@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs the .deb in a Debian 13 guest, runs workloads, reboots it and cuts its power. Needs root, and idle cores.
+# Installs the .deb in a Debian 13 guest, runs workloads, reboots it and cuts its power. Needs root.
 # usage: sh tests/manual.sh vm [PYTEST ARGUMENTS]      -k own, -k cri, -k docker: one runtime
 #        --prepare: only install what the test needs, and build the guest's disk
 #        DEB=FILE: test this package instead of building one
