@@ -71,7 +71,7 @@ def _before_start_error(namespace: str, start: Start | None) -> StatusError:
 def _read_objects(history: _core.History, request: Request, target: past.Target, moment: past.Moment) -> Response:
     is_secret = (target.group, target.resource) == SECRETS
     accept = request.headers.get("accept", JSON)
-    if is_secret:  # Secrets are decoded here, and then encoded as the client wants.
+    if is_secret:  # Ask for JSON. The response is later encoded as the client wants.
         accept = _TABLE if wants_table(request) else JSON
     try:
         code, content_type, body = history.read_past(*moment, *target, dict(request.query), accept)

@@ -24,7 +24,7 @@ def command(data_dir: str | None, purge: bool, yes: bool) -> None:
 
     If the masters would lose their majority, it warns. With --purge, it lists what is affected. In both cases, it asks
     on a terminal. Without a terminal or --yes, --purge keeps the backups, and leaves the volumes in the bin. If a pod
-    runs with a volume whose directory is gone, or the only master with a key file that is gone, it needs --yes.
+    runs with a volume whose directory is gone, it needs --yes. It also does if the only master has lost a key file.
     """
     log_to_stderr("warning")
     directory = resolve_data_dir(data_dir)

@@ -19,10 +19,11 @@ from knarr.cluster.settings.setting import flag_of
 def command(data_dir: str | None, **given: Any) -> None:
     """Add this host to a cluster, as a node or a master.
 
-    `knarr token create --print-join-command` on a master prints the whole command. Returns once the node is Ready, and
-    keeps running in the background. `knarr up` starts a stopped node again.
+    Returns once the node is Ready, and leaves it running in the background. `knarr up` starts a stopped node again.
+    To get the whole command, run `knarr token create --print-join-command` on a master.
 
-    On a host that was removed, or whose store or certificates are lost or damaged, it replaces these. Volumes stay.
+    A host can join again if it was removed, or if its store or certificates are lost or damaged. Its store and
+    certificates are then replaced, and its volumes stay.
     """
     from knarr.cluster.hosts.join import join
 

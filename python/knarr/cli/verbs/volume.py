@@ -254,7 +254,7 @@ def move(claims: tuple[str, ...], namespace: str, node: str, accepted: str, data
 @click.option("--yes", is_flag=True, help="Do not ask.")
 @options.data_dir
 def purge(names: tuple[str, ...], everything: bool, yes: bool, data_dir: str | None) -> None:
-    """Delete entries of the bin for good. It asks on a terminal."""
+    """Delete entries of the bin for good. On a terminal, it asks for confirmation."""
     from knarr.cluster.volumes import commands
 
     if bool(names) == everything or "" in names:

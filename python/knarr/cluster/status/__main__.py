@@ -1,4 +1,4 @@
-"""Prints a verdict as JSON, for the server's route: `python -m knarr.cluster.status DATA-DIR host|all`."""
+"""Prints the verdict of `knarr status` as JSON. The server runs `python -m knarr.cluster.status DATA-DIR host|all`."""
 
 import json
 import sys

@@ -266,7 +266,7 @@ class Runner:
                 if isinstance(error, SystemExit) and not self._hooks.is_strict:
                     raise
                 if worker.cancelling():
-                    raise  # any other CancelledError comes from something that the reconcile has awaited
+                    raise  # The worker itself is cancelled. Otherwise, a CancelledError is a failure of the reconcile.
                 self._metrics.errors += 1
                 fields = {"controller": self.controller.name, "key": key, "error": str(error)}
                 _log.exception("reconcile failed", extra=fields)

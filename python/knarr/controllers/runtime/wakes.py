@@ -15,7 +15,7 @@ from typing import Any
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Wakes:
-    """The base class of the mappings. Creations and deletions always wake their keys."""
+    """The base class of the mappings. A created or deleted object always wakes the keys that it maps to."""
 
     # The paths whose changes wake a key; by default, all paths of the row class. `("*",)` means any change.
     fields: tuple[str, ...] | None = None

@@ -17,7 +17,7 @@ QUANTITY_MAX = (1 << 63) - 1
 @lru_cache(maxsize=1024)  # a cluster's pods ask for the same few amounts
 def quantity(text: str | int | float) -> Fraction:
     """Parse a quantity, rounded up to billionths and capped at QUANTITY_MAX. Raises ValueError."""
-    if not any(map(str.isdigit, text := str(text))):  # Kubernetes reads `Mi` as 0
+    if not any(map(str.isdigit, text := str(text))):  # stricter than Kubernetes, which reads `Mi` as 0
         raise ValueError(f"not a quantity: {text!r}")
     try:
         parsed = Quantity(text)
