@@ -3,7 +3,7 @@
 Error texts may contain `{value}`, `{field}` and `{kind}`.
 
 A rule is applied to one place in the object. `at` selects a child, and `when` selects rules by a condition. `apply`
-runs a type's rules, which it finds by name. Within those rules, `$` is the value under validation, and `$$` is the
+runs a type's rules, which it finds by name. In those rules, `$` is the value under validation, and `$$` is the
 caller's `$`. Errors are reported in the order of the rules, which is Kubernetes' order.
 """
 

@@ -60,7 +60,7 @@ class Diagnosis:
         return "\n\n".join([*blocks, "\n".join(footer)] if footer else blocks)
 
     def _printed(self) -> list[Finding]:
-        """The findings to print: the worst, in their original order. Within a severity, namespaces get equal shares."""
+        """The findings to print: the worst, in their original order. In each severity, namespaces get equal shares."""
         fair = by_turns(range(len(self.findings)), lambda index: self.findings[index].object.namespace)
         fair.sort(key=lambda index: SEVERITIES.index(self.findings[index].severity))
         return [self.findings[index] for index in sorted(fair[:_PRINTED_FINDINGS_MAX])]

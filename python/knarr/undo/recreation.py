@@ -20,7 +20,7 @@ _BOOTSTRAP_TOKEN: Final = "bootstrap.kubernetes.io/token"
 #: The order of creation. The kinds in this list come first, because other objects need them. Workloads follow, so that
 #: no pod starts without its policies. Custom objects come after workloads, so that the webhooks for custom objects can
 #: start first. This order also keeps an operator from recreating an object that the undo is about to restore.
-#: Within the list, quotas come late, because they could refuse objects that existed before them. Bindings come last, so
+#: In the list, quotas come late, because they could refuse objects that existed before them. Bindings come last, so
 #: that a tenant gets its rights only after its limits are in place.
 _FIRST: Final = (
     (kinds.CUSTOM_RESOURCE_DEFINITIONS, kinds.NAMESPACES),

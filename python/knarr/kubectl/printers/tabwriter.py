@@ -1,6 +1,6 @@
 """Aligns text whose cells end with tabs, like Go's text/tabwriter.
 
-Adjacent lines that all have a certain column form a block. Within the block, the column is as wide as its widest cell.
+Adjacent lines that all have a certain column form a block. In the block, the column is as wide as its widest cell.
 The last cell of a line has no tab after it, so it does not count:
 
     "a\\tbb\\tc\\nccc\\td\\te"  ->  "a    bb  c"
