@@ -200,6 +200,7 @@ async def test_the_logs_of_a_namespace_are_read_by_one_thread(tmp_path: Path) ->
 
     slow, behind = asyncio.create_task(busy.disk.run(release.wait)), asyncio.create_task(whole(busy))
     try:
+        await asyncio.sleep(0)  # Start both tasks. The next line does not yield if its thread finishes at once.
         assert await whole(Readers()) == [b"line\n"]
         assert (behind.done(), busy.count) == (False, 1)
     finally:
