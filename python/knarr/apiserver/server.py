@@ -14,7 +14,6 @@ from knarr import _core
 from knarr.admission import configured_plugins
 from knarr.apiserver import audit, encoded_kinds, routes
 from knarr.apiserver.aggregation import Aggregator
-from knarr.apiserver.bin_warnings import BinWarnings
 from knarr.apiserver.context import BuiltInRoute, RouteContext
 from knarr.apiserver.crds.definitions import DefinitionController
 from knarr.apiserver.encryption.manager import EncryptionManager, translate_key_errors
@@ -193,8 +192,6 @@ class ApiServer:
         kinds = encoded_kinds.load(options.host.compute(lambda: encoded_kinds.dump(admission, ranges)))
         overlaps = OverlapCheck(options.host.pod_ranges) if options.host.pod_ranges else None
         kinds = overlaps.add_to(kinds) if overlaps else kinds
-        bin_warnings = BinWarnings(options.pki_dir)
-        kinds = bin_warnings.add_to(kinds)
         key_file = KeyFile(Path(options.pki_dir), options.encryption_file)
         with translate_key_errors():
             key_file.load()  # Check the key file before the store is touched.
@@ -237,7 +234,6 @@ class ApiServer:
             options=options,
             encryption=encryption,
         )
-        bin_warnings.local = server.local
         if overlaps:
             overlaps.local = server.local
         return server

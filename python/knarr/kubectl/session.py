@@ -102,7 +102,6 @@ class Session:
         self.program = program
         self._fallback = fallback
         self._warnings: set[str] = set()
-        self._foretold: set[str] = set()
         self.is_rehearsal = False  # whether `knarr plan` runs the command against its copy of the cluster
         self.change_cause = ""  # with --record: the command line
         self.hints: list[str] = []  # printed after the command's error
@@ -230,7 +229,7 @@ class Session:
             return finish(work)
         finally:
             for warning in self.http.transport.warnings():
-                if warning not in self._warnings and warning not in self._foretold:
+                if warning not in self._warnings:
                     self._warnings.add(warning)
                     self.warn(f"Warning: {warning}")
 
@@ -343,9 +342,3 @@ def joined(pairs: Mapping[str, str] | Iterable[tuple[str, str]]) -> str:
 
 
 __all__ = ["GLOBAL", "JSON", "TABLE", "ApiError", "Object", "Place", "Session", "joined"]
-
-
-def warn_ahead_of_server(session: Session, text: str) -> None:
-    """Show a warning before a request is sent, and suppress the same warning when the server then returns it."""
-    session._foretold.add(text)
-    session.warn(f"warning: {text}")

@@ -14,7 +14,6 @@ from typing import Any, Final, Literal, Unpack, overload
 from knarr._arguments import warn_caller
 from knarr._core import check
 from knarr.client import drain
-from knarr.client.bin_forecast import is_loss_warning
 from knarr.client.errors import ApiError, Conflict, Forbidden, Invalid, NotFound
 from knarr.client.http import PATCH_TYPES, HttpClient, delete_options
 from knarr.client.protocol import PatchBody, PatchType, Preconditions
@@ -219,7 +218,6 @@ class Writing:
         until an object is gone. Dependents, such as a Job's pods, are deleted too, unless propagation is "Orphan".
         Raises NotFound, unless missing_ok."""
         items = _references(target, name, namespace)
-        self._warn_of_lost_data()
         for found in [await self._kinds.target(item, name, namespace) for item in items]:
             try:
                 await self._http.delete(
@@ -228,15 +226,6 @@ class Writing:
             except NotFound:
                 if not missing_ok:
                     raise
-            self._warn_of_lost_data()
-
-    def _warn_of_lost_data(self) -> None:
-        """Pass on the server's warnings about the bin, and drop all other warnings.
-
-        The transport buffers only a few warnings. So this is also called before a deletion, to empty the buffer.
-        """
-        for text in filter(is_loss_warning, self._http.transport.warnings()):
-            warn_caller(text)
 
     @one_entry
     @checked(kind=partial(collection, strict=True), namespace=ONE_NAMESPACE)
@@ -272,9 +261,7 @@ class Writing:
             raise InputError(f"{resource.plural} have no namespace, so {namespace!r} would not limit the deletion")
         options = delete_options(grace_period, propagation, Preconditions()) | ({"dryRun": ["All"]} if dry_run else {})
         path = resource.path(self._kinds.namespace(resource, namespace))
-        self._warn_of_lost_data()
         deleted = await self._http.call("DELETE", path, params, options)
-        self._warn_of_lost_data()
         return [item["metadata"]["name"] for item in deleted.get("items") or []]
 
     @one_entry

@@ -256,8 +256,7 @@ def _loss_note(facts: Facts, what: str, key: Key, volume: Object) -> Note:
         text = f"{what} and its data, which stays in the bin for a limited time"
     else:
         text = f"{what} and its data FOR GOOD"
-    is_disk_low = problem is not None and problem.cause == "low-disk"
-    return Note(text, key=key, is_for_good=is_disk_low and _was_used(volume))
+    return Note(text, key=key)
 
 
 def former_data_hint(facts: Facts, claim: Key, former: Object) -> str:

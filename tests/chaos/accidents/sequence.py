@@ -326,7 +326,6 @@ class Sequence:
         with self._full_disks():
             self._choose()()
             self._result.steps[-1] += " (on full disks)"
-            self._await_bins()
         lines = self._step_transcript()
         notices = [each for each in lines if each.startswith(("warning:", DELETION_NOTICE)) and LOSS_NOTICE in each]
         self._copies.give_up([claim for claim in CLAIMS if any(claim in each for each in notices)], start)
@@ -340,17 +339,12 @@ class Sequence:
             for name, node in self._site.nodes.items():
                 node.fill(share := self._random.choice(node.low_shares))
                 self._result.transcript.append(f"the disk of {name} has {share:.0%} free")
-            self._await_bins()
-            self._copies.accept_present_losses()  # The manual says that a full disk empties the bin.
+            self._copies.accept_present_losses()  # A full disk deletes the entries that are over an hour old.
             yield
         finally:
             self._are_disks_full = False
             self._is_hazard_due = False
             self._site.free_disks(self._api)
-
-    def _await_bins(self) -> None:
-        for node in self._site.nodes.values():
-            node.await_bin()
 
     # Commands and records
 

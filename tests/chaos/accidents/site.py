@@ -32,12 +32,11 @@ PARTS = ((MASTER, "server"), (MASTER, "controllers"), (MASTER, "agent"), (WORKER
 
 @dataclass(frozen=True)
 class Node:
-    """bin_threshold: the free share of its disk below which the bin is emptied. low_shares: the free shares to test."""
+    """low_shares: the free shares of its disk to test."""
 
     host: HostCluster
     disk: Path
     volumes: Path
-    bin_threshold: float
     low_shares: tuple[float, ...]
 
     def free_share(self) -> float:
@@ -54,10 +53,6 @@ class Node:
     def free(self) -> None:
         self._resize(DISK_BYTES)
         (self.disk / FILLER).unlink(missing_ok=True)
-
-    def await_bin(self) -> None:
-        """Wait until the bin has given way, if it must."""
-        eventually(lambda: self.free_share() >= self.bin_threshold or not any(self.volumes.glob(".bin/*_*")), step=0.5)
 
     def _resize(self, size_bytes: int) -> None:
         subprocess.run(["mount", "-o", f"remount,size={size_bytes}", self.disk], check=True)
@@ -138,8 +133,8 @@ def running_site(folder: Path, images: Path) -> Iterator[Site]:
         with closing(Api(master)) as api:
             _prepare(api)
         nodes = {  # Below its threshold, the worker would also evict pods.
-            MASTER: Node(master, disks[MASTER], volumes, 0.05, (0.03, 0.12, 0.2)),
-            WORKER: Node(worker, disks[WORKER], worker.data_dir / "volumes", 0.15, (0.18, 0.22, 0.3)),
+            MASTER: Node(master, disks[MASTER], volumes, (0.03, 0.12, 0.2)),
+            WORKER: Node(worker, disks[WORKER], worker.data_dir / "volumes", (0.18, 0.22, 0.3)),
         }
         yield Site(folder, nodes, backups)
 

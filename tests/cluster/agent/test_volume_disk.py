@@ -6,7 +6,6 @@ from __future__ import annotations
 import asyncio
 import errno
 import itertools
-import json
 import shutil
 import subprocess
 from collections.abc import Iterator
@@ -16,9 +15,7 @@ import pytest
 from knarr.agent.local_volumes import LocalVolumes
 
 from tests.cluster.agent.node import TestNode
-from tests.support import plans
-from tests.support.clusters import cluster
-from tests.support.polling import eventually, until
+from tests.support.polling import until
 from tests.unit.agent.volumes.test_volume_bin import binned, create, discard
 
 KIB = 1 << 10
@@ -60,15 +57,3 @@ async def test_only_the_bin_of_the_low_disk_gives_way(tmp_path: Path, disk: Path
         finally:
             watching.cancel()
         assert binned(local) == ["a/elsewhere", "a/1"]
-
-
-def test_the_server_warns_once_the_disk_is_too_full_for_the_bin(tmp_path: Path, disk: Path) -> None:
-    with cluster(tmp_path, "127.77.0.249", "hollow", "--volumes-dir", str(disk)) as host:
-        host.ok("apply", "-f", "-", stdin=json.dumps(plans.database("db")))
-        host.ok("rollout", "status", "statefulset/db", "--timeout=120s")
-        volume = host.json("get", "pvc", "data-db-0")["spec"]["volumeName"]
-        create(LocalVolumes(host.data_dir, disk), volume)  # A hollow node makes no directories.
-        delete = ("delete", "pvc", "data-db-0", "--dry-run=server")
-        assert not host.kubectl(*delete).err
-        (disk / "filler").write_bytes(bytes(shutil.disk_usage(disk).free - 20 * KIB))
-        eventually(lambda: "Warning: claim default/data-db-0: its data is deleted for" in host.kubectl(*delete).err)

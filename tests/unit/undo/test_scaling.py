@@ -1,5 +1,5 @@
-"""Goal: an undo follows a custom object to the claims that its StatefulSet deletes, and empties no full bin
-unasked. Method: hand-written histories, and a control plane in this process on which the tests play the operator."""
+"""Goal: an undo follows a custom object to the claims that its StatefulSet deletes, and says if no bin
+keeps them. Method: hand-written histories, and a control plane in this process on which the tests play the operator."""
 
 from __future__ import annotations
 
@@ -11,12 +11,9 @@ import pytest
 from knarr.client.bin_forecast import BinProblem
 from knarr.client.errors import NotFound
 from knarr.client.kubeconfig import load_kubeconfig
-from knarr.client.wire import finish
 from knarr.sdk.sync import SyncClient
 from knarr.testing.cluster import Cluster
-from knarr.undo import UndoFailed, outcome, run
-from knarr.undo.losses import unattended_refusals
-from knarr.undo.run import Request, undo
+from knarr.undo import outcome, run
 from knarr.values import merged
 
 from tests.support.polling import eventually
@@ -30,7 +27,7 @@ POLICY = {"persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"}}
 RUNNING = merged(OPERATED, {"spec": POLICY})
 STOPPED = merged(RUNNING, {"spec": {"replicas": 0}})
 DOOMED = new("PersistentVolumeClaim", "data-db-0", POD, spec=CLAIM["spec"])
-FULL: Any = {"volumes": {"pvc-1": volume()}, "bin_problems": {"pvc-1": BinProblem("low-disk", "host1")}}
+NO_BIN: Any = {"volumes": {"pvc-1": volume()}, "bin_problems": {"pvc-1": BinProblem("no-bin", "host1")}}
 
 
 def scaled_down(*existing: Any) -> Story:
@@ -51,8 +48,8 @@ def test_the_undo_waits_for_a_claim_that_goes_with_a_stopping_pod(pods: list[Any
     check(final_plan(story, volumes={"pvc-1": volume()}), expected)
 
 
-def test_a_volume_is_retained_while_the_undo_waits_beside_a_full_bin() -> None:
-    plan = Story().write("ann", CLAIM, terminating(CLAIM)).plan(**FULL)
+def test_a_volume_is_retained_while_the_undo_waits_on_a_node_without_a_bin() -> None:
+    plan = Story().write("ann", CLAIM, terminating(CLAIM)).plan(**NO_BIN)
     check(plan, "update PersistentVolume pvc-1", "wait until", "gets the policy Retain")
 
 
@@ -65,12 +62,11 @@ def test_a_volume_is_retained_while_the_undo_waits_beside_a_full_bin() -> None:
     ],
     ids=["claim", "StatefulSet", "custom object"],
 )
-def test_data_that_the_bin_cannot_keep_is_not_deleted_unasked(story: Story) -> None:
-    plan = story.plan(**FULL)
-    assert f"{DELETES}; its data is deleted for good, because the disk on host1 is too full" in str(plan)
-    assert [each.key for each in unattended_refusals(plan)] == [plan.steps[0].key]
-    plan = story.plan(volumes=FULL["volumes"])
-    assert "stays in the bin" in str(plan) and not unattended_refusals(plan)
+def test_the_plan_says_whether_the_bin_keeps_the_data(story: Story) -> None:
+    plan = story.plan(**NO_BIN)
+    assert f"{DELETES}; its data is deleted for good, because the bin of host1 is switched off" in str(plan)
+    plan = story.plan(volumes=NO_BIN["volumes"])
+    assert "stays in the bin" in str(plan)
 
 
 @pytest.fixture(scope="module")
@@ -145,21 +141,6 @@ def test_an_operator_that_acts_on_the_entry_after_its_undo_is_noticed(cluster, c
     monkeypatch.setattr(outcome, "_OPERATOR_SECONDS", 0)
     monkeypatch.setattr(outcome, "_RELEASE_SECONDS_MAX", 0)
     assert [each.key.name for each in client.undo().missing if each.key] == ["data-db-0"]
-
-
-def test_only_a_person_who_is_asked_can_delete_data_that_a_full_bin_loses(client: SyncClient, monkeypatch) -> None:
-    async def full_disks(_client, names):
-        return dict.fromkeys(names, BinProblem("low-disk", "host1"))
-
-    monkeypatch.setattr(run, "bin_problems", full_disks)
-    client.create(live.new("v1/PersistentVolumeClaim", "data", spec=provide_volume(client, "Delete")))
-    entry = live.last_entry(client)
-    client.wait("pvc/data", "jsonpath={.status.phase}=Bound")
-    with pytest.raises(UndoFailed, match="deletes data for good"):
-        client.undo(entry)
-    asking = Request(entry=entry, seconds=60, confirm=lambda plan: None)
-    assert finish(undo(client.http._http, replace(asking, is_confirmed=True))).refusals
-    assert finish(undo(client.http._http, asking)).is_done
 
 
 def test_a_program_may_undo_the_creation_of_a_claim_that_has_no_bin(client: SyncClient) -> None:

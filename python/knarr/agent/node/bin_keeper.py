@@ -1,4 +1,4 @@
-"""Deletes the entries of the bin when their retention period ends, or when their disk runs low."""
+"""Deletes the entries of the bin when their retention period ends, and knows which are too young to give way."""
 
 from __future__ import annotations
 
@@ -22,6 +22,8 @@ log = logging.getLogger(__name__)
 CHECK_SECONDS: Final = 60.0
 CLOCK_DOUBT_SECONDS: Final = 3600.0
 """How long an entry must stay too old by the wall clock, so that a briefly wrong clock deletes nothing."""
+PROTECTED_SECONDS: Final = 3600.0
+"""How long a volume stays in the bin however full its disk is, so that a mistaken deletion can be undone."""
 
 
 class BinKeeper:
@@ -38,6 +40,7 @@ class BinKeeper:
         # When each entry was first seen, and when it was first found to be too old. Both use the steady clock.
         self._first_seen: dict[str, float] = {}
         self._too_old_since: dict[str, float] = {}
+        self._protected_until: dict[str, float] = {}  # by entry, on the steady clock
 
     async def run(self) -> None:
         period = min(CHECK_SECONDS, max(self._retention / 10, 1.0)) if self._retention else CHECK_SECONDS
@@ -48,6 +51,7 @@ class BinKeeper:
     async def expire(self) -> None:
         """Delete the entries that are too old, and finish interrupted deletions."""
         entries = await in_disk_thread(self._volumes.bin.entries)
+        self.unprotected(entries)  # Note the age of new entries.
         failure = ""
         for entry in self._expired(entries):
             try:
@@ -68,6 +72,19 @@ class BinKeeper:
             text = f"Deleted the data of claim {entry.claim or 'unknown'} ({entry.id}) from the bin, because {why}"
             self._recorder.node(kind, "VolumePurged", text)
         return is_deleted
+
+    def unprotected(self, entries: list[BinEntry]) -> list[BinEntry]:
+        """The entries that may be deleted for space. entries: the whole bin.
+
+        The wall clock gives an entry's age only when the entry is first seen, so a later jump ends no protection.
+        """
+        wall, now = self._wall_clock(), self._steady_clock()
+        self._protected_until = {
+            each.id: self._protected_until.get(each.id, now + PROTECTED_SECONDS - max(wall - each.time, 0))
+            for each in entries
+            if each.is_whole
+        }
+        return [each for each in entries if now >= self._protected_until.get(each.id, now)]
 
     def _expired(self, entries: list[BinEntry]) -> list[BinEntry]:
         wall, now = self._wall_clock(), self._steady_clock()

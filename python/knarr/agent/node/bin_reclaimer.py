@@ -1,7 +1,7 @@
-"""Deletes entries of the bin when their disk runs low, so that deleted volumes never cause a pod's eviction.
+"""Deletes entries of the bin when their disk runs low, before any pod is evicted.
 
-The oldest entries go first, and only as many as needed. A namespace that hogs the disk loses its entries before others
-do.
+A volume is spared during its first hour in the bin. Of the others, the oldest go first, and only as many as needed. A
+namespace that hogs the disk loses its entries before others do.
 """
 
 from __future__ import annotations
@@ -12,7 +12,6 @@ import os
 import time
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from contextlib import suppress
-from functools import partial
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -157,10 +156,10 @@ class BinReclaimer:
     async def _reclaim(self, limit: _Limit) -> bool:
         """Delete data to bring the free space up to the limit.
 
-        Returns whether free space is still below the limit after all unused images and entries of the bin are gone.
+        Returns whether free space is still below the limit after all unused images and deletable entries are gone.
         """
         device = await in_disk_thread(lambda: os.stat(limit.directory).st_dev)
-        has_entries = bool(await in_disk_thread(partial(self._deletable_entries, device)))
+        has_entries = bool(await self._deletable_entries(device))
         if (running := self._deletions.get(device)) is not None and not running.done():
             return False
         if await self._must_wait_for_images(limit, device):
@@ -184,7 +183,7 @@ class BinReclaimer:
             with suppress(RuntimeCallError):  # A full disk may be why the runtime fails.
                 await self._remove_garbage()
         hogs: Collection[str] | None = None
-        while entries := await in_disk_thread(partial(self._deletable_entries, device)):
+        while entries := await self._deletable_entries(device):
             if hogs is None and len({entry.namespace for entry in entries}) > 1:
                 hogs = await self._hogs(limit)
             elif await in_disk_thread(limit.is_broken):
@@ -210,15 +209,12 @@ class BinReclaimer:
     def _devices_with_garbage(self) -> set[int]:
         return {os.stat(self._signal_directory(name)).st_dev for name in ("nodefs", "imagefs")}
 
-    def _deletable_entries(self, device: int) -> list[BinEntry]:
-        """The entries on this device that no task holds, oldest first. Blocks."""
+    async def _deletable_entries(self, device: int) -> list[BinEntry]:
+        """The entries on this device that are not protected and that no task holds, oldest first."""
         failed = {key for key, at in self._failed_at.items() if time.monotonic() - at < RETRY_SECONDS}
-        entries = (entry for entry in self._volumes.bin.entries() if entry.id not in failed)
-        return [
-            entry
-            for entry in entries
-            if self._volumes.holds.get(entry.id) is None and os.stat(entry.path.parent).st_dev == device
-        ]
+        entries = self._keeper.unprotected(await in_disk_thread(self._volumes.bin.entries))
+        free = [each for each in entries if each.id not in failed and self._volumes.holds.get(each.id) is None]
+        return await in_disk_thread(lambda: [each for each in free if os.stat(each.path.parent).st_dev == device])
 
 
 def _next_victim(oldest_first: list[BinEntry], hogs: Collection[str]) -> BinEntry:

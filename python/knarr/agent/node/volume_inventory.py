@@ -7,7 +7,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from knarr.conventions.bin_space import Amount, Disk, is_low
+from knarr.conventions.bin_space import Disk
 from knarr.kits.system.presence import exists
 
 from ..local_volumes import Lineage, LocalVolumes, Record
@@ -64,7 +64,6 @@ class VolumeInventory:
         for item in (*report["volumes"], *report["bin"]):
             with suppress(OSError):  # The item's disk is not mounted.
                 item["disk"] = disk_of(Path(item["path"]).parent)
-                item["is_disk_low"] = is_low(disks[item["disk"]], Amount())
         with suppress(OSError):
             # The default directory does not exist before the first volume. Until then, use its parent.
             if not local.is_disk_absent():

@@ -35,7 +35,6 @@ class Directory(TypedDict):
     metadata: NotRequired[str]
     files: NotRequired[int]  # known whenever `used` is known
     disk: NotRequired[str]  # a key of `disks`
-    is_disk_low: NotRequired[bool]  # whether the bin of that disk is being emptied
 
 
 class Entry(Directory):

@@ -94,8 +94,6 @@ def down(given: tuple[Selection, str], volumes: bool, yes: bool, timeout: int) -
     """Stop and remove the project's services. Its volumes stay.
 
     With -p, it needs no Compose file. With --profile, the services of other profiles stay."""
-    from knarr.client.bin_forecast import warnings_of_loss
-    from knarr.client.wire import finish
     from knarr.compose import removal
     from knarr.compose.identity import check_directory
     from knarr.compose.reader import read_project, read_project_name
@@ -105,8 +103,6 @@ def down(given: tuple[Selection, str], volumes: bool, yes: bool, timeout: int) -
 
     def confirm(claims: list[Object]) -> None:
         deleted.extend(map(name_of, claims))
-        for text in finish(warnings_of_loss(stored.client, claims)):
-            click.echo(f"warning: {text}", err=True)
         if not yes:
             confirm_on_terminal(f"Delete the data of {', '.join(deleted)} in the namespace {stored.namespace}?")
 

@@ -271,7 +271,7 @@ def discard(directory: str, data_dir: str | None) -> None:
     from knarr.cluster.volumes import commands
 
     name = os.path.basename(directory.rstrip("/"))
-    _Cluster(data_dir).run(lambda client: commands.discard(client, name, confirm_on_terminal))
+    _Cluster(data_dir).run(lambda client: commands.discard(client, name))
 
 
 @command.command()

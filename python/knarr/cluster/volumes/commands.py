@@ -7,7 +7,6 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
 
-from knarr.client.bin_forecast import BinProblem
 from knarr.client.errors import ApiError
 from knarr.client.protocol import Client
 from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS
@@ -136,7 +135,7 @@ async def purge(client: Client, names: Sequence[str], confirm: Callable[[str], N
         print("The bin is empty.")
 
 
-async def discard(client: Client, name: str, confirm: Callable[[str], None] = lambda question: None) -> None:
+async def discard(client: Client, name: str) -> None:
     """Put a directory that no claim has into the bin. `name` may end with @NODE."""
     inventory = await read_inventory(client, with_sizes=False)
     directory, _, node = name.partition("@")
@@ -147,9 +146,6 @@ async def discard(client: Client, name: str, confirm: Callable[[str], None] = la
         raise Refusal(f"a claim has {directory}", "deleting the claim puts its volume into the bin")
     if not matches:
         raise _not_found(f"no node has a directory {name}", inventory)
-    if matches[0].get("is_disk_low"):
-        print(f"warning: {directory}: {BinProblem('low-disk', matches[0]['node'])}", file=sys.stderr)
-        confirm("Delete it?")
     # A move of the directory's claim may be using the directory. Listing the claim makes this task wait for that move.
     claims = [matches[0]["claim"]] if matches[0]["claim"] else []
     await run(client, Request("discard", claims, {"directory": directory, "node": matches[0]["node"]}))

@@ -89,8 +89,6 @@ class Move:
             return f"is not kept, because the bin of node {node} is switched off"
         if entry is None:
             return f"is not kept: node {node} has already deleted it from its bin"
-        if entry.get("is_disk_low"):
-            return f"will not be kept while the disk on node {node} is too full for the bin"
         return f"is in the bin of node {node} as {entry_id}"
 
     async def _make_plan(self) -> bool:

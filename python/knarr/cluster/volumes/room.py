@@ -4,25 +4,23 @@
     has the user accepted each of those?  no --> end with a question
     delete them, oldest first and only as many as needed, so that the node does not choose others
 
-The option `accept` lists what the user gives up: an id for each bin entry, and a claim's name for its replaced data.
+The option `accept` lists what the user gives up: an id for each bin entry, and a claim's name for its replaced data
+on a node without a bin. Any other node keeps replaced data for at least an hour, so that needs no question.
 """
 
 from __future__ import annotations
 
-import json
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
-from knarr.agent.node.pressure import threshold_value
-from knarr.client.resources import NODES
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes import tasks
 from knarr.cluster.volumes.context import Context
 from knarr.cluster.volumes.inventory import read_node
 from knarr.cluster.volumes.questions import Question
 from knarr.conventions import bin_space
-from knarr.conventions.bin_space import Amount, Disk, Limits
+from knarr.conventions.bin_space import Amount, Disk
 from knarr.kits.text.byte_sizes import format_bytes
 from knarr.kits.text.timestamps import format_time
 
@@ -30,7 +28,6 @@ if TYPE_CHECKING:
     from knarr.agent.volume_jobs.messages import Directory, Disks, Entry
 
 MARGIN_FRACTION: Final = 0.02  # A copy can be a little larger than its original.
-_NO_LIMITS: Final[Limits] = {"available": 0, "reserve": 0, "floor": 0}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,18 +67,11 @@ def forecast(report: Disks, need: Need, in_use: set[str]) -> Forecast:
     spared = {*in_use, *need.copies, *need.sources}
     sources = [each for each in report["bin"] if need.keeps_sources and each["name"] in need.sources]
     replaced = [each for each in report["volumes"] if each["name"] in need.replaced and each["is_present"]]
-    later: dict[str, Directory] = {each["name"]: each for each in sources}
-    later |= {need.replaced[each["name"]]: each for each in replaced}
-    descriptions = {each["name"]: _describe(each) for each in sources}
-    for each in replaced:
-        claim = need.replaced[each["name"]]
-        descriptions[claim] = f"the present data of claim {claim} ({_size(each)})"
-    lost = set() if report.get("has_bin", True) else set(need.replaced.values())
+    lost: set[str] = set()
     for key, disk in report["disks"].items():
         amount = need.amount if key == report.get("new_disk") else Amount()
         entries = [each for each in report["bin"] if each.get("disk") == key and each["name"] not in spared]
-        sizes = {each["name"]: amount_of(each) for each in entries}
-        sizes |= {name: amount_of(each) for name, each in later.items() if each.get("disk") == key}
+        sizes = {each["name"]: amount_of(each) for each in (*entries, *sources) if each.get("disk") == key}
         with_margin = Amount(*(int(each * (1 + MARGIN_FRACTION)) for each in amount))
         lost.update(bin_space.lost_entries(disk, sizes, with_margin))
         # Only a disk that this task writes to counts. Any other disk loses its entries with or without the task.
@@ -90,8 +80,13 @@ def forecast(report: Disks, need: Need, in_use: set[str]) -> Forecast:
             for each in found.first:
                 amount = amount.minus(amount_of(each))
             _require_fit(disk, amount, need)
-            found.stays_low = bin_space.is_low(disk, amount)
-    found.later = {name: text for name, text in descriptions.items() if name in lost}
+        if any(amount) or any(each.get("disk") == key for each in replaced):
+            found.stays_low |= bin_space.is_low(disk, amount)
+    found.later = {each["name"]: _describe(each) for each in sources if each["name"] in lost}
+    if not report.get("has_bin", True):
+        for each in replaced:
+            claim = need.replaced[each["name"]]
+            found.later[claim] = f"the present data of claim {claim} ({_size(each)})"
     return found
 
 
@@ -111,28 +106,24 @@ async def secure(context: Context, need: Need) -> set[str]:
     tried: set[str] = set()
     while True:
         report = await read_node(context.client, need.node, with_sizes=True)
-        if is_estimate := "disks" not in report:
-            await _estimate_disk(context, need.node, report)
-            context.say(f"warning: node {need.node} runs an older release, so what its bin loses is only an estimate")
         in_use = await _subtract_other_tasks(context, need.node, report)
         found = forecast(report, need, in_use | tried)
         _require_accepted(context, need, found.losses, report.get("has_bin", True))
-        if is_estimate or not found.first:
+        if not found.first:
             break
         entry = found.first[0]
         if entry["name"] in (await (await context.agent(need.node)).purge({"entries": [entry["name"]]}))["purged"]:
             context.say(f"to make room, deleted {_describe(entry)} from the bin of node {need.node}")
         tried.add(entry["name"])
-    if found.stays_low:
-        context.say(f"warning: the copy leaves node {need.node} low on disk space, so its bin keeps nothing")
+    warning = f"warning: node {need.node} is left low on disk space, so its bin keeps data for only an hour"
+    if found.stays_low and report.get("has_bin", True) and warning not in context.state.messages:
+        context.say(warning)
     return set(found.later)
 
 
 async def require_free(context: Context, need: Need) -> None:
     """Raises Refusal unless the node has room without deleting bin entries. Also raises ApiError. Changes nothing."""
     report = await read_node(context.client, need.node, with_sizes=True)
-    if "disks" not in report:
-        await _estimate_disk(context, need.node, report)
     in_use = await _subtract_other_tasks(context, need.node, report)
     if losses := forecast(report, need, in_use).losses:
         message = f"node {need.node} is short of disk space, so its bin would lose {'; '.join(losses.values())}"
@@ -181,25 +172,6 @@ async def _subtract_other_tasks(context: Context, node: str, report: Disks) -> s
             disk["space"]["available"] -= max(left.bytes, 0)
             disk["inodes"]["available"] -= max(left.files, 0)
     return in_use
-
-
-async def _estimate_disk(context: Context, node: str, report: Disks) -> None:
-    """Estimate the disk for an agent of release 0.5, which reports only the disk of its data directory.
-
-    This assumes that everything is on that disk. The agent itself refuses a copy that does not fit."""
-
-    async def read(path: str) -> bytes:
-        return await context.client.request("GET", NODES.path("", node, f"proxy/{path}"), params={})
-
-    disk = json.loads(await read("stats/summary"))["node"]["fs"]
-    thresholds = json.loads(await read("configz"))["kubeletconfig"]["evictionHard"]
-    limits = ["5%", *(thresholds.get(f"{name}.available", "0") for name in ("nodefs", "imagefs"))]
-    reserve = max(threshold_value(each, disk["capacityBytes"]) for each in limits)
-    space: Limits = {"available": disk["availableBytes"], "reserve": reserve, "floor": 0}
-    report["disks"] = {"data": {"space": space, "inodes": _NO_LIMITS.copy()}}
-    report["new_disk"] = "data"
-    for item in (*report["volumes"], *report["bin"]):
-        item["disk"] = "data"
 
 
 def _size(item: Directory) -> str:

@@ -11,7 +11,6 @@ from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.printers.output import DRY_RUN, PRINT, dry_run_mode, result_printer
 from knarr.kubectl.resource.builder import ALL, FILES, SELECTOR
-from knarr.kubectl.resource.data_at_stake import confirm_scaling
 from knarr.kubectl.resource.mutation import RECORD, mutation_params, patch_cause
 from knarr.kubectl.resource.update import fetch_all
 from knarr.kubectl.session import Object, Place, Session
@@ -32,8 +31,6 @@ def _scale(session: Session, line: Line) -> None:
         raise CommandError("cannot use --resource-version with multiple resources")
     if not items:
         raise_all(errors or [CommandError("no objects passed to scale")])
-    for _, item, _ in items if how == "none" else ():
-        confirm_scaling(session, item, flags.replicas)
     for place, item, _ in items:
         replicas = flags.replicas
         if how != "client":

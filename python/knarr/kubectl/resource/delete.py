@@ -104,7 +104,7 @@ def delete_objects(
 def confirm_deletion(session: Session, places: Iterable[Place], how: DeleteOptions) -> None:
     """Ask the user to confirm if data would be lost for good. Raises CommandError if the user declines."""
     if how.dry == "none":
-        confirm_loss_of_data(session, places, orphans=how.propagation == "Orphan")
+        confirm_loss_of_data(session, places)
 
 
 def delete_object(session: Session, place: Place, how: DeleteOptions) -> str:

@@ -32,7 +32,7 @@ class DiskWithBin(SmallDisk):
             Observation(inodes.available - 10 * len(entries), inodes.capacity),
         )
 
-    def discard(self, claim, percent, age_days=0):
+    def discard(self, claim, percent, age_days=0.5):
         return discard(self.local, claim, os.urandom(percent * 40 * KIB), age_days)
 
 
@@ -66,6 +66,17 @@ async def test_the_oldest_entries_go_instead_of_a_pod(disk, free_percent, first)
     assert binned(disk.local) == ["a/new"] and await disk.new_pod("scratch") == "Running"
     [old, middle] = (call.args[2] for call in record.call_args_list if call.args[1] == "VolumePurged")
     assert "c/old" in old and "b/middle" in middle and "low on space" in old
+
+
+@pytest.mark.parametrize("disk", [None, {"nodefs.available": "10%"}], ids=["shares", "pressure"], indirect=True)
+async def test_a_volume_stays_for_its_first_hour_on_a_full_disk(disk):
+    disk.discard("a/earlier", 1, age_days=61 / 1440)
+    disk.discard("a/recent", 1, age_days=50 / 1440)
+    disk.discard("a/now", 1, age_days=0)
+    disk.free_inodes = 30
+    await disk.check(3)
+    await disk.node.agent.bin_reclaimer.check([disk.local.default])
+    assert binned(disk.local) == ["a/recent", "a/now"]
 
 
 async def test_the_bin_gives_way_for_inodes(disk):
@@ -132,17 +143,17 @@ async def test_deleting_a_claim_does_not_lift_the_limits_of_a_namespace(disk, sl
     assert "used up its share" in await disk.new_pod("db")
 
 
-async def test_a_claim_that_is_deleted_during_the_scan_saves_the_pod(disk):
+async def test_an_entry_that_becomes_deletable_during_the_scan_saves_the_pod(disk):
     accounting = disk.node.agent.disk_monitor.disk
     scan = accounting.usage_by_signal
 
-    async def scan_while_a_claim_is_deleted(*arguments):
+    async def scan_and_add_an_entry(*arguments):
         usages = await scan(*arguments)
         disk.discard("a/data", 12)
         disk.free_percent += 12
         return usages
 
-    accounting.usage_by_signal = scan_while_a_claim_is_deleted
+    accounting.usage_by_signal = scan_and_add_an_entry
     assert await disk.check(8) == [] and binned(disk.local) == []
 
 

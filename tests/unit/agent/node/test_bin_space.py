@@ -8,7 +8,7 @@ from knarr.agent.node import bin_reclaimer
 from knarr.agent.node.pressure import Observation
 from knarr.agent.node.volume_inventory import VolumeInventory
 from knarr.agent.node.volume_sizes import VolumeSizes
-from knarr.conventions.bin_space import Amount, lost_entries
+from knarr.conventions.bin_space import Amount, is_low, lost_entries
 
 from tests.unit.agent.node.test_bin_reclaimer import disk  # noqa: F401
 from tests.unit.agent.node.test_disk_shares import KIB
@@ -20,7 +20,7 @@ CLAIMS = ["c/old", "b/middle", "a/new"]
 @pytest.mark.parametrize(("percent", "count"), [(20, 0), (25, 1), (29, 2), (33, 3)])
 async def test_the_forecast_names_the_entries_that_the_node_deletes(disk, percent, count):  # noqa: F811
     for index, claim in enumerate(CLAIMS):
-        disk.discard(claim, 4, 2 - index)
+        disk.discard(claim, 4, 3 - index)
     measure = disk.node.agent.parts.housekeeping.bin_reclaimer.measure
     report = await VolumeInventory(disk.local, VolumeSizes(), 86400, measure).read(with_sizes=True)
     entries = {each["claim"]: Amount(each["used"]) for each in report["bin"]}
@@ -29,14 +29,14 @@ async def test_the_forecast_names_the_entries_that_the_node_deletes(disk, percen
     assert sorted(binned(disk.local)) == sorted(CLAIMS[count:])
 
 
-@pytest.mark.parametrize(("free_percent", "is_low"), [(16, False), (14, True)])
-async def test_a_disk_is_low_by_the_threshold_for_eviction(disk, free_percent, is_low):  # noqa: F811
+@pytest.mark.parametrize(("free_percent", "expected"), [(16, False), (14, True)])
+async def test_a_disk_is_low_by_the_threshold_for_eviction(disk, free_percent, expected):  # noqa: F811
     disk.discard("a/b", 0)
     disk.free_percent = free_percent
     measure = disk.node.agent.parts.housekeeping.bin_reclaimer.measure
     disk.local.holds.renew(disk.local.bin.entries()[0].id, "restored")
     report = await VolumeInventory(disk.local, VolumeSizes(), 0, measure).read(with_sizes=False)
-    assert (report["bin"][0]["is_disk_low"], report["has_bin"]) == (is_low, False)
+    assert (is_low(report["disks"][report["bin"][0]["disk"]], Amount()), report["has_bin"]) == (expected, False)
 
 
 @pytest.mark.parametrize(

@@ -101,7 +101,7 @@ async def test_an_entry_that_cannot_be_deleted_is_reported_until_it_is_gone():
     attempts = []
     events = Steps()
     health = TaskHealth()
-    entries = [Fake(id="1", time=EPOCH, reason="deleted", path="path", claim="shop/data")]
+    entries = [Fake(id="1", time=EPOCH, reason="deleted", is_whole=True, path="path", claim="shop/data")]
     volumes = Fake(bin=Fake(entries=entries.copy), purge=purge)
     keeper = bin_keeper.BinKeeper(volumes, Fake(node=events.of("event")), 100, lambda: EPOCH, elapsed)
     async with running(supervise("bin", keeper.run, health=health)):

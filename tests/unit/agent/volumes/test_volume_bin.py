@@ -125,6 +125,22 @@ class Clocks:
         await self._keeper.expire()
         return binned(self._local)
 
+    def unprotected(self) -> list[str]:
+        return [entry.claim for entry in self._keeper.unprotected(self._local.bin.entries())]
+
+
+@pytest.mark.parametrize("jump", [0, DAY, -DAY])
+async def test_an_entry_is_protected_for_an_hour_whatever_the_wall_clock_does(local: LocalVolumes, jump) -> None:
+    discard(local)
+    local.begin_copy("0000abcd", "ns/abandoned")
+    clocks = Clocks(local)
+    await clocks.after(0)
+    clocks.wall += jump
+    await clocks.after(3000)
+    assert clocks.unprotected() == ["ns/abandoned"]
+    await clocks.after(601)
+    assert sorted(clocks.unprotected()) == ["ns/abandoned", "ns/data"]
+
 
 async def test_an_entry_expires_with_an_event(local: LocalVolumes) -> None:
     entry_id, clocks = discard(local), Clocks(local)

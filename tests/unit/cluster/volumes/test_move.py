@@ -259,11 +259,8 @@ async def test_the_node_of_a_volume_is_found_by_its_label(world):
     assert name_of(await objects.node_of(world.api, world.volume())) == "renamed"
 
 
-@pytest.mark.parametrize(
-    ("setting", "value", "words"), [("other_bytes", 1 << 40, "too full"), ("retention_seconds", 0, "switched off")]
-)
 @on_jumping_clock
-async def test_a_move_does_not_promise_an_old_directory_that_the_bin_drops(world, setting, value, words):
-    setattr(world.hosts["a"], setting, value)
+async def test_a_move_does_not_promise_an_old_directory_that_the_bin_drops(world):
+    world.hosts["a"].retention_seconds = 0
     state = await world.run("move", node="b")
-    assert words in state.messages[-1] and "is in the bin" not in state.messages[-1]
+    assert "switched off" in state.messages[-1] and "is in the bin" not in state.messages[-1]

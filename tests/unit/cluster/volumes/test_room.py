@@ -44,25 +44,22 @@ def assert_nothing_happened(world):
     assert not any(step.startswith(("fetch", "receive", "delete pods")) for step in world.steps)
 
 
-@pytest.mark.parametrize("is_old", [False, True])
-@pytest.mark.parametrize(("free", "count"), [(36, 0), (34, 1), (29, 2), (24, 3)])
+@pytest.mark.parametrize(("free", "count"), [(36, 0), (34, 1), (29, 2), (24, 2)])
 @on_jumping_clock
-async def test_a_restore_lists_what_the_bin_would_lose_and_needs_all_of_it_accepted(world, free, count, is_old):
-    world.hosts["a"].is_old = is_old
+async def test_a_restore_lists_what_the_bin_would_lose_and_needs_all_of_it_accepted(world, free, count):
     await world.back_up()
     binned = [add_to_bin(world, "old", 5), add_to_bin(world, "new", 5)]
     leave_free(world, free)
     world.add_pod()
-    lost = [*binned, CLAIM][:count]
+    lost = binned[:count]
     for accepted in ([], lost[:-1]) if lost else ():
         assert accepted_in(await world.restore(stop_pods=True, accept=accepted)) == lost
         assert_nothing_happened(world)
         assert entries(world) == binned
     state = await world.restore(stop_pods=True, accept=[*binned, CLAIM] if lost else [])
     said = "\n".join(state.messages)
-    assert (state.phase, "only an estimate" in said) == ("done", is_old)
-    assert entries(world)[:-1] == (binned if is_old else binned[count:])
-    assert ("is not kept" in said, "to take this back" in said) == (count == 3, count < 3)
+    assert (state.phase, entries(world)[:-1]) == ("done", binned[count:])
+    assert "to take this back" in said and said.count("keeps data for only an hour") == (free == 24)
 
 
 @on_jumping_clock
@@ -90,27 +87,24 @@ async def test_a_copy_of_an_entry_does_not_cost_that_entry_unasked(world):
     assert (await world.restore()).phase == "done"
 
 
-@pytest.mark.parametrize("cause", ["low disk", "no bin"])
 @pytest.mark.parametrize("node", ["a", "b"])
 @on_jumping_clock
-async def test_data_is_not_replaced_unasked_if_its_node_would_not_keep_it(world, cause, node):
+async def test_data_is_not_replaced_unasked_if_its_node_has_no_bin(world, node):
     await world.back_up()
     entry = add_to_bin(world, "other", 0, "b")
-    if cause == "no bin":
-        world.hosts["a"].retention_seconds = 0
-    else:
-        leave_free(world, 14 if node == "b" else 30)
+    world.hosts["a"].retention_seconds = 0
     assert accepted_in(await world.restore(node=node)) == [CLAIM]
     assert (await world.restore(node=node, accept=[CLAIM])).phase == "done" and entry in entries(world, "b")
 
 
+@pytest.mark.parametrize("node", ["a", "b"])
 @on_jumping_clock
-async def test_a_disk_that_fills_during_the_copy_stops_no_pod(world):
+async def test_replaced_data_goes_into_the_bin_of_a_disk_that_fills_during_the_copy(world, node):
     await world.back_up()
-    world.add_pod()
     world.at("end of the fetch", lambda: leave_free(world, 14))
-    assert accepted_in(await world.restore(stop_pods=True)) == [CLAIM]
-    assert (world.pods(), entries(world)) == (["db"], [])
+    state = await world.restore(node=node)
+    assert (state.phase, [reason for reason, _ in world.bin("a")]) == ("done", ["replaced"])
+    assert any("node a is left low on disk space" in each for each in state.messages)
 
 
 @on_jumping_clock
@@ -189,16 +183,3 @@ async def test_a_diverged_directory_on_the_new_node_is_not_put_into_the_bin(worl
     assert "--from pvc-data@a --as shop/data-old" in state.hint and entries(world) == []
     await world.restore("shop/data-old", source="pvc-data@a")
     assert (await world.run("move", node="a")).phase == "done"
-
-
-@on_jumping_clock
-async def test_discard_asks_if_the_bin_would_not_keep_the_directory(world, capsys):
-    def decline(question):
-        raise Refusal(question)
-
-    world.forget_claim()
-    leave_free(world, 10)
-    with pytest.raises(Refusal, match="Delete it"):
-        await commands.discard(world.api, "pvc-data", decline)
-    assert "deleted for good, because the disk on a is too full" in capsys.readouterr().err
-    assert entries(world) == []

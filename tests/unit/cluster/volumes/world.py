@@ -16,7 +16,6 @@ from functools import cache
 from types import SimpleNamespace
 
 from knarr.agent.local_volumes import Lineage, LocalVolumes, Record
-from knarr.agent.node.pressure import THRESHOLDS
 from knarr.agent.node.volume_inventory import VolumeInventory
 from knarr.agent.node.volume_sizes import VolumeSizes
 from knarr.agent.volume_holds import Holds
@@ -88,13 +87,9 @@ class Api(MemoryApi):
         if error := self._world.hosts[name].error:
             raise error
         host = self._world.hosts[name]
-        if path.endswith("/summary"):
-            return json.dumps({"node": {"fs": {"availableBytes": host.available(), "capacityBytes": host.capacity}}})
-        if path.endswith("/configz"):
-            return json.dumps({"kubeletconfig": {"evictionHard": dict(THRESHOLDS)}})
         inventory = VolumeInventory(host.volumes, VolumeSizes(), host.retention_seconds, host.measure)
         report = await inventory.read(params["sizes"] == "true")
-        return json.dumps({key: report[key] for key in ("volumes", "bin")} if host.is_old else report)
+        return json.dumps(report)
 
 
 class Host:
@@ -107,7 +102,6 @@ class Host:
         self.capacity = 1 << 40
         self.other_bytes = 0  # on the same disk, beside the volumes
         self.retention_seconds = 3 * 86400
-        self.is_old = False  # whether its agent is of release 0.5
 
     def available(self):
         files = (path for path in self.volumes.default.rglob("file"))
