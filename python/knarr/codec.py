@@ -8,6 +8,8 @@ is 420, and dates stay strings.
 
 from __future__ import annotations
 
+import sys
+
 from knarr._core import (
     CodecError,
     JsonError,
@@ -45,3 +47,9 @@ __all__ = [
     "yaml_nodes",
     "yaml_parse_all",
 ]
+
+#: A value may be nested 512 levels deep, and the functions that compare, copy or print it take several frames for
+#: each level. Python's default allows only 1,000 frames. They are on the heap, so a higher limit is safe.
+_FRAMES_MIN = 10_000
+
+sys.setrecursionlimit(max(sys.getrecursionlimit(), _FRAMES_MIN))

@@ -22,7 +22,8 @@ from knarr.client.kubeconfig_file import SECTIONS, read
 from knarr.client.kubeconfig_file import ConfigError as ConfigError
 from knarr.client.local_cluster import ADMIN_KUBECONFIG, access_hint, admin_kubeconfig
 from knarr.kits.objects import Object
-from knarr.kits.system.presence import exists
+from knarr.kits.system.bounded_read import read_file
+from knarr.kits.system.presence import exists, is_file
 
 IN_CLUSTER = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 _EXEC_EXTENSION = "client.authentication.k8s.io/exec"
@@ -179,15 +180,17 @@ def _build_connection(merged: Object, chosen: Object, where: str) -> Connection:
     server = cluster["server"].rstrip("/")
     basic = f"{user['username']}:{user.get('password') or ''}" if user.get("username") else ""
     ca = _read_data_or_file(cluster, "certificate-authority")
-    is_ca_in_file = ca and not cluster.get("certificate-authority-data")
+    ca_file = cluster[""] / (cluster.get("certificate-authority") or "")
+    is_ca_in_file = ca and not cluster.get("certificate-authority-data") and is_file(ca_file)
+    token, token_file = _token_and_file(user)
     return Connection(
         servers=(server,),
         ca=ca,
-        ca_file=(str(cluster[""] / cluster["certificate-authority"]), ca) if is_ca_in_file else None,
+        ca_file=(str(ca_file), ca) if is_ca_in_file else None,
         certificate=_read_data_or_file(user, "client-certificate"),
         key=_read_data_or_file(user, "client-key"),
-        token=user.get("token") or "",
-        token_file=str(user[""] / user["tokenFile"]) if user.get("tokenFile") else "",
+        token=token,
+        token_file=token_file,
         server_name=cluster.get("tls-server-name") or "",
         insecure=bool(cluster.get("insecure-skip-tls-verify")),
         namespace=chosen.get("namespace") or "default",
@@ -197,6 +200,24 @@ def _build_connection(merged: Object, chosen: Object, where: str) -> Connection:
         proxy=cluster.get("proxy-url") or proxy_of_environment(server),
         headers=_impersonation_headers(user, f"{where}: user {chosen.get('user')!r}"),
     )
+
+
+def _token_and_file(user: Object) -> tuple[str, str]:
+    """The user's token, and the file from which the core renews it. A pipe can be read only once."""
+    if not user.get("tokenFile"):
+        return user.get("token") or "", ""
+    file = user[""] / user["tokenFile"]
+    if not os.access(file, os.R_OK):  # The first request reports this, unless a flag replaces the credentials.
+        return user.get("token") or "", str(file)
+    content = read_file(file)
+    if is_file(file):
+        return user.get("token") or "", str(file)
+    return content.decode(errors="replace").strip(), ""
+
+
+def renewable_files(certificate: str, key: str) -> tuple[str, str] | None:
+    """The value of `Connection.files`: None if one of the two cannot be read again, such as a pipe."""
+    return (certificate, key) if is_file(Path(certificate)) and is_file(Path(key)) else None
 
 
 def _has_credentials(user: Object) -> bool:
@@ -232,7 +253,7 @@ def _read_data_or_file(section: Object, field_name: str) -> bytes:
     if data:
         return base64.b64decode(data, validate=True)
     name = section.get(field_name)
-    return (section[""] / name).read_bytes() if name else b""
+    return read_file(section[""] / name) if name else b""
 
 
 def _client_certificate_files(user: Object) -> tuple[str, str] | None:
@@ -240,7 +261,7 @@ def _client_certificate_files(user: Object) -> tuple[str, str] | None:
     if not all(names) or any(user.get(f"{name}-data") for name in ("client-certificate", "client-key")):
         return None
     certificate, key = (str(user[""] / name) for name in names if name)
-    return certificate, key
+    return renewable_files(certificate, key)
 
 
 def _exec_plugin_config(user: Object, cluster: Object, server: str) -> Object:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from knarr.files.documents import check_types, documents
+from knarr.kits.system.bounded_read import LARGE_FILE_BYTES_MAX, read_file
 
 #: The lists of a kubeconfig, and the name under which each entry has its content.
 SECTIONS: Final = {"clusters": "cluster", "contexts": "context", "users": "user"}
@@ -65,7 +66,7 @@ class ConfigError(ValueError):
 
 def read(file: Path) -> dict[str, Any]:
     """The document in a file; empty for an empty file. Raises ConfigError, OSError."""
-    data = file.read_bytes()
+    data = read_file(file, LARGE_FILE_BYTES_MAX)
     try:
         document: dict[str, Any] = next(documents(data), {})
     except ValueError as error:

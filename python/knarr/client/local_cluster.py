@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Final
 
 from knarr.client.kubeconfig_file import ConfigError
+from knarr.kits.system.bounded_read import read_file
 
 ROOT_DATA_DIR: Final = "/var/lib/knarr"
 HOST_CONFIG: Final = "/etc/knarr/config.yaml"
@@ -28,7 +29,7 @@ def admin_kubeconfig() -> Path:
     from knarr.files.own_files import FileError, syntax_trees
 
     try:
-        entries = [entry for root in syntax_trees(Path(HOST_CONFIG).read_bytes()) for entry in root.entries]
+        entries = [entry for root in syntax_trees(read_file(HOST_CONFIG)) for entry in root.entries]
     except FileError as error:
         raise ConfigError(f"{HOST_CONFIG}, {error}") from None
     directory = next((value.text.strip() for key, value in entries if key.text == "data-dir"), ROOT_DATA_DIR)

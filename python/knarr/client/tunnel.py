@@ -17,13 +17,13 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from math import ceil
-from pathlib import Path
 from tempfile import NamedTemporaryFile
 from typing import Any, Final, NamedTuple
 from urllib.parse import urlsplit
 
 from knarr.client.kubeconfig import ConfigError, Connection
 from knarr.kits.crypto.tls import client_context, unverified_context
+from knarr.kits.system.bounded_read import read_file
 from knarr.kits.text.timestamps import parse_time
 
 _EXPIRY_MARGIN: Final = timedelta(seconds=10)
@@ -123,7 +123,7 @@ class Tunnel:
             if self._login is None or (self._login.expires and self._login.expires < now + _EXPIRY_MARGIN):
                 self._login = _run_plugin(found.exec)
             return self._login
-        token = Path(found.token_file).read_text().strip() if found.token_file else found.token
+        token = read_file(found.token_file).decode().strip() if found.token_file else found.token
         return _Credentials(token, (found.certificate + b"\n" + found.key).decode() if found.certificate else "", None)
 
     def _tls_context(self, certificate: str) -> ssl.SSLContext:

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from knarr.kits.system.bounded_read import read_file
 from knarr.kits.system.presence import is_file
 
 #: The OCI format, which is buildah's default, has no place for SHELL, HEALTHCHECK and ONBUILD.
@@ -54,7 +55,7 @@ def prepare(arguments: Sequence[str], scratch: Path) -> Invocation:
     file = arguments[0].removeprefix("--file=")
     # Use --pull=always, because buildah's plain --pull (its default) does not update a local base image.
     rest = ["--pull=always" if each == "--pull" else each for each in arguments[1:]]
-    text = "" if file == "-" else Path(file).read_bytes().decode(errors="surrogateescape")
+    text = "" if file == "-" else read_file(file).decode(errors="surrogateescape")
     plain = text
     for flag in _SPEED_FLAGS:
         plain = flag.sub(r"\1", plain)

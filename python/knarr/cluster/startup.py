@@ -13,7 +13,6 @@ import re
 from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
 from knarr.cluster import address
@@ -44,6 +43,7 @@ from knarr.cluster.settings.config_file import ConfigFile
 from knarr.cluster.settings.setting import OFF, describe_value, flag_of, visible_flags, whole_value
 from knarr.cluster.settings.validation import check_grace_fits, validate
 from knarr.cluster.waiting import Say
+from knarr.kits.system.bounded_read import read_file
 from knarr.kits.system.presence import exists
 
 
@@ -121,7 +121,7 @@ def refuse_emptied_file(file: ConfigFile, saved: Mapping[str, Any]) -> None:
     fields = saved.get("file_fields")
     if file.values or not fields or file.path != saved.get("config_file") or not os.path.isfile(file.path):
         return
-    if not Path(file.path).read_bytes().strip():
+    if not read_file(file.path).strip():
         keys = ", ".join(config_file.documented_key(flag_of(name)[2:]) for name in fields)
         hint = "write it again: config.json in the data directory has the values. For the defaults, write {} into it"
         raise Refusal(f"{file.path} is empty, but had {keys} at the last start", hint)

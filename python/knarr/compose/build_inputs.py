@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import Final
 
 from knarr.compose.builds import Build
+from knarr.kits.system.bounded_read import read_file
 from knarr.kits.system.presence import is_file
 
 _BYTES_MAX: Final = 2 << 30  # A larger context is not read.
@@ -23,7 +24,7 @@ _NOTHING: Final = "(?!)"
 
 def dockerfile_of(build: Build) -> str:
     """The text of the build's Dockerfile. Raises OSError."""
-    return build.inline or Path(build.file).read_text(errors="replace")
+    return build.inline or read_file(build.file).decode(errors="replace")
 
 
 def inputs_digest(build: Build) -> str | None:
@@ -63,7 +64,8 @@ def _ignore_lines(build: Build) -> list[str]:
     rivals = (f"{build.folder}/.containerignore", f"{build.file}.dockerignore", f"{build.file}.containerignore")
     if not is_file(file) or any(map(os.path.exists, rivals)):
         return []
-    lines = [each.strip() for each in file.read_text(errors="replace").split("\n") if not each.startswith("#")]
+    text = read_file(file).decode(errors="replace")
+    lines = [each.strip() for each in text.split("\n") if not each.startswith("#")]
     if any(each.startswith("!") and re.search(r"[\[\\]", each) for each in lines):
         return []
     return [each for each in lines if each and not re.search(r"[\[\\]", each)]

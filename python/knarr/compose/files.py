@@ -12,6 +12,7 @@ from knarr.compose.names import without_empty
 from knarr.compose.service import Service
 from knarr.compose.variables import encode
 from knarr.kits.objects import Object
+from knarr.kits.system.bounded_read import TooLargeError, read_file
 
 #: A ConfigMap or Secret holds 1 MiB.
 COPIES_BYTES_MAX: Final = 1_000_000
@@ -32,8 +33,7 @@ class Copy(NamedTuple):
 def read_copy(path: Path, target: str) -> Copy:
     """Read a file that is to be copied to `target` in the container. Raises OSError."""
     status = path.stat()
-    with path.open("rb") as file:
-        data = file.read(COPIES_BYTES_MAX + 1)
+    data = read_file(path, 1 << 20)
     mode = stat.S_IMODE(status.st_mode) & 0o777
     is_private = not mode & stat.S_IROTH or ".env" in path.name or b"PRIVATE KEY" in data
     # The copy is owned by root. Make it readable by all users, so that the original's owner can still use it.
@@ -64,18 +64,20 @@ class Files:
     def __init__(self, service: Service) -> None:
         self._service = service
         self._copies: dict[str, Copy] = {}
+        self._bytes = 0
         for section in (_SECRETS, _CONFIGS):
             for use in service.keys.items(section, "source"):
                 self._add_declared(section, use)
 
     def has_room_for(self, copy: Copy) -> bool:
-        return sum(len(each.data) for each in (*self._copies.values(), copy)) <= COPIES_BYTES_MAX
+        return self._bytes + len(copy.data) <= COPIES_BYTES_MAX
 
     def add(self, copy: Copy) -> None:
         key = re.sub(r"[^-._a-zA-Z0-9]|^\.(?=\.)", "_", Path(copy.target).name)[:200]
         while key in self._copies:
             key = f"{len(self._copies)}-{key}"
         self._copies[key] = copy
+        self._bytes += len(copy.data)
 
     def _add_declared(self, section: str, use: Keys) -> None:
         name = use.get("source")
@@ -108,7 +110,8 @@ class Files:
             try:
                 return read_copy(Path(file), target)
             except OSError as error:
-                source.refuse("file", f"{file}: {error.strerror}", "name a file that you can read")
+                hint = "use a bind mount" if isinstance(error, TooLargeError) else "name a file that you can read"
+                source.refuse("file", f"{file}: {error.strerror}", hint)
                 return None
         if variable := source.get("environment"):
             source.get("content")  # Some releases of Compose repeat the value here.
@@ -117,8 +120,7 @@ class Files:
                 return None
             return Copy(target, value.encode(), _READABLE, is_private=True)
         content = source.get("content", "")
-        written = [each.get("content") for each in (project.written.get(_CONFIGS) or {}).values()]
-        return Copy(target, content.encode(), _READABLE, is_private=content not in written)
+        return Copy(target, content.encode(), _READABLE, is_private=content not in project.written_configs)
 
     def _group(self, is_private: bool) -> dict[str, Copy]:
         return {key: copy for key, copy in self._copies.items() if copy.is_private == is_private}

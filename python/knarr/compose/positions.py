@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterator, Sequence
+from functools import cached_property, lru_cache
 from pathlib import Path
 
-from knarr.codec import YamlError, yaml_nodes
+from knarr.codec import CodecError, YamlNode, yaml_nodes
+from knarr.kits.system.bounded_read import read_file
 
 
 def position_of(files: Sequence[Path], title: str, keys: Sequence[str] = ()) -> str:
@@ -30,12 +32,34 @@ def position_of(files: Sequence[Path], title: str, keys: Sequence[str] = ()) -> 
 def _lines(file: Path, path: Sequence[str]) -> Iterator[int]:
     """The line number of each key in `path`. Stops at the first key that the file lacks."""
     try:
-        node = yaml_nodes(file.read_bytes())[0]
-    except OSError, YamlError, IndexError:
+        status = file.stat()
+        key = _top_level(file, (status.st_ino, status.st_size, status.st_mtime_ns))
+    except OSError:
         return
     for name in path:
-        entry = next((each for each in node.entries if each[0].text == name), None)
-        if entry is None:
+        if name not in key.inner:
             return
-        key, node = entry
+        key = key.inner[name]
         yield key.line
+
+
+class _Key:
+    """A key's line, and the keys of its value."""
+
+    def __init__(self, line: int, value: YamlNode | None) -> None:
+        self.line = line
+        self._value = value
+
+    @cached_property
+    def inner(self) -> dict[str, _Key]:
+        entries = self._value.entries if self._value else []
+        return {key.text: _Key(key.line, value) for key, value in reversed(entries)}
+
+
+@lru_cache(maxsize=32)
+def _top_level(file: Path, _version: tuple[int, ...]) -> _Key:
+    """Parse a file once for each version of it, because every warning asks for a position. Raises OSError."""
+    try:
+        return _Key(0, yaml_nodes(read_file(file))[0])
+    except CodecError, IndexError:
+        return _Key(0, None)

@@ -6,15 +6,17 @@ import json
 import os
 import re
 import subprocess
-import sys
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from functools import cache
+from functools import cache, cached_property
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from knarr.cluster.refusal import Refusal
 from knarr.codec import yaml_load_all
+from knarr.compose.input_limits import check_inputs
+from knarr.files.limits import LimitError, naming_limits
+from knarr.kits.system.bounded_read import read_stdin
 from knarr.kits.system.presence import is_file
 
 PROGRAMS: Final = (("docker", "compose"), ("docker-compose",))
@@ -75,7 +77,7 @@ def _candidates(directory: Path) -> list[Path]:
     return [directory / name for name in DEFAULT_FILES]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Project:
     config: Mapping[str, Any]  # in Compose's canonical form, with the services of the active profiles
     written: Mapping[str, Any]  # the configuration before variables and env files are filled in; empty if unknown
@@ -89,10 +91,19 @@ class Project:
     def name(self) -> str:
         return str(self.config["name"])
 
+    @cached_property
+    def written_configs(self) -> frozenset[str | None]:
+        """The contents of the configs, as the Compose files have them."""
+        return frozenset(each.get("content") for each in (self.written.get("configs") or {}).values())
+
 
 def read_project(selection: Selection, services: Sequence[str] = ()) -> Project:
     """Read a project. services: the services that the user has named. Their profiles become active. Raises Refusal."""
-    text = sys.stdin.buffer.read() if "-" in selection.files else b""
+    text = read_stdin() if "-" in selection.files else b""
+    try:
+        check_inputs(selection.paths(), text, selection.env_files, selection.project_directory())
+    except LimitError as error:
+        raise Refusal(str(error)) from None
     every_profile = replace(selection, profiles=["*"])
     titles = frozenset(_output(_config(every_profile, text, "--services")).split())
     if unknown := [each for each in services if each not in titles]:
@@ -205,7 +216,12 @@ def _output(result: subprocess.CompletedProcess[bytes]) -> str:
 
 
 def _parse(result: subprocess.CompletedProcess[bytes]) -> dict[str, Any]:
-    return dict(_with_single_dollars(yaml_load_all(_output(result))[0]))
+    try:
+        with naming_limits():
+            config = yaml_load_all(_output(result))[0]
+    except LimitError as error:
+        raise Refusal(f"the project cannot be read: {error}") from None
+    return dict(_with_single_dollars(config))
 
 
 def _with_single_dollars(value: Any) -> Any:

@@ -30,6 +30,7 @@ class Variables:
         self._service = service
         self._public: dict[str, str] = {}
         self._private: dict[str, str] = {}
+        self._written_json: dict[str, str] = {}
         written = _as_mapping(service.written("environment"))
         for name, value in service.keys.get("environment", {}).items():
             if value is None:  # Compose found no value for the variable.
@@ -44,7 +45,9 @@ class Variables:
 
     def is_public(self, key: str, text: str) -> bool:
         """Whether `text` appears literally in the Compose file, in this service's `key` (such as `command`)."""
-        return json.dumps(text)[1:-1] in json.dumps(self._service.written(key) or "")
+        if key not in self._written_json:
+            self._written_json[key] = json.dumps(self._service.written(key) or "")
+        return json.dumps(text)[1:-1] in self._written_json[key]
 
     def store_in_secret(self, name: str, text: str) -> str:
         """Put a text into the Secret, and return the name of its variable."""

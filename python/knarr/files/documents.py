@@ -19,7 +19,8 @@ from knarr.kits.system.presence import descendants, is_file
 SUFFIXES: Final = (".json", ".yaml", ".yml")
 BAD_CHARACTER: Final = "found character that cannot start any token"
 SEPARATOR: Final = re.compile(rb"^---[ \t]*(?:#.*)?\r?(?:\n|\Z)", re.MULTILINE)
-_DIRECTIVES: Final = re.compile(rb"(?:\s|[%#][^\r\n]*[\r\n])*")
+_DIRECTIVES: Final = re.compile(rb"(?:\s++|[%#][^\r\n]*+[\r\n])*+")
+_WHITE_SPACE: Final = re.compile(r"\s*")
 _TYPE_NAMES: Final = {str: "a string", bool: "true or false without quotes", list: "a list", dict: "a mapping"}
 
 FieldPath = tuple[str | int, ...]
@@ -36,12 +37,22 @@ def to_utf8(data: bytes | str) -> bytes:
 
 def documents(data: bytes | str, *, lines_per_document: bool = False, odd_spaces: bool = False) -> Iterator[Any]:
     """Yield the non-empty documents. Raises YamlError, but only after yielding the documents before the mistake.
+    For a file beyond the limits of limits.py, the error is a LimitError.
 
     Two options imitate kubectl more closely.
     lines_per_document: in an error, count the line number from the last `---`.
     odd_spaces: do not reject indentation with no-break spaces.
     """
+    from knarr.files.limits import Budget  # not at the top, so that knarr.types does not load the core
+
     data = to_utf8(data).decode(errors="replace").encode()  # kubectl replaces bytes that are not UTF-8
+    budget = Budget(len(data))
+    for document in _parse_documents(data, lines_per_document, odd_spaces):
+        budget.charge(document)
+        yield document
+
+
+def _parse_documents(data: bytes, lines_per_document: bool, odd_spaces: bool) -> Iterator[Any]:
     if not odd_spaces and (odd := find_odd_space(data)):
         from knarr.codec import YamlError
 
@@ -64,10 +75,14 @@ def documents(data: bytes | str, *, lines_per_document: bool = False, odd_spaces
 
 def _json_stream(data: bytes) -> Generator[Any, None, bytes]:
     """Yield the JSON values at the start of `data`. Returns the rest, because YAML may begin with a brace too."""
-    from knarr.codec import JsonError, json_loads  # not at the top, so that knarr.types does not load the core
+    from knarr.codec import JsonError, json_loads
+    from knarr.files.limits import check_json_size, naming_limits
 
+    check_json_size(data)
     try:
-        yield json_loads(data)
+        with naming_limits():
+            document = json_loads(data)
+        yield document
         return b""
     except JsonError:
         decoder, text, start = json.JSONDecoder(), data.decode(errors="replace").strip(), 0
@@ -78,18 +93,21 @@ def _json_stream(data: bytes) -> Generator[Any, None, bytes]:
         except ValueError, RecursionError:
             return text[start:].encode() if start else data
         yield document
-        start = len(text) - len(text[end:].lstrip())
+        space = _WHITE_SPACE.match(text, end)
+        start = space.end() if space else end
     return b""
 
 
 def _parse_yaml(part: bytes, lines_before: int) -> list[Any]:
     from knarr.codec import YamlError, yaml_load_all
+    from knarr.files.limits import naming_limits
 
     try:
-        return yaml_load_all(part)
+        with naming_limits():
+            return yaml_load_all(part)
     except YamlError as error:
         message = re.sub(r"(?<=line )\d+", lambda number: str(int(number[0]) + lines_before), str(error), count=1)
-        raise YamlError(message + name_bad_character(part, str(error))) from None
+        raise type(error)(message + name_bad_character(part, str(error))) from None
 
 
 def name_bad_character(data: bytes, error: str) -> str:
@@ -108,11 +126,11 @@ def name_bad_character(data: bytes, error: str) -> str:
 
 def line_of(data: bytes, path: Sequence[str | int]) -> int:
     """The line of a field of the first document, or of the nearest parent that is found. For error messages."""
-    from knarr.codec import YamlError, yaml_nodes
+    from knarr.codec import CodecError, yaml_nodes
 
     try:
         return next((root.line_of(path) for root in yaml_nodes(to_utf8(data))), 1)
-    except YamlError:
+    except CodecError:
         return 1
 
 

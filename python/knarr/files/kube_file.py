@@ -22,6 +22,7 @@ from typing import Any, Final
 from knarr.codec import YamlNode
 from knarr.files.field_paths import format_path
 from knarr.files.own_files import FileError, ValueBuilder, syntax_trees
+from knarr.kits.system.bounded_read import read_file
 
 FieldSteps = tuple[str | int, ...]
 BYTES_MAX: Final = 1 << 20
@@ -141,13 +142,9 @@ def read_small_file(path: str) -> bytes:
     try:
         if not stat.S_ISREG(os.stat(path).st_mode):
             raise KubeFileError(f"{path} is not a regular file")
-        with open(path, "rb") as file:
-            content = file.read(BYTES_MAX + 1)
+        return read_file(path, BYTES_MAX)
     except OSError as cause:
         raise KubeFileError(f"{path} cannot be read: {cause.strerror}") from None
-    if len(content) > BYTES_MAX:
-        raise KubeFileError(f"{path} is larger than {BYTES_MAX >> 20} MiB")
-    return content
 
 
 def field_path_of(message: str) -> FieldSteps:

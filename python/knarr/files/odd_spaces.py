@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 _ODD: Final = "\u00a0\u2000-\u200b\u202f\u205f\u3000"
 # These patterns are compiled on first use, because every command reads a kubeconfig and few need the patterns.
 _ANYWHERE: Final = f"[{_ODD}]"
-_AT_LINE_START: Final = rf"""[ -]*(?P<key>["']?[\w./-]+["']?:)?(?P<space>[{_ODD}])"""
+_AT_LINE_START: Final = rf"""[ -]*+(?P<key>["']?[\w./-]++["']?:)?(?P<space>[{_ODD}])"""
 #: Matches the start of a plain scalar that was meant to be a list item or a `key: value` pair.
 _MISREAD_VALUE: Final = rf"[{_ODD}][ {_ODD}]*-[ {_ODD}]|-[{_ODD}]|[a-z][\w./-]*:[{_ODD}]"
 

@@ -11,10 +11,12 @@ import json
 import re
 from collections.abc import Callable
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any, Final
 
 from knarr.codec import YamlError, YamlNode, yaml_nodes
 from knarr.files.documents import name_bad_character, to_utf8
+from knarr.files.limits import naming_limits
 from knarr.files.odd_spaces import find_odd_space
 
 YAML_TAG: Final = "tag:yaml.org,2002:"
@@ -45,7 +47,8 @@ def syntax_trees(data: bytes) -> list[YamlNode]:
     if odd := find_odd_space(data):
         raise FileError(odd.line, odd.problem)
     try:
-        return yaml_nodes(data.decode())
+        with naming_limits():
+            return yaml_nodes(data.decode())
     except UnicodeDecodeError as error:
         raise FileError(data.count(b"\n", 0, error.start) + 1, "this is not UTF-8 text") from None
     except ValueError as error:
@@ -77,8 +80,6 @@ class ValueBuilder:
             return self._build_value(root)
         except YamlError as error:
             raise to_file_error(error) from None
-        except RecursionError:
-            raise FileError(root.line, "this is nested too deeply") from None
 
     def _build_value(self, node: YamlNode) -> Any:
         if node.kind == "mapping":
@@ -86,11 +87,11 @@ class ValueBuilder:
         return [self._build_value(item) for item in node.items] if node.kind == "sequence" else self.scalar(node)
 
     def _build_mapping(self, node: YamlNode) -> LocatedFields:
-        fields, merged = LocatedFields(), list[YamlNode]()
+        fields = LocatedFields()
+        merges: list[list[YamlNode]] = []
         for key, value in node.entries:
             if key.plain and key.text == "<<":
-                sources = value.items if value.kind == "sequence" else [value]
-                merged = sources + merged if self.last_merge_wins else merged + sources
+                merges.append(value.items if value.kind == "sequence" else [value])
                 continue
             if key.kind != "scalar":
                 raise FileError(key.line, "a key must be a text: put a value that begins with `{` in quotes")
@@ -100,10 +101,11 @@ class ValueBuilder:
             if name in fields:
                 self.on_duplicate(name, key.line)
             fields[name], fields.lines[name] = self._build_value(value), key.line
-        for source in merged:
+        for source in chain.from_iterable(reversed(merges) if self.last_merge_wins else merges):
             if source.kind != "mapping":
                 raise FileError(source.line, "`<<` needs a mapping, or a list of mappings")
             inherited = self._build_mapping(source)
-            fields.lines = inherited.lines | fields.lines
-            fields.update({name: value for name, value in inherited.items() if name not in fields})
+            for name, value in inherited.items():
+                fields.setdefault(name, value)
+                fields.lines.setdefault(name, inherited.lines[name])
         return fields

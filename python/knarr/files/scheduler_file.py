@@ -6,12 +6,12 @@ import json
 import os
 import re
 from collections.abc import Callable
-from pathlib import Path
 from typing import Final
 
 from knarr.codec import YamlNode
 from knarr.files.kube_file import field_path_of
 from knarr.files.own_files import FileError, ValueBuilder, syntax_trees
+from knarr.kits.system.bounded_read import read_file
 
 #: These fields apply only to a standalone scheduler. Files of kube-scheduler usually have them.
 _PROCESS_FIELDS: Final = ("clientConnection", "leaderElection")
@@ -26,7 +26,7 @@ def create_with_config[T](
     if path is None:
         return create(None)
     try:
-        roots = syntax_trees(Path(path).read_bytes())
+        roots = syntax_trees(read_file(path))
         if len(roots) != 1 or roots[0].kind != "mapping":
             raise FileError(roots[-1].line if roots else 1, "expected one KubeSchedulerConfiguration")
         fields = ValueBuilder().build(roots[0])

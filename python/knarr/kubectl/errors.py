@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from typing import Final
 
 from knarr.client.errors import ApiError, ConnectionFailed, Invalid, Unauthorized
+from knarr.kits.system.bounded_read import TooLargeError
 
 #: The reason and message for a response without a Status, as from a proxy. Source: apimachinery `pkg/api/errors`.
 _NO_STATUS: Final = {
@@ -107,14 +108,15 @@ def _format_error(error: Exception) -> str:
             return f"Error from server ({reason}): {message}"
         case ApiError():
             return f"Error from server: {error.message}"
-        case OSError() if error.filename:
+        case OSError() if error.filename and not isinstance(error, TooLargeError):
             return format_open_error(error)
     return str(error)
 
 
 def format_open_error(error: OSError) -> str:
     """The message that Go prints when it cannot open a file."""
-    return f"open {error.filename}: {(error.strerror or '').lower()}"
+    why = error.strerror or ""
+    return f"open {error.filename}: {why[:1].lower()}{why[1:]}"
 
 
 def _format_invalid(error: Invalid) -> str:

@@ -16,6 +16,7 @@ from typing import Any, Final, NamedTuple
 from knarr.codec import yaml_dump
 from knarr.files.documents import check_types, documents
 from knarr.kits.objects import Object
+from knarr.kits.system.bounded_read import read_file
 from knarr.kits.system.presence import exists
 from knarr.kubectl.credential_policy import CredentialPolicy
 from knarr.kubectl.errors import CommandError, UnprefixedError
@@ -154,7 +155,7 @@ def _kuberc_flag(arguments: Sequence[str]) -> str:
 
 def _read_preferences(file: Path) -> Preferences:
     """Parse a kuberc file. Raises ValueError, OSError."""
-    data = file.read_bytes()
+    data = read_file(file)
     try:
         found = list(documents(data))
     except ValueError as error:

@@ -16,12 +16,13 @@ from knarr.client.discovery import ServedResource, discover, find_by_name, stale
 from knarr.client.errors import ApiError, error_from_status
 from knarr.client.http import PATCH_TYPES, HttpClient
 from knarr.client.impersonation import with_impersonation
-from knarr.client.kubeconfig import ConfigError, Connection, NoContextError, NoKubeconfigError, connect
+from knarr.client.kubeconfig import ConfigError, Connection, NoContextError, NoKubeconfigError, connect, renewable_files
 from knarr.client.kubeconfig_file import read
 from knarr.client.origin import own_origin
 from knarr.client.wire import Blocking, Wire, finish, iterate_blocking, split_lines
 from knarr.kits.api_level import API_LEVEL, KUBERNETES
 from knarr.kits.objects import Object as Object
+from knarr.kits.system.bounded_read import LARGE_FILE_BYTES_MAX, read_file, read_stdin
 from knarr.kits.system.presence import exists
 from knarr.kubectl import kuberc
 from knarr.kubectl.errors import CommandError, UnprefixedError
@@ -195,9 +196,10 @@ class Session:
                 raise CommandError("more than one authentication method found; found [token basicAuth]")
             connection = replace(connection.with_token(""), basic=f"{username}:{self._global_flag('password')}")
         if certificate:
-            pair = Path(certificate).read_bytes(), Path(key).read_bytes()
-            connection = replace(connection, certificate=pair[0], key=pair[1], files=(certificate, key), exec=None)
-        return replace(connection, ca=Path(ca).read_bytes(), insecure=False) if ca else connection
+            pair = read_file(certificate), read_file(key)
+            files = renewable_files(certificate, key)
+            connection = replace(connection, certificate=pair[0], key=pair[1], files=files, exec=None)
+        return replace(connection, ca=read_file(ca), insecure=False) if ca else connection
 
     @cached_property
     def http(self) -> HttpClient:
@@ -330,9 +332,9 @@ class Session:
         sys.stdout.flush()
         print(text, file=sys.stderr)
 
-    def read_file(self, name: str) -> bytes:
+    def read_file(self, name: str, bytes_max: int = LARGE_FILE_BYTES_MAX) -> bytes:
         """Read a file, or standard input for `-`."""
-        return sys.stdin.buffer.read() if name == "-" else Path(name).read_bytes()
+        return read_stdin(bytes_max) if name == "-" else read_file(name, bytes_max)
 
 
 def joined(pairs: Mapping[str, str] | Iterable[tuple[str, str]]) -> str:

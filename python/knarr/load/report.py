@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import json
 from collections import Counter
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
+from knarr.files.documents import documents
+from knarr.files.limits import LimitError
+from knarr.kits.system.bounded_read import LARGE_FILE_BYTES_MAX, read_file
 from knarr.load.slo import CallKind
 
 Result = dict[str, Any]
@@ -184,8 +185,10 @@ def notes(result: Result) -> list[str]:
 def load_result(path: str) -> Result:
     """Read the output of `-o json`. Raises Refusal, OSError."""
     try:
-        result: Result = json.loads(Path(path).read_bytes())
+        result: Result = next(documents(read_file(path, LARGE_FILE_BYTES_MAX)), {})
         format_result(result)
+    except LimitError as error:
+        raise Refusal(f"{path}: {error}") from None
     except ValueError, KeyError, TypeError, AttributeError:
         raise Refusal(
             f"{path} is not the result of a run", "create one with: knarr load SCENARIO -o json > FILE"

@@ -24,6 +24,7 @@ from knarr.client.protocol import Object
 from knarr.cluster.refusal import Refusal
 from knarr.conventions.workload_kinds import ROLLOUT_KINDS, SCALABLE_KINDS
 from knarr.files.own_files import FileError, LocatedFields
+from knarr.kits.system.bounded_read import read_file
 from knarr.kits.system.presence import exists
 from knarr.load.devices import DEVICES_SHAPE, Devices, is_devices
 from knarr.load.nodes import AGENT_WATCHES
@@ -193,7 +194,8 @@ def load_scenario(word: str, given: Mapping[str, float | str]) -> Scenario:
             f"{word} is neither a file nor an included scenario",
             f"the included scenarios are {', '.join(included_scenarios())}",
         )
-    return _load_script(path, word, given) if path.suffix == ".py" else parse(path.read_bytes(), word, given)
+    text = read_file(path)  # For a script, this only checks the size.
+    return _load_script(path, word, given) if path.suffix == ".py" else parse(text, word, given)
 
 
 def parse(text: bytes, name: str, given: Mapping[str, float | str]) -> Scenario:

@@ -7,6 +7,7 @@ import re
 import ssl
 
 from knarr.kits.crypto.tls import client_context
+from knarr.kits.system.bounded_read import read_file
 from knarr.logs.settings import LogEndpoint
 
 FILE_BYTES_MAX = 1 << 16
@@ -22,6 +23,8 @@ def tls_context(endpoint: LogEndpoint) -> ssl.SSLContext | None:
     """Build the TLS context, or None without TLS. The host's CAs are the default. Raises CredentialsError."""
     if not endpoint.uses_tls:
         return None
+    for option in ("ca-file", "cert-file", "key-file"):
+        _check_size(option, getattr(endpoint, option.replace("-", "_")))
     try:
         context = client_context(ca_file=endpoint.ca_file)
     except OSError as cause:
@@ -34,6 +37,15 @@ def tls_context(endpoint: LogEndpoint) -> ssl.SSLContext | None:
             files = f"cert-file {endpoint.cert_file} with key-file {endpoint.key_file}"
             raise unusable_file_error(files, cause, "a PEM certificate with its unencrypted key") from None
     return context
+
+
+def _check_size(option: str, path: str) -> None:
+    """Raises CredentialsError for a file that is too large, because OpenSSL would read it without a limit."""
+    try:
+        if path:
+            read_file(path)
+    except OSError as cause:
+        raise unusable_file_error(f"{option} {path}", cause, "PEM") from None
 
 
 def read_headers(endpoint: LogEndpoint) -> dict[str, str]:
@@ -63,13 +75,10 @@ def read_lines(option: str, path: str) -> list[tuple[int, str]]:
     if not path:
         return []
     try:
-        with open(path, encoding="utf-8-sig") as file:
-            text = file.read(FILE_BYTES_MAX + 1)
+        text = read_file(path, FILE_BYTES_MAX).decode("utf-8-sig")
     except (OSError, UnicodeDecodeError) as cause:
         raise unusable_file_error(f"{option} {path}", cause, "UTF-8 text") from None
-    if len(text) > FILE_BYTES_MAX:
-        raise CredentialsError(f"{option} {path} is larger than {FILE_BYTES_MAX >> 10} KiB")
-    return [(number, line) for number, line in enumerate(text.split("\n"), 1) if line.strip()]
+    return [(number, line) for number, line in enumerate(re.split("\r\n?|\n", text), 1) if line.strip()]
 
 
 def unusable_file_error(what: str, cause: Exception, expected: str) -> CredentialsError:

@@ -16,6 +16,7 @@ from knarr.client.errors import InputError as InputError
 from knarr.client.kubeconfig import did_you_mean
 from knarr.conventions.type_tables import load_type_table
 from knarr.files.documents import SUFFIXES, documents, flatten_lists, manifest_files
+from knarr.kits.system.bounded_read import LARGE_FILE_BYTES_MAX, read_file
 from knarr.kits.system.presence import is_dir
 
 
@@ -107,7 +108,8 @@ def read_objects(what: Any) -> list[Object]:
         try:
             path = what.expanduser()
             files = manifest_files(path) if is_dir(path) else [path]
-            return [each for file in files for each in _parse_documents(file.read_bytes(), str(file))]
+            contents = ((read_file(file, LARGE_FILE_BYTES_MAX), str(file)) for file in files)
+            return [each for data, name in contents for each in _parse_documents(data, name)]
         except OSError as error:
             raise InputError(f"{error.filename or what}: {error.strerror}") from None
     if isinstance(what, str | bytes):

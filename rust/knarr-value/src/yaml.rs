@@ -24,6 +24,8 @@ pub use tree::{Content, Node};
 pub const COPIED_BYTES_BASE: usize = 8 << 20;
 /// The extra alias budget per input byte. With it, an alias can copy the whole input, even if all values are small.
 pub const COPIED_BYTES_PER_BYTE: usize = 16;
+/// The most memory that the values of a stream may take, with aliases expanded. A request body cannot reach it.
+pub const VALUE_BYTES_MAX: usize = 256 << 20;
 
 /// Parses all documents of a stream; empty ones are left out (`---` twice, only comments). Duplicate keys are reported
 /// in [`Document::duplicates`] as paths; the last value is kept.

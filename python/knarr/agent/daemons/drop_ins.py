@@ -16,6 +16,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from knarr.kits.system.bounded_read import read_file
 from knarr.kits.system.paths import find_program
 from knarr.kits.system.presence import glob, is_file
 
@@ -79,7 +80,7 @@ def read(path: Path) -> str:
     """Return a drop-in's text. Raises OSError, ValueError."""
     if not is_file(path):
         raise ValueError("it is not a regular file")
-    data = path.read_bytes()
+    data = read_file(path)
     return data.decode("utf-16" if data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)) else "utf-8-sig")
 
 

@@ -30,6 +30,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 from knarr.files.own_files import FileError, LocatedFields, ValueBuilder, syntax_trees
+from knarr.kits.system.bounded_read import read_file
 from knarr.kits.system.paths import short_id, write_atomic
 from knarr.kits.system.presence import exists, glob
 from knarr.kits.text.image_references import server_url
@@ -68,7 +69,7 @@ def read(path: Path) -> dict[str, Registry]:
     hint = "docs/guides/images.md describes it"
     warnings: list[FileError] = []  # These mistakes only cause warnings, because earlier releases accept them.
     try:
-        found = _parse_registries(path.read_bytes(), lambda line, problem: warnings.append(FileError(line, problem)))
+        found = _parse_registries(read_file(path), lambda line, problem: warnings.append(FileError(line, problem)))
     except OSError as error:
         raise AgentError(f"{path} cannot be read: {error}", hint) from None
     except FileError as error:
@@ -291,7 +292,7 @@ class Registries:
             known.pop(OTHERS, None)
             for name, each in known.items():
                 for field, source in each.files.items():
-                    wanted[DOCKER_CERTIFICATES / name / DOCKER_FILES[field]] = source.read_bytes()
+                    wanted[DOCKER_CERTIFICATES / name / DOCKER_FILES[field]] = read_file(source)
             _remove_files(_docker_files() - wanted.keys())
         for path, data in wanted.items():
             path.parent.mkdir(parents=True, exist_ok=True)

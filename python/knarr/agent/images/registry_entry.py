@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from knarr.kits.system.bounded_read import read_file
+
 from .rewrites import Rewrite
 
 FILE_FIELDS = ("ca", "key", "cert")
@@ -65,11 +67,11 @@ def client_certificate_error(cert: str, key: str, suffix: str = "") -> str:
     from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
     try:
-        public_key = x509.load_pem_x509_certificate(Path(cert).read_bytes()).public_key()
+        public_key = x509.load_pem_x509_certificate(read_file(cert)).public_key()
     except ValueError, UnsupportedAlgorithm:
         return f"cert{suffix}: {cert} has no certificate in PEM format"
     try:
-        private_key = load_pem_private_key(Path(key).read_bytes(), None)
+        private_key = load_pem_private_key(read_file(key), None)
     except ValueError, TypeError, UnsupportedAlgorithm:
         return f"key{suffix}: {key} has no private key in PEM format without a passphrase"
     return "" if private_key.public_key() == public_key else f"key{suffix}: {key} does not belong to {cert}"

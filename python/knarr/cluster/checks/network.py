@@ -15,6 +15,7 @@ from knarr.cluster.checks.host import Host
 from knarr.cluster.checks.result import Result, error, ok, warning
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import RENUMBERED_HINT, Refusal
+from knarr.kits.system.bounded_read import TooLargeError, read_file
 from knarr.kits.system.presence import exists, is_dir
 from knarr.network.family import IPV4, Family
 from knarr.network.linux.links import LINK, read_ip_json
@@ -97,7 +98,15 @@ def check_resolver(config: Config, host: Host) -> Iterator[Result]:
     path = config.resolv_conf or "/etc/resolv.conf"
     if config.resolv_conf and (not exists(host.path(path)) or is_dir(host.path(path))):
         yield error(f"--resolv-conf {path} is not a file", "name an existing file, or leave it out")
-    elif servers := re.findall(r"^\s*nameserver\s+(\S+)", host.read(path), re.M):
+        return
+    try:
+        text = read_file(host.path(path)).decode(errors="replace")
+    except TooLargeError as cause:
+        yield error(f"{path}: {cause.strerror}", "name a resolver configuration with --resolv-conf")
+        return
+    except OSError:
+        text = ""
+    if servers := re.findall(r"^[ \t]*nameserver\s+(\S+)", text, re.M):
         yield ok(f"{path} names {', '.join(servers)}")
     elif config.real:
         yield warning(

@@ -23,6 +23,7 @@ from knarr.cluster.manifests.reader import Manifest, read_manifests
 from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.files.documents import manifest_files
 from knarr.files.own_files import FileError
+from knarr.kits.system.bounded_read import LARGE_FILE_BYTES_MAX, read_file
 from knarr.kits.system.presence import is_dir
 
 GROUP: Final = GATEWAYS.group
@@ -111,7 +112,7 @@ def _read_crds(source: Path) -> list[Manifest]:
     found, file = [], source
     try:
         for file in manifest_files(source) if is_dir(source) else [source]:
-            found += read_manifests(file.read_bytes())
+            found += read_manifests(read_file(file, LARGE_FILE_BYTES_MAX))
     except FileError as error:
         raise Refusal(f"{file}, {error}", HINT) from None
     except OSError as cause:

@@ -14,6 +14,7 @@ from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings.setting import OFF, flag_of, split_items
 from knarr.files.documents import to_utf8
 from knarr.kits.crypto.certificates import pem_of
+from knarr.kits.system.bounded_read import read_file
 
 _LABEL: Final = r"\s*\w[-\w./]*=[-\w.]*\s*"
 _FORMS: Final = {
@@ -93,7 +94,7 @@ def _parse_addresses(text: str) -> str:
 def _read_certificates(file: Path) -> str:
     """Read only the certificates of a file, because a key in the same file must not get into a ConfigMap."""
     try:
-        return "".join(map(pem_of, x509.load_pem_x509_certificates(to_utf8(file.read_bytes()))))
+        return "".join(map(pem_of, x509.load_pem_x509_certificates(to_utf8(read_file(file)))))
     except OSError as cause:
         raise os_error_refusal(cause, file) from None
     except ValueError:

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from knarr.files.documents import SUFFIXES
+from knarr.kits.system.bounded_read import read_stream
 from knarr.kits.system.presence import is_dir
 from knarr.kits.system.trusted_paths import find_exposure
 
@@ -79,7 +80,7 @@ def open_for_writing(paths: Iterable[Path]) -> set[Path]:
 
 
 def read_file(root: Path, name: str) -> bytes:
-    """Read a manifest. Raises OSError, or ValueError if it is unsafe, too large or not a regular file."""
+    """Read a manifest. Raises OSError, or ValueError if it is unsafe or not a regular file."""
     path = root / name
     if exposure := find_exposure(root, name):
         raise ValueError(exposure)
@@ -90,7 +91,4 @@ def read_file(root: Path, name: str) -> bytes:
             raise ValueError("it is not a directory")
         if not stat.S_ISREG(os.fstat(file.fileno()).st_mode):
             raise ValueError("it is not a regular file")
-        data = file.read(FILE_BYTES_MAX + 1)
-    if len(data) > FILE_BYTES_MAX:
-        raise ValueError(f"it is larger than {FILE_BYTES_MAX >> 20} MiB")
-    return data
+        return read_stream(file, str(path), FILE_BYTES_MAX)

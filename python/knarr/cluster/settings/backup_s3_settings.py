@@ -10,17 +10,16 @@ import re
 import sys
 from collections.abc import Mapping
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.declarations import S3, Config
+from knarr.kits.system.bounded_read import read_file
 
 FIELDS: Final = tuple(each.field for each in S3)
 REQUIREMENT: Final = "obstore>=0.12.1,<0.13"  # The same requirement as for the extra `s3` in pyproject.toml.
 DEFAULT_REGION: Final = "us-east-1"
 KEY_NAMES: Final = ("aws_access_key_id", "aws_secret_access_key", "aws_session_token")
-FILE_BYTES_MAX: Final = 1 << 20
 ENDPOINT: Final = (
     r"https?://(\[[0-9A-Fa-f:.]+\]|[A-Za-z0-9_][A-Za-z0-9._-]*)(:(?P<port>[0-9]{1,5}))?(/[A-Za-z0-9._~/-]*)?"
 )
@@ -142,7 +141,6 @@ def _read_keys(path: str) -> list[str]:
 
 def _read(flag: str, path: str) -> bytes:
     try:
-        with Path(path).open("rb") as file:
-            return file.read(FILE_BYTES_MAX)
+        return read_file(path)
     except OSError as cause:
         raise Refusal(f"{flag} {path} cannot be read: {cause.strerror}", "name a readable file") from None

@@ -22,6 +22,7 @@ from knarr.cluster.settings.backup_s3_settings import is_url
 from knarr.cluster.settings.setting import AUTO, IPV6_FIELDS, OFF, Setting, split_items
 from knarr.codec import YamlNode
 from knarr.files.own_files import YAML_TAG, FileError, is_null, syntax_trees
+from knarr.kits.system.bounded_read import read_file
 from knarr.logs.settings import OPTIONS, LogEndpoint
 
 DEFAULT_PATH = HOST_CONFIG
@@ -134,12 +135,9 @@ def read_entries(path: str) -> list[tuple[YamlNode, YamlNode]]:
     if path.startswith(("/dev/stdin", "/dev/fd/", "/proc/self/")) or Path(path).is_fifo():
         raise Refusal(f"{path} could not be read again at the next start", "name a regular file with --config")
     try:
-        with open(path, "rb") as file:
-            content = file.read(BYTES_MAX + 1)
+        content = read_file(path, BYTES_MAX)
     except OSError as cause:
         raise Refusal(f"{path} cannot be read: {cause.strerror}", "name a readable file with --config") from None
-    if len(content) > BYTES_MAX:
-        raise Refusal(f"{path} is larger than {BYTES_MAX >> 20} MiB", "name a configuration file with --config")
     try:
         documents = syntax_trees(content)
     except FileError as error:

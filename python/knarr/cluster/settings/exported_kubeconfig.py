@@ -12,6 +12,7 @@ from typing import Any, Final
 from knarr.cluster.refusal import Refusal
 from knarr.codec import YamlError, yaml_dump
 from knarr.files.documents import documents
+from knarr.kits.system.bounded_read import LARGE_FILE_BYTES_MAX, read_file
 from knarr.kits.system.paths import short_id
 from knarr.kits.system.presence import is_file
 
@@ -21,7 +22,7 @@ _OWN_NAMES: Final = {"clusters": "knarr", "users": "kubernetes-admin"}
 
 def check(path: Path) -> None:
     """Raises Refusal if knarr would not write to this file."""
-    content = path.read_bytes() if is_file(path) else b""
+    content = read_file(path, LARGE_FILE_BYTES_MAX) if is_file(path) else b""
     if content.strip() and _parse_own(content) is None:
         raise Refusal(
             f"--kubeconfig names a file to write, but {path} exists and knarr did not write it",

@@ -9,14 +9,14 @@ from __future__ import annotations
 import ipaddress
 import re
 from collections.abc import Mapping
-from pathlib import Path
 from typing import Any
 
 from knarr.cluster.child import run_in_child
-from knarr.cluster.refusal import Refusal
+from knarr.cluster.refusal import Refusal, os_error_refusal
 from knarr.cluster.settings.declarations import Config
 from knarr.cluster.settings.setting import flag_of
 from knarr.cluster.settings.unchecked import as_config
+from knarr.kits.system.bounded_read import read_file
 from knarr.kits.system.presence import exists
 
 SCHEME = "etcd://"
@@ -93,6 +93,11 @@ def check_etcd(config: Config) -> None:
     if not config.store or not config.master:
         return
 
+    for path in filter(None, (getattr(config, name) for name in FILES)):
+        try:
+            read_file(path)  # The core would read it without a limit.
+        except OSError as cause:
+            raise Refusal(os_error_refusal(cause).message, HINT) from None
     # A new cluster has no id yet, so it owns no data in etcd.
     connection = etcd_connection_settings(config) | ({} if exists(config.paths.pki) else {"cluster": ""})
 
@@ -114,6 +119,6 @@ def settings_for_joining(config: Config) -> dict[str, Any]:
     """The etcd settings and file contents that a joining master inherits. Raises OSError."""
     if not config.store:
         return {}
-    files = {name: Path(path).read_text() for name in FILES if (path := getattr(config, name)) is not None}
+    files = {name: read_file(path).decode() for name in FILES if (path := getattr(config, name)) is not None}
     settings = {name: getattr(config, name) for name in ("store", "store_prefix", "store_cluster")}
     return {"settings": settings, "files": files}

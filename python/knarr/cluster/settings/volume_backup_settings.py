@@ -13,6 +13,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_s3_settings
 from knarr.cluster.settings.declarations import DEFAULTS, Config
 from knarr.cluster.settings.unchecked import as_config
+from knarr.kits.system.bounded_read import read_file
 
 PLACE_FIELDS: Final = ("volume_backup_dir", "volume_backup_password_file")
 POLICY_FIELDS: Final = tuple(
@@ -65,7 +66,7 @@ def _check_directory(config: Config, directory: Path) -> None:
 def read_password_file(path: str) -> str:
     """Read the password of the backups from a file. Raises Refusal."""
     try:
-        return parse_password(Path(path).read_bytes(), path)
+        return parse_password(read_file(path), path)
     except OSError as cause:
         raise Refusal(
             f"--volume-backup-password-file {path} cannot be read: {cause.strerror}", "name a readable file"

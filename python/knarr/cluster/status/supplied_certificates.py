@@ -15,6 +15,7 @@ from cryptography import x509
 from knarr.cluster.config import Config
 from knarr.cluster.settings import log_config
 from knarr.cluster.settings.setting import flag_of
+from knarr.kits.system.bounded_read import read_file
 from knarr.kits.system.presence import exists, is_file
 
 NO_RESTART: Final = "replace that file, on every host that has it; that needs no restart"
@@ -59,7 +60,7 @@ def read_certificates(path: Path) -> list[x509.Certificate]:
     """The certificates in a file; empty if the file is missing, unreadable or damaged."""
     with suppress(OSError):
         if is_file(path):
-            return parse_certificates(path.read_bytes())
+            return parse_certificates(read_file(path))
     return []
 
 

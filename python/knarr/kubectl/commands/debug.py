@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from pathlib import Path
 from typing import Final
 
 from knarr.client.errors import NotFound
 from knarr.client.workloads import container_named
 from knarr.files.documents import documents
+from knarr.kits.system.bounded_read import read_file
 from knarr.kits.text.image_references import is_reference
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, UsageError, format_open_error
@@ -79,7 +79,7 @@ def _parse_options(flags: Flags, command: list[str]) -> DebugOptions:
 def _read_custom_profile(file: str) -> Object:
     """Read the partial container spec of --custom. Raises CommandError."""
     try:
-        fields: object = next(documents(Path(file).read_bytes()), {})
+        fields: object = next(documents(read_file(file)), {})
     except OSError as error:
         raise CommandError(
             f"must pass a container spec json file for custom profile: {format_open_error(error)}"

@@ -18,6 +18,7 @@ from typing import Any, Final
 from knarr.client import kubeconfig_file
 from knarr.client.kubeconfig_file import EXEC_FIELDS, FIELDS, SECTIONS
 from knarr.codec import yaml_dump
+from knarr.kits.system.bounded_read import read_file
 from knarr.kits.system.presence import exists
 from knarr.kubectl.errors import CommandError, UsageError
 from knarr.kubectl.flags import Line
@@ -177,7 +178,7 @@ def check_embeddable(field: str, file: str) -> None:
 
 def certificate_fields(field: str, file: str, *, embed: bool) -> Object:
     """The fields for a certificate or key. With `embed`, set the content and clear the path; otherwise the reverse."""
-    data = base64.b64encode(Path(file).read_bytes()).decode() if embed else ""
+    data = base64.b64encode(read_file(file)).decode() if embed else ""
     return {field: "" if data else str(Path(file).absolute()), f"{field}-data": data}
 
 

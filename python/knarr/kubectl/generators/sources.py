@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from knarr.codec import json_dumps
+from knarr.kits.system.bounded_read import LARGE_FILE_BYTES_MAX, read_file
 from knarr.kits.system.presence import is_dir, is_file, is_symlink
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags
@@ -45,13 +46,13 @@ def read_files(given: Iterable[str]) -> Iterator[Entry]:
         path = Path(name)
         _check_exists(path, name)
         if not is_dir(path):
-            yield key, path.read_bytes()
+            yield key, read_file(path, LARGE_FILE_BYTES_MAX)
             continue
         if "=" in source:
             raise CommandError("cannot give a key name for a directory path")
         for file in sorted(path.iterdir()):
             if is_file(file) and not is_symlink(file):
-                yield file.name, file.read_bytes()
+                yield file.name, read_file(file, LARGE_FILE_BYTES_MAX)
 
 
 def read_env_files(given: Iterable[str], kind: str, session: Session | None = None) -> Iterator[Entry]:
@@ -62,7 +63,7 @@ def read_env_files(given: Iterable[str], kind: str, session: Session | None = No
         _check_exists(path, name)
         if is_dir(path):
             raise CommandError(f"env {kind} file cannot be a directory")
-        for number, line in enumerate(path.read_bytes().split(b"\n")):
+        for number, line in enumerate(read_file(path).split(b"\n")):
             entry = _parse_env_line(line.removesuffix(b"\r"), name, number)
             if not entry:
                 continue

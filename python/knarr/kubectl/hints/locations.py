@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from typing import Any
 
-from knarr.codec import YamlError, YamlNode, yaml_nodes
+from knarr.codec import CodecError, YamlNode, yaml_nodes
 from knarr.files.documents import SEPARATOR, FieldPath, is_list
 
 
@@ -76,16 +76,16 @@ def _locations(data: bytes) -> list[Location]:
     lines_before = 0
     for part in SEPARATOR.split(data):
         for root in _syntax_trees(part.decode(errors="replace").removeprefix("\N{BYTE ORDER MARK}")):
-            with suppress(YamlError):
+            with suppress(CodecError):
                 locations += (Location(value, root, path, lines_before) for value, path in _objects(root.value(), ()))
         lines_before += part.count(b"\n") + 1
     return locations
 
 
 def _syntax_trees(text: str) -> list[YamlNode]:
-    with suppress(YamlError):
+    with suppress(CodecError):
         return yaml_nodes(text)
-    with suppress(YamlError):  # JSON may have tabs, and several objects
+    with suppress(CodecError):  # JSON may have tabs, and several objects
         return yaml_nodes(re.sub(r"(?m)^\{", "--- {", text.replace("\t", " ")))
     return []
 

@@ -6,8 +6,9 @@ Source: kubectl `pkg/cmd/get/customcolumn.go`.
 from __future__ import annotations
 
 from knarr.client.jsonpath import JsonPath, PathError, normalize_path
+from knarr.kits.system.bounded_read import FILE_BYTES_MAX
 from knarr.kits.text.gofmt import format_value
-from knarr.kubectl.errors import CommandError, as_command_error
+from knarr.kubectl.errors import CommandError, as_command_error, format_open_error
 from knarr.kubectl.printers.output import Printer, items_of
 from knarr.kubectl.printers.tabwriter import Table, escape_controls
 from knarr.kubectl.session import Object, Session
@@ -46,9 +47,9 @@ def _parse_column_spec(text: str) -> list[tuple[str, str]]:
 def _read_column_file(session: Session, name: str) -> list[tuple[str, str]]:
     """Read a columns file: headers in the first line, paths in the second."""
     try:
-        lines = session.read_file(name).decode().splitlines()
+        lines = session.read_file(name, FILE_BYTES_MAX).decode(errors="replace").splitlines()
     except OSError as error:
-        raise CommandError(f"error reading template {name}, open {name}: {(error.strerror or '').lower()}\n") from None
+        raise CommandError(f"error reading template {name}, {format_open_error(error)}\n") from None
     if len(lines) < 2:
         missing = "spec" if lines else "header"
         raise CommandError(

@@ -9,8 +9,9 @@ import json
 from collections.abc import Callable
 from typing import Final
 
+from knarr.kits.system.bounded_read import FILE_BYTES_MAX
 from knarr.kits.text.gofmt import format_go_syntax, format_value, quoted
-from knarr.kubectl.errors import CommandError, as_command_error
+from knarr.kubectl.errors import CommandError, as_command_error, format_open_error
 from knarr.kubectl.session import Object, Session
 
 _FROM_FILE: Final = ("jsonpath-file", "go-template-file", "templatefile")
@@ -25,10 +26,9 @@ def compile_template(session: Session, name: str, argument: str) -> Template:
         raise CommandError("template format specified but no template given")
     if name in _FROM_FILE:
         try:
-            argument = session.read_file(argument).decode()
+            argument = session.read_file(argument, FILE_BYTES_MAX).decode(errors="replace")
         except OSError as error:
-            why = f"open {argument}: {(error.strerror or '').lower()}"
-            raise CommandError(f"error reading --template {argument}, {why}") from None
+            raise CommandError(f"error reading --template {argument}, {format_open_error(error)}") from None
     allow_missing: bool = session.flags.allow_missing_template_keys
     if name.startswith("jsonpath"):
         return _compile_jsonpath(argument, allow_missing, as_json=name == "jsonpath-as-json")

@@ -20,6 +20,7 @@ from knarr.client.resources import NAMESPACES
 from knarr.codec import YamlError
 from knarr.files.documents import BAD_CHARACTER, SUFFIXES, flatten_lists, is_compose_file, manifest_files
 from knarr.files.documents import documents as read_documents
+from knarr.kits.system.bounded_read import LARGE_FILE_BYTES_MAX, read_stream
 from knarr.kits.system.presence import exists, is_dir, is_file
 from knarr.kubectl.errors import CommandError, collect_errors, join_messages, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
@@ -269,7 +270,7 @@ def _read_files(session: Session, name: str, recursive: bool) -> Iterator[tuple[
             readable = manifest_files(each, recursive=recursive)
             if not readable:
                 raise CommandError(f"error reading [{name}]: recognized file extensions are [{' '.join(SUFFIXES)}]")
-            yield from ((str(file), file.read_bytes()) for file in readable)
+            yield from ((str(file), session.read_file(str(file))) for file in readable)
         else:
             yield str(each), session.read_file(str(each))
 
@@ -280,8 +281,7 @@ def _download(url: str) -> bytes:
 
     try:
         with urlopen(url, timeout=30) as response:
-            data: bytes = response.read()
-            return data
+            return read_stream(response, url, LARGE_FILE_BYTES_MAX)
     except URLError as error:
         raise CommandError(f'unable to read URL "{url}", {error.reason}') from None
 

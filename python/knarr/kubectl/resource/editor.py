@@ -15,8 +15,10 @@ from pathlib import Path
 from typing import Any, Final
 
 from knarr.client.errors import ApiError, Invalid, NotFound
-from knarr.codec import YamlError, yaml_load_all
+from knarr.codec import CodecError, YamlError, yaml_load_all
+from knarr.files.documents import documents as read_documents
 from knarr.files.documents import to_utf8
+from knarr.kits.system.bounded_read import LARGE_FILE_BYTES_MAX, read_file
 from knarr.kubectl.apply.create_patch import json_equal
 from knarr.kubectl.errors import CommandError, Exit, join_messages
 from knarr.kubectl.flags import Flag
@@ -92,7 +94,7 @@ def _parse_edits(text: str, place: Place, results: _EditResult, session: Session
     """Parse the edited objects. Errors are added to `results`, which reopens the editor."""
     documents, problems = [], ["invalid object to validate"]
     try:
-        documents = yaml_load_all(text)
+        documents = list(read_documents(text, odd_spaces=True))
         if documents and isinstance(documents[0], dict):
             problems = [f"{name} not set" for name in ("apiVersion", "kind") if documents[0].get(name) is None]
     except YamlError as error:
@@ -118,8 +120,9 @@ def _submit_all(
     results: _EditResult,
     creates: bool,
 ) -> None:
+    by_identity = {repr(_identity(item.object)): item for item in reversed(items)}
     for document in documents:
-        item = next((item for item in items if creates or _identity(item.object) == _identity(document)), None)
+        item = items[0] if creates else by_identity.get(repr(_identity(document)))
         if item is None:
             raise CommandError(IDENTITY_CHANGED)
         try:
@@ -159,7 +162,7 @@ def _format_error_comment(head: str, others: list[str]) -> str:
 def _equal_ignoring_comments(left: str, right: str) -> bool:
     try:
         return json_equal(yaml_load_all(left), yaml_load_all(right))
-    except YamlError:
+    except CodecError:
         return _without_header(left) == _without_header(right)
 
 
@@ -187,4 +190,4 @@ def _launch_editor(session: Session, text: str, suffix: str) -> tuple[str, Path]
     except subprocess.CalledProcessError:
         raise CommandError(f'there was a problem with the editor "{command}"') from None
     path = Path(file.name)
-    return to_utf8(path.read_bytes()).decode(errors="replace").replace("\r\n", "\n"), path
+    return to_utf8(read_file(path, LARGE_FILE_BYTES_MAX)).decode(errors="replace").replace("\r\n", "\n"), path

@@ -7,6 +7,7 @@ from typing import Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.kits.crypto.pem import pem_blocks
+from knarr.kits.system.bounded_read import read_file
 from knarr.testing.envtest.flags import Flags, unsupported
 
 _SIGNING_FLAG: Final = "service-account-signing-key-file"
@@ -66,7 +67,7 @@ class Credentials:
 
 def _read_pem(flag: str, path: str | Path) -> bytes:
     try:
-        content = Path(path).read_bytes()
+        content = read_file(path)
     except OSError as error:
         raise Refusal(f"--{flag}: cannot read {path}: {error.strerror}") from None
     if b"-----END " not in content:

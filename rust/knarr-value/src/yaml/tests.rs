@@ -158,6 +158,26 @@ fn copies_are_bounded_by_their_bytes() {
     assert!(parse_all(nested(1, 1_000_000).as_bytes()).is_ok());
 }
 
+/// The budget for aliases grows with the input, so a long comment must not buy gigabytes.
+#[test]
+fn padding_does_not_raise_the_limit_on_memory() {
+    let text = format!("a: &a {}\nb: [{}]\n#{}", "x".repeat(1 << 20), "*a,".repeat(260), " ".repeat(16 << 20));
+    let refused = parse_nodes(text.as_bytes()).unwrap_err();
+    assert_eq!(refused.to_string(), "yaml: its values take more than the limit of 256 MiB");
+}
+
+/// The sort compares the long key with half of the others. Reading all of it each time would take hours.
+#[test]
+fn a_long_key_is_sorted_among_many_short_ones() {
+    let long = "9".repeat(2 << 20);
+    let mut map = crate::Map::new();
+    map.insert(format!("z{long}"), 0);
+    for number in 0..100_000 {
+        map.insert(format!("k{number}"), 0);
+    }
+    assert!(to_string(&Value::Map(map)).ends_with(&format!("k99999: 0\n? z{long}\n: 0\n")));
+}
+
 #[test]
 fn output_matches_kubectl() {
     let v = value!({

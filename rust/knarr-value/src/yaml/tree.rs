@@ -6,7 +6,7 @@ use hashbrown::HashMap;
 
 use super::cursor::SourcePosition;
 use super::tokens::{Token, Tokenizer};
-use super::{COPIED_BYTES_BASE, COPIED_BYTES_PER_BYTE};
+use super::{COPIED_BYTES_BASE, COPIED_BYTES_PER_BYTE, VALUE_BYTES_MAX};
 use crate::json::DEPTH_MAX;
 use crate::{Error, Str, Value};
 
@@ -125,6 +125,7 @@ impl<'t> Parser<'t> {
 
     /// Parses a node with its anchor and tag. `depth` is the number of enclosing collections.
     fn parse_node(&mut self, context: NodeContext, depth: usize) -> Result<Node, Error> {
+        self.check_size()?;
         let (first, start) = self.tokens.peek()?;
         if let Token::Alias(name) = *first {
             self.tokens.take()?;
@@ -170,6 +171,7 @@ impl<'t> Parser<'t> {
         };
         self.charge_expansion_budget(bytes, mark)?;
         self.bytes += bytes;
+        self.check_size()?;
         self.check_depth(depth + height)?;
         Ok(Node { line: mark.line, ..node })
     }
@@ -178,6 +180,14 @@ impl<'t> Parser<'t> {
         let left = self.copies_left.checked_sub(bytes);
         self.copies_left = left.ok_or_else(|| mark.error("document contains excessive aliasing"))?;
         Ok(())
+    }
+
+    fn check_size(&self) -> Result<(), Error> {
+        if self.bytes <= VALUE_BYTES_MAX {
+            return Ok(());
+        }
+        let message = format!("its values take more than the limit of {} MiB", VALUE_BYTES_MAX >> 20);
+        Err(Error::Yaml { message, line: 0, column: 0 })
     }
 
     fn check_depth(&mut self, depth: usize) -> Result<(), Error> {
@@ -236,6 +246,7 @@ impl<'t> Parser<'t> {
             Token::Comma | Token::Close(_) => context == NodeContext::Flow,
             _ => false,
         };
+        self.check_size()?;
         if absent { Ok(self.empty_node(mark)) } else { self.parse_node(context, depth) }
     }
 

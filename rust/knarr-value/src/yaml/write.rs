@@ -8,6 +8,8 @@ use std::cmp::Ordering;
 const WIDTH: usize = 80;
 /// Keys with more bytes than this are written after `? `, because parsers limit their lookahead for the colon.
 const SIMPLE_KEY_BYTES_MAX: usize = 128;
+/// How far a key is read beyond the end of a shorter one, to compare their numbers. These overflow after 19 digits.
+const DIGITS_COMPARED_MAX: usize = 64;
 
 pub(super) fn write_document(value: &Value, out: &mut String) {
     match value {
@@ -125,7 +127,9 @@ fn merge_sort<T: Copy>(items: &mut [T], order: &impl Fn(&T, &T) -> Ordering) {
 
 /// Orders keys like go-yaml: letters sort after digits and punctuation, and runs of digits sort numerically.
 fn compare_keys(a: &str, b: &str) -> Ordering {
-    let (ar, br): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
+    // A sort may compare one long key with all others, so look only at the part that can decide.
+    let decisive = a.len().min(b.len()) + DIGITS_COMPARED_MAX;
+    let [ar, br]: [Vec<char>; 2] = [a, b].map(|key| key.chars().take(decisive).collect());
     for i in 0..ar.len().min(br.len()) {
         if ar[i] == br[i] {
             continue;

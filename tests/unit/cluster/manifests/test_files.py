@@ -77,7 +77,7 @@ def test_what_cannot_be_a_manifest_is_listed_and_refused(root, monkeypatch):
     errors = {"a/deep": "directories deep", "a/large.yaml": "is larger than", "pipe.yaml": "not a regular file"}
     assert list(directory.scan(root)) == list(errors)
     for name, error in errors.items():
-        with pytest.raises(ValueError, match=error):
+        with pytest.raises((ValueError, OSError), match=error):
             directory.read_file(root, name)
     with pytest.raises(IsADirectoryError):
         directory.read_file(root, "a")

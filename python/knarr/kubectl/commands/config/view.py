@@ -5,6 +5,7 @@ from __future__ import annotations
 import base64
 from typing import Final
 
+from knarr.kits.system.bounded_read import read_file
 from knarr.kubectl.command import Command
 from knarr.kubectl.config.files import PATH_FIELDS, Kubeconfigs
 from knarr.kubectl.errors import CommandError
@@ -66,7 +67,7 @@ def _flatten(config: Kubeconfigs) -> None:
                 if file and content.get(f"{field}-data"):
                     raise CommandError("cannot have values for both path and contents")
                 if file:
-                    data = (config.folder(section, name) / file).read_bytes()
+                    data = read_file(config.folder(section, name) / file)
                     content[f"{field}-data"] = base64.b64encode(data).decode()
 
 

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import base64
 import re
-import sys
 from collections.abc import Iterator
 from typing import Final
 
 from knarr.client.errors import ApiError
+from knarr.kits.system.bounded_read import read_stdin
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import CommandError, raise_all
 from knarr.kubectl.flags import Flag, Flags, Line
@@ -87,8 +87,8 @@ def parse_env_changes(words: list[str]) -> tuple[list[Object], list[str]]:
 
 
 def _read_stdin_variables() -> Iterator[Object]:
-    for line in sys.stdin:
-        name, equals, value = line.rstrip("\n").partition("#")[0].partition("=")
+    for line in re.split("\r?\n", read_stdin().decode(errors="replace")):
+        name, equals, value = line.partition("#")[0].partition("=")
         if equals:
             yield env_variable(name, value)
 
