@@ -74,7 +74,7 @@ def change_objects(
     params = mutation_params(flags)
     if flags.local:
         for _, item in read_raw_objects(session, flags):
-            preview(item)
+            preview(item | {"metadata": item.get("metadata") or {}})
     elif flags.list or dry_run_mode(flags) == "client":
         for_each_object(session, line, lambda item: preview(item.object))
     else:
