@@ -31,7 +31,9 @@ record_profile() {
 # check_profile TARGET: the compiler silently ignores a profile whose symbols are not those of the build
 check_profile() {
     legacy='_ZN11knarr_value.*17h[0-9a-f]*E' v0='_R[0-9A-Za-z_]*11knarr_value[0-9A-Za-z_]*' # rustc's two forms of symbols
+    # Cargo does not promise where it puts a library. The newest is this build's, because each new profile rebuilds it.
+    library=$(find "${CARGO_TARGET_DIR:-target}/$1/optimized" -name 'libknarr_value-*.rlib' -exec ls -t {} + | head -n1)
     "$LLVM_PROFDATA" show --all-functions "$profile" | grep -oE "$legacy|$v0" >"$work/symbols" &&
-        grep -qF -f "$work/symbols" "${CARGO_TARGET_DIR:-target}/$1"/optimized/deps/libknarr_value-*.rlib ||
+        grep -qF -f "$work/symbols" "$library" ||
         fail "the profile does not match the build" "build without --optimize"
 }
