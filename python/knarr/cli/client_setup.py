@@ -4,6 +4,8 @@ import io
 import sys
 from pathlib import Path
 
+from knarr.kits.text.printing import echo
+
 
 def local_kubeconfig() -> Path:
     """The administrator's kubeconfig in the default data directory."""
@@ -13,7 +15,8 @@ def local_kubeconfig() -> Path:
     try:
         return Path(resolve_data_dir(None)) / "admin.conf"
     except Refusal as refusal:
-        sys.exit(refusal.text())
+        echo(refusal.text(), err=True)
+        sys.exit(1)
 
 
 def use_utf8_output() -> None:

@@ -1,7 +1,4 @@
-"""The output of `knarr history`: text for people, and the document for `-o json`. Pure.
-
-Most of the printed text comes from other users, so every line goes through `escape_unprintable`.
-"""
+"""The output of `knarr history`: text for people, and the document for `-o json`. Pure."""
 
 from __future__ import annotations
 
@@ -17,7 +14,6 @@ from knarr.client.field_diff_text import NO_FIELDS, change_lines
 from knarr.client.history import STALE_TEXT, Change, Entry, History
 from knarr.client.moments import local_time
 from knarr.codec import yaml_dump
-from knarr.kits.log_format import escape_unprintable
 from knarr.kits.objects import Object
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import format_micro_time
@@ -52,7 +48,7 @@ def entry_lines(entry: Entry, view: View, causes: Causes) -> list[str]:
         lines += (f"    {line}" for line in details)
     if left_out := len(changes) - len(shown):
         lines.append(f"  {_omission_line(left_out, 'change' if left_out == 1 else 'changes', entry)}")
-    return [escape_unprintable(line) for line in lines]
+    return lines
 
 
 def notes(history: History, since: datetime | None, *, wants_details: bool) -> list[str]:

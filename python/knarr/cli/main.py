@@ -15,6 +15,7 @@ from pathlib import Path
 
 from knarr.cli.client_setup import local_kubeconfig, use_utf8_output
 from knarr.cli.verbs import verb_names
+from knarr.kits.text.printing import echo, print_data
 
 #: Most of kubectl's commands allocate fewer objects than this, so the garbage collector never runs.
 _ALLOCATIONS_BETWEEN_COLLECTIONS = 200_000
@@ -48,10 +49,10 @@ def main() -> None:
     try:
         root(arguments, prog_name="knarr")
     except Refusal as refusal:
-        print(highlight(refusal.text(), sys.stderr), file=sys.stderr)
+        echo(refusal.text(), err=True, painter=highlight)
         sys.exit(1)
     except OSError as cause:  # For example, the disk is full or a permission is missing.
-        print(highlight(os_error_refusal(cause).text(), sys.stderr), file=sys.stderr)
+        echo(os_error_refusal(cause).text(), err=True, painter=highlight)
         sys.exit(1)
 
 
@@ -62,7 +63,7 @@ def _complete_own(words: list[str]) -> bool:
     from knarr.cli.completion import complete
 
     if (candidates := complete(words[:-1], words[-1])) is not None:
-        print(candidates)
+        print_data(candidates)
     return candidates is not None
 
 
@@ -82,5 +83,5 @@ def open_standard_files() -> None:
     while (descriptor := os.open(os.devnull, os.O_RDWR)) <= 2:
         os.set_inheritable(descriptor, True)
     os.close(descriptor)
-    if sys.stderr is None:  # Otherwise print(file=sys.stderr) would write to standard output.
+    if sys.stderr is None:
         sys.stderr = os.fdopen(2, "w", closefd=False)

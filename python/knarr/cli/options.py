@@ -14,6 +14,7 @@ from knarr.cluster.config import Config, absolute_path, default_data_dir, resolv
 from knarr.cluster.settings import config_file, declarations, location_flags
 from knarr.cluster.settings.setting import AUTO, Setting, split_items
 from knarr.cluster.supervision import notify
+from knarr.kits.text.printing import echo, print_data
 
 Function = Callable[..., Any]
 CONFIG_PATH = "knarr.config"  # the key of --config in click's context
@@ -85,11 +86,11 @@ json_output = click.option("-o", "--output", type=click.Choice(["json"]), help="
 
 
 def print_json(value: object) -> None:
-    click.echo(json.dumps(value, indent=1))
+    print_data(json.dumps(value, indent=1))
 
 
 def warn(text: str) -> None:
-    click.echo(text, err=True)
+    echo(text, err=True)
 
 
 def merge_settings(directory: str | None, flags: Mapping[str, Any]) -> startup.RequestedSettings:

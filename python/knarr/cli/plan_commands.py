@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import sys
 from collections.abc import Callable
 from dataclasses import replace
 from importlib import import_module
@@ -14,7 +13,7 @@ from knarr.cli.colors import highlight
 from knarr.client.errors import ApiError, InputError
 from knarr.client.kubeconfig import ConfigError
 from knarr.cluster.refusal import Refusal
-from knarr.kits.text.wording import printable
+from knarr.kits.text.printing import echo, print_data
 from knarr.kubectl import kuberc
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import AggregateError, CommandError, UsageError, format_for_user
@@ -54,7 +53,7 @@ class _Session(Session):
         self._files: dict[str, bytes] = {}
         self._shown: set[str] = set()
 
-    def say(self, text: str, end: str = "\n") -> None:
+    def write(self, data: str) -> None:
         pass
 
     def warn(self, text: str) -> None:
@@ -76,7 +75,7 @@ def run(arguments: list[str]) -> int:
         action, command, line = _parse(arguments)
         if line.flags.help:
             what = f"Show what this command would do, without changing anything:\n\n{command.help}"
-            print(format_help(["knarr", "plan", action], replace(command, help=what), {}))
+            echo(format_help(["knarr", "plan", action], replace(command, help=what), {}))
             return 0
         output = line.flags.output
         if output not in ("", "text", "json"):
@@ -90,15 +89,17 @@ def run(arguments: list[str]) -> int:
         report, text, refusal = _plan(action, command, session, line)
         session.check_warnings()
     except PlanError as error:
-        raise Refusal(printable(str(error))) from None
+        raise Refusal(str(error)) from None
     except (AggregateError, ApiError, CommandError, ConfigError, InputError) as error:
-        lines = [format_for_user(error).rstrip("\n"), *(f"hint: {printable(each)}" for each in hints)]
-        print(*lines, sep="\n", file=sys.stderr)
+        lines = [format_for_user(error).rstrip("\n"), *(f"hint: {each}" for each in hints)]
+        echo("\n".join(lines), err=True)
         return 1
     use_utf8_output()
-    print(json.dumps(report.to_dict(), indent=2) if output == "json" else highlight(text, sys.stdout))
+    if output == "json":
+        print_data(json.dumps(report.to_dict(), indent=2))
+    else:
+        echo(text, painter=highlight)
     if refusal:
-        sys.stdout.flush()
         raise refusal
     return _EXIT_CODES[report.verdict]
 
@@ -136,7 +137,7 @@ def _parse(arguments: list[str]) -> tuple[str, Command, Line]:
     line = _parse_as("apply", command, arguments) if arguments[:1] and arguments[0].startswith("-") else None
     if line is None or line.words or not (line.flags.filename or line.flags.kustomize or line.flags.help):
         words = line.words if line else arguments
-        wrong = f'cannot plan "{printable(words[0])}"; ' if words else ""
+        wrong = f'cannot plan "{words[0]}"; ' if words else ""
         choices = "apply -f FILE, delete, drain, lose or compose up"
         raise UsageError(f"{wrong}name the change: {choices}\nSee 'knarr plan --help' for usage.")
     return "apply", command, line

@@ -17,6 +17,7 @@ from knarr.cli.flag_order import COMMAND_WORDS, arrange
 from knarr.cli.verbs import verb_names
 from knarr.cluster.refusal import Refusal
 from knarr.kits.build_stamp import BUILD
+from knarr.kits.text.printing import escape
 
 #: The sections of `knarr --help`. Add each new command to a section. The help shows the first sentence of the
 #: command's docstring.
@@ -131,6 +132,10 @@ class Verbs(click.Group):
             raise Refusal("interrupted", hint) from None
         except (click.NoSuchOption, click.BadOptionUsage) as error:
             raise _with_k3s_hint(error) from None
+        except click.UsageError as error:
+            if (text := error.format_message()) != escape(text):  # click prints it, not `echo`.
+                raise click.UsageError(escape(text), error.ctx) from None
+            raise
 
 
 def _history_entry(words: list[str]) -> AbstractContextManager[None]:

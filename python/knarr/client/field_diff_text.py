@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from knarr.client.field_diff import FieldChange
-from knarr.kits.log_format import escape_unprintable
 
 NO_FIELDS: Final = "(only fields that the server or `apply` keeps for itself)"
 
@@ -72,7 +71,7 @@ def _value_text(value: Any) -> str:
 
 
 def _shown(text: str, width: int | None) -> str:
-    return escape_unprintable(text if width is None or len(text) <= width else f"{text[:width]}...")
+    return text if width is None or len(text) <= width else f"{text[:width]}..."
 
 
 def _common_length(old: Sequence[str], new: Sequence[str]) -> int:

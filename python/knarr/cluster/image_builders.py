@@ -27,6 +27,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say
 from knarr.containerd import full_name
 from knarr.kits.text.image_references import is_reference
+from knarr.kits.text.printing import echo
 
 DOCKER_SECONDS = 2.0
 BUILDAH = ("buildah",)
@@ -159,7 +160,7 @@ def _build_repeatably_with_buildah(invocation: buildah.Invocation, say: Say) -> 
         for line in process.stdout or ():
             output += line
             if sys.stderr.isatty():
-                sys.stderr.write(line.decode(errors="replace"))
+                echo(line.decode(errors="replace"), err=True, nl=False)
     if process.returncode != 0 and b"internal error: history lists" in output:
         say("the base image has no history, so buildah builds without its cache")
         # Avoid Docker's format if possible: it contains the working container's id, so each build gives a new image.
@@ -228,5 +229,5 @@ def _run_builder(*command: str, variables: Mapping[str, str] | None = None, cure
 
 
 def _fail(program: str, unseen_output: bytes, cure: str) -> NoReturn:
-    sys.stderr.write(unseen_output.decode(errors="replace"))
+    echo(unseen_output.decode(errors="replace"), err=True, nl=False)
     raise Refusal(f"{program} failed", ". ".join(filter(None, ("its output above says why", cure))))

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import AsyncIterator, Iterator, Mapping
 from typing import Final
 
@@ -77,7 +78,7 @@ class _User:
                 patch = json.dumps([{"op": "add", "path": f"{pointer}/imagePullPolicy", "value": "IfNotPresent"}])
                 yield self._warning(
                     f"has imagePullPolicy Always, so it asks a registry instead of using the loaded {name}",
-                    f"knarr patch {self._target} --type json -p '{patch}'",
+                    f"knarr patch {self._target} --type json -p {shlex.quote(patch)}",
                     "create the pod again with imagePullPolicy: IfNotPresent",
                 )
             if used != entry.name:

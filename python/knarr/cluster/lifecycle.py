@@ -11,7 +11,6 @@ import json
 import os
 import shutil
 import signal
-import sys
 from contextlib import ExitStack, suppress
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -41,6 +40,7 @@ from knarr.kits.build_stamp import BUILD
 from knarr.kits.system.presence import exists, is_dir
 from knarr.kits.system.process import KILL_SECONDS_MAX, Process
 from knarr.kits.system.relaunch import is_single_threaded, relaunch, replace_descriptors
+from knarr.kits.text.printing import echo
 
 if TYPE_CHECKING:
     from knarr.cluster.documents import StartReport
@@ -481,4 +481,4 @@ def remove_orphaned_cluster(directory: str, say: Say) -> bool:
 
 def say_on_stderr(text: str) -> None:
     """Print progress to standard error, because standard output is for the result."""
-    print(text, file=sys.stderr, flush=True)
+    echo(text, err=True)

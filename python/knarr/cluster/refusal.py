@@ -5,6 +5,8 @@ from __future__ import annotations
 import errno
 import os
 
+from knarr.kits.text.printing import with_label
+
 JOIN_AGAIN = (
     "run `knarr join` again, with the command that `knarr token create --print-join-command` prints on a master;"
     " volumes stay"
@@ -38,7 +40,7 @@ class Refusal(Exception):
         """The lines for standard error: `error: ...` and, if there is one, `hint: ...`."""
         if len(problems := self.split()) > 1:
             return "\n".join(each.text() for each in problems)
-        return f"error: {self.message}" + (f"\nhint: {self.hint}" if self.hint else "")
+        return with_label("error", self.message) + ("\n" + with_label("hint", self.hint) if self.hint else "")
 
 
 def os_error_refusal(cause: OSError, fallback: str | os.PathLike[str] = "") -> Refusal:

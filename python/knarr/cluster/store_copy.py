@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import dataclasses
 import secrets
+import shlex
 import time
 from collections.abc import Mapping
 from contextlib import closing
@@ -96,7 +97,7 @@ def copy_from_etcd(config: Config, source: str, given: Mapping[str, Any], say: S
         raise Refusal(f"the cluster in {config.data_dir} has an embedded store", "name the other one with --from")
     prefix = given.get("store_prefix") or config.store_prefix
     if set(store_settings.etcd_members(config)).isdisjoint(source.removeprefix(store_settings.SCHEME).split(",")):
-        raise Refusal(f"the data of {config.data_dir} is in {config.store}", f"use --from {config.store}")
+        raise Refusal(f"the data of {config.data_dir} is in {config.store}", f"use --from {shlex.quote(config.store)}")
     if prefix != config.store_prefix:
         raise Refusal(f"the data of {config.data_dir} is under {config.store_prefix}", "leave out --store-prefix")
     begun = time.monotonic()

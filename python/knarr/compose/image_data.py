@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import copy
 import json
+import shlex
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from pathlib import PurePosixPath
@@ -148,7 +149,8 @@ def _refuse_loss(http: HttpClient, move: Move, pods: Sequence[Object]) -> None:
             continue
         for trouble in facts.troubles if facts else ():
             if trouble.state == "data-in-image-volume" and trouble.path not in kept:
-                copy_out = f"knarr cp -n {namespace_of(pod)} {name_of(pod)}:{trouble.path} {name_of(pod)}"
+                source = f"{name_of(pod)}:{trouble.path}"
+                copy_out = shlex.join(["knarr", "cp", "-n", namespace_of(pod), source, name_of(pod)])
                 raise Refusal(
                     f"{move.component.title} has written {trouble.detail} to its image's VOLUME {trouble.path}."
                     " That is in no volume, and its new containers would not get it",

@@ -9,6 +9,7 @@ from typing import Any, Final
 
 from knarr.cluster.refusal import Refusal
 from knarr.compose.unsupported import DEFAULTS, GENERAL_WAY, HARMLESS, WAYS
+from knarr.kits.text.printing import join_lines
 
 EXTENSION: Final = "x-knarr"
 
@@ -22,7 +23,7 @@ class Report:
 
     def raise_refusals(self) -> None:
         if self.refusals:
-            raise Refusal("\n".join(self.refusals), "\n".join(self.refusals.values()))
+            raise Refusal(join_lines(self.refusals), join_lines(self.refusals.values()))
 
 
 class Keys:

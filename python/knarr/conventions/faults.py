@@ -14,7 +14,7 @@ from typing import Any, Final, Literal, NamedTuple
 
 from knarr.kits.objects import Object, name_of, namespace_of
 from knarr.kits.text.timestamps import format_micro_time
-from knarr.kits.text.wording import format_count, printable
+from knarr.kits.text.wording import format_count, one_line
 
 Severity = Literal["error", "unknown", "progressing", "warning"]
 SEVERITIES: Final[tuple[Severity, ...]] = ("error", "unknown", "progressing", "warning")  # the worst first
@@ -151,11 +151,11 @@ class FaultType(NamedTuple):
         return Finding(
             severity="progressing" if age_seconds < self.grace_seconds else self.severity,
             reason=self.code,
-            message=printable(message, _TEXT_MAX),
+            message=one_line(message, _TEXT_MAX),
             object=where,
-            evidence=tuple(map(printable, evidence)),
+            evidence=tuple(map(one_line, evidence)),
             logs=(),
-            hint=printable(hint, _TEXT_MAX),
+            hint=one_line(hint, _TEXT_MAX),
             affected=(where,),
             affected_counts={where.kind: 1},
             fields=fields or {},

@@ -16,7 +16,7 @@ from typing import Any, Final, Literal
 from knarr.conventions.faults import FaultType
 from knarr.kits.objects import annotations_of
 from knarr.kits.text.timestamps import seconds_or_zero
-from knarr.kits.text.wording import printable
+from knarr.kits.text.wording import one_line
 
 RESULT_ANNOTATION: Final = "knarr.dev/backup-result"
 DUE_ANNOTATION: Final = "knarr.dev/backup-due"
@@ -91,7 +91,7 @@ class BackupInterval:
 
 def describe_request(every: str) -> str:
     """The opening words of every notice about this value of knarr.dev/backup-every."""
-    return f'{EVERY_ANNOTATION} "{printable(every, 40)}"'
+    return f'{EVERY_ANNOTATION} "{one_line(every, 40)}"'
 
 
 def is_local_path(volume: Mapping[str, Any]) -> bool:

@@ -15,7 +15,6 @@ from knarr.dashboard.background import compute_in_threads
 from knarr.dashboard.health import with_title
 from knarr.dashboard.sources import OnDemandSource, SourceCache
 from knarr.diagnosis import Diagnosis, diagnose_all
-from knarr.kits.text.wording import printable
 
 DIAGNOSIS_SECONDS: Final = 5.0
 FINDINGS_PAGE: Final = 100  # At most this many findings are shown until the user asks for all.
@@ -45,7 +44,7 @@ def _with_masters_unchecked(report: Diagnosis, error: ApiError) -> Diagnosis:
         HTTPStatus.FORBIDDEN.value: "only an administrator may ask them",
         HTTPStatus.NOT_FOUND.value: "this server cannot check them; run knarr status on each",
     }
-    gap = printable(f"the masters: {reasons.get(error.code, error.message)}")
+    gap = f"the masters: {reasons.get(error.code, error.message)}"
     return replace(
         report,
         status="unhealthy" if report.status == "unhealthy" else "unknown",

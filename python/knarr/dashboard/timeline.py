@@ -14,7 +14,7 @@ from knarr.client.http import HttpClient
 from knarr.client.protocol import Object
 from knarr.dashboard.objects import HIDDEN
 from knarr.kits import clock
-from knarr.kits.log_format import escape_unprintable
+from knarr.kits.text.printing import escape_document
 from knarr.kits.text.timestamps import format_micro_time
 
 CHANGES_MAX: Final = 100  # the maximum number of changes on one page
@@ -47,7 +47,7 @@ def timeline_json(history: History, filters: Filters) -> Object:
         items.insert(0, (now, {"gap": {"since": format_micro_time(since), "until": format_micro_time(now)}}))
     has_lost_details = filters.get("include") == "all" and history.details_since != history.begins
     return {
-        "items": [item for _, item in items],
+        "items": [escape_document(item) for _, item in items],
         "older": oldest.revision if oldest else 0,
         "begins": _time_json(history.begins),
         "detailsSince": _time_json(history.details_since) if has_lost_details else None,
@@ -64,8 +64,8 @@ def _entry_json(entry: Entry) -> Object:
     return {
         "id": entry.id,
         "time": format_micro_time(entry.changes[-1].time),
-        "user": escape_unprintable(entry.user),
-        "program": escape_unprintable(program_of(entry)),
+        "user": entry.user,
+        "program": program_of(entry),
         "undo": undo_command(entry.id) if can_be_undone else "",
         "changes": [_change_json(each) for each in entry.changes],
     }

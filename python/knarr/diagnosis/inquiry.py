@@ -22,7 +22,7 @@ from knarr.diagnosis.reader import Reader
 from knarr.kits.objects import controller_of, namespace_of
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.timestamps import seconds_or_zero
-from knarr.kits.text.wording import printable
+from knarr.kits.text.wording import one_line
 
 #: How long a controller may take to react, and how long a start may take, before either counts as trouble.
 REACTION_SECONDS: Final = 30
@@ -83,11 +83,11 @@ class Cause:
         return Finding(
             severity=self.severity,
             reason=self.reason,
-            message=printable(self.message),
+            message=one_line(self.message),
             object=printable_ref(self.object),
-            evidence=tuple(printable(each) for each in list(dict.fromkeys(self.evidence))[:_EVIDENCE_MAX] if each),
-            logs=tuple(map(printable, self.logs)),
-            hint=printable(self.hint),
+            evidence=tuple(one_line(each) for each in list(dict.fromkeys(self.evidence))[:_EVIDENCE_MAX] if each),
+            logs=tuple(map(one_line, self.logs)),
+            hint=one_line(self.hint),
             affected=tuple(map(printable_ref, affected[:_AFFECTED_MAX])),
             affected_counts=Counter(each.kind for each in affected),
             last_edit=self.last_edit,
@@ -310,4 +310,4 @@ def is_in_progress(causes: Iterable[Cause]) -> bool:
 
 
 def printable_ref(ref: ObjectRef) -> ObjectRef:
-    return ObjectRef(*map(printable, ref))
+    return ObjectRef(*map(one_line, ref))

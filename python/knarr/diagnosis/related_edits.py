@@ -17,7 +17,7 @@ from knarr.conventions.workload_kinds import WORKLOAD_KINDS
 from knarr.diagnosis.environment import addresses
 from knarr.kits.objects import at, controller_of, namespace_of
 from knarr.kits.text.human_time import duration
-from knarr.kits.text.wording import format_count, printable
+from knarr.kits.text.wording import format_count, one_line
 
 #: An object's group, kind, namespace and name.
 Key = tuple[str, str, str, str]
@@ -157,14 +157,14 @@ def describe(changes: Sequence[Change], now: float, *, may_undo: bool, taken_alo
     is_possible = all(commands) and not any(each.values_lost and each.operation != "create" for each in changes)
     undo = " && ".join(commands) if may_undo and is_possible and len(changes) <= _LINES_MAX else ""
     return LastEdit(
-        id=printable(newest.entry),
+        id=newest.entry,
         time=newest.time,
         age=duration(max(now - newest.time.timestamp(), 0)),
-        user=printable(newest.user),
-        program=printable(program_of(newest)),
-        changes=tuple(map(printable, lines)),
+        user=newest.user,
+        program=program_of(newest),
+        changes=tuple(map(one_line, lines)),
         undo=undo,
-        undo_effects=tuple(map(printable, _undo_effects(changes))) if undo else (),
+        undo_effects=tuple(map(one_line, _undo_effects(changes))) if undo else (),
     )
 
 

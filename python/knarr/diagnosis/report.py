@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from typing import Any, Final, Literal
 
 from knarr.conventions.faults import SEVERITIES, Finding, LastEdit, ObjectRef, by_turns
+from knarr.kits.text.printing import escape_document, join_lines
 from knarr.kits.text.wording import format_count, format_names
 
 Status = Literal["healthy", "unhealthy", "progressing", "unknown"]
@@ -36,7 +37,7 @@ class Diagnosis:
 
     def to_dict(self) -> dict[str, Any]:
         """Return the structure that `knarr why -o json` prints."""
-        return {
+        document = {
             "subject": self.subject.to_dict() if self.subject else None,
             "namespace": self.namespace,
             "status": self.status,
@@ -46,18 +47,18 @@ class Diagnosis:
             "unchecked": list(self.unchecked),
             "notes": list(self.notes),
         }
+        return dict(escape_document(document))
 
     def __str__(self) -> str:
-        blocks = [self._headline()]
-        blocks += ["\n".join(self._finding_lines(each)) for each in self._printed()]
+        blocks = [[self._headline()]]
+        blocks += [list(self._finding_lines(each)) for each in self._printed()]
         if (more := len(self.findings) - _PRINTED_FINDINGS_MAX) > 0:
-            blocks.append(f"and {more:,} more, which -o json shows")
-        if self.notes:
-            blocks.append("\n".join(f"note: {each}" for each in self.notes))
+            blocks.append([f"and {more:,} more, which -o json shows"])
+        blocks.append([f"note: {each}" for each in self.notes])
         footer = [f"not checked: {each}" for each in self.unchecked]
         if self.subject is None and self.checked:
             footer.insert(0, "checked: " + ", ".join(format_count(count, kind) for kind, count in self.checked.items()))
-        return "\n\n".join([*blocks, "\n".join(footer)] if footer else blocks)
+        return "\n\n".join(join_lines(lines) for lines in [*blocks, footer] if lines)
 
     def _printed(self) -> list[Finding]:
         """The findings to print: the worst, in their original order. In each severity, namespaces get equal shares."""

@@ -49,7 +49,7 @@ from knarr.diagnosis.workloads import (
 )
 from knarr.kits import clock
 from knarr.kits.objects import at, controller_uid
-from knarr.kits.text.wording import printable
+from knarr.kits.text.wording import one_line
 
 #: The checks run in this order: owners before their dependents, and referenced kinds before those that refer to them.
 _CHECKS: Final[dict[Resource, Check]] = {
@@ -269,11 +269,11 @@ def _build_diagnosis(inquiry: Inquiry, subject: ObjectRef | None, verdict: Verdi
         verdict = verdict._replace(summary=f"{verdict.summary}, but a restart would fail")
     return Diagnosis(
         subject=subject and printable_ref(subject),
-        namespace=printable(inquiry.reader.scope or (subject.namespace if subject else "")),
+        namespace=inquiry.reader.scope or (subject.namespace if subject else ""),
         status=status,
-        summary=printable(verdict.summary),
+        summary=one_line(verdict.summary),
         findings=tuple(cause.finding() for cause in causes),
         checked=dict(sorted(Counter(inquiry.checked.values()).items())),
-        unchecked=tuple(map(printable, unchecked)),
-        notes=tuple(map(printable, [*verdict.notes, *inquiry.reader.notes, *inquiry.reader.notes_on_the_past()])),
+        unchecked=tuple(map(one_line, unchecked)),
+        notes=tuple(map(one_line, [*verdict.notes, *inquiry.reader.notes, *inquiry.reader.notes_on_the_past()])),
     )

@@ -7,6 +7,8 @@ import logging
 import sys
 import time
 
+from knarr.kits.text.printing import escape_line
+
 LEVELS = {"debug": logging.DEBUG, "info": logging.INFO, "warning": logging.WARNING, "error": logging.ERROR}
 RECORD_ATTRIBUTES = frozenset(vars(logging.makeLogRecord({}))) | {"message", "asctime", "taskName"}
 
@@ -48,14 +50,10 @@ class FieldFormatter(logging.Formatter):
 
     def formatMessage(self, record: logging.LogRecord) -> str:
         fields = () if isinstance(record.msg, _MessageWithFields) else _fields_of(record)
-        return escape_unprintable(" ".join([super().formatMessage(record), *fields]))
+        return escape_line(" ".join([super().formatMessage(record), *fields]))
 
     def format(self, record: logging.LogRecord) -> str:
-        return "\n  ".join(map(escape_unprintable, super().format(record).split("\n")))
-
-
-def escape_unprintable(text: str) -> str:
-    return text if text.isprintable() else "".join(c if c.isprintable() else ascii(c)[1:-1] for c in text)
+        return "\n  ".join(map(escape_line, super().format(record).split("\n")))
 
 
 def quote_if_needed(value: object) -> str:

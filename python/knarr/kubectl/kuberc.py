@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import os
 import re
-import sys
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise, takewhile
 from pathlib import Path
@@ -18,6 +17,7 @@ from knarr.files.documents import check_types, documents
 from knarr.kits.objects import Object
 from knarr.kits.system.bounded_read import read_file
 from knarr.kits.system.presence import exists
+from knarr.kits.text.printing import echo
 from knarr.kubectl.credential_policy import CredentialPolicy
 from knarr.kubectl.errors import CommandError, UnprefixedError
 from knarr.kubectl.flags import Flag, Line
@@ -96,10 +96,10 @@ def load(arguments: Sequence[str], *, quiet: bool = False) -> Preferences:
         if named or os.environ.get("KUBERC"):
             raise error if isinstance(error, OSError) else _preferences_error(f"kuberc error kuberc: {error}") from None
         if not quiet and os.path.exists(file):
-            print(f"kuberc: no preferences loaded: {error}", file=sys.stderr)
+            echo(f"kuberc: no preferences loaded: {error}", err=True)
         return Preferences()
     if preferences.unknown_fields and not quiet:
-        print(f"kuberc: ignoring strict decoding error in {file}: {preferences.unknown_fields}", file=sys.stderr)
+        echo(f"kuberc: ignoring strict decoding error in {file}: {preferences.unknown_fields}", err=True)
     return preferences
 
 

@@ -10,6 +10,7 @@ from typing import Final
 from knarr.client.log_search import LogLine, LogNotice, PartialResult, pod_or_workload, search, to_unix_nanoseconds
 from knarr.client.protocol import Resource
 from knarr.client.wire import iterate_blocking
+from knarr.kits.text.printing import escape, with_label
 from knarr.kubectl.errors import CommandError, Exit
 from knarr.kubectl.flags import Flag, Flags, Line
 from knarr.kubectl.log_context import with_context
@@ -61,7 +62,7 @@ def run_search(session: Session, line: Line) -> None:
         try:
             for item in iterate_blocking(search(session.http, query)):
                 if isinstance(item, LogNotice):
-                    session.warn(escape_controls(f"Warning: {item}"))
+                    session.warn(with_label("Warning", str(item).rstrip()))
                 else:
                     yield item
         except PartialResult as partial:
@@ -78,7 +79,7 @@ def run_search(session: Session, line: Line) -> None:
         if not printer.has_printed:
             _explain_empty_result(session, query, resource)
     except PartialResult as partial:
-        raise CommandError(escape_controls(str(partial))) from None
+        raise CommandError(str(partial)) from None
     except KeyboardInterrupt:
         raise Exit(1) from None  # like kubectl logs
 
@@ -86,9 +87,9 @@ def run_search(session: Session, line: Line) -> None:
 def _explain_empty_result(session: Session, query: LogQuery, resource: Resource | None) -> None:
     from knarr.kubectl.empty_search import describe_search, find_wrong_name
 
-    session.warn(escape_controls(f"No lines found. Searched {describe_search(query)}."))
+    session.warn(f"No lines found. Searched {describe_search(query)}.")
     if problem := find_wrong_name(session, query, resource):
-        raise CommandError(escape_controls(problem))
+        raise CommandError(problem)
 
 
 def _validate_flags(line: Line) -> None:
@@ -149,14 +150,9 @@ def _build_query(session: Session, line: Line, resource: Resource | None) -> Log
     )
 
 
-def escape_controls(text: str) -> str:
-    """Escape control characters, which a terminal would interpret."""
-    return _CONTROL.sub(lambda found: f"\\x{ord(found[0]):02x}", text)
-
-
 def for_terminal(line: bytes) -> bytes:
     """The line without colors, and with other control characters escaped."""
-    return escape_controls(_COLOR.sub(b"", line).decode(errors="backslashreplace")).encode()
+    return escape(_COLOR.sub(b"", line).decode(errors="backslashreplace")).encode()
 
 
 class _SearchResultPrinter:
@@ -189,11 +185,7 @@ class _SearchResultPrinter:
     def _format_text(self, record: bytes) -> bytes:
         line = LogLine.decode(record)
         if line.truncated:
-            self._warn(
-                escape_controls(
-                    f"Warning: the line of {self._source(line)} at {line.timestamp} was too long and is cut"
-                )
-            )
+            self._warn(f"Warning: the line of {self._source(line)} at {line.timestamp} was too long and is cut")
         head = f"[{self._source(line)}] " if self._prefix else ""
         head += f"{line.timestamp} " if self._timestamps else ""
         text = head.encode(errors="backslashreplace") + line.data

@@ -12,11 +12,12 @@ import sys
 from collections.abc import Mapping, Sequence
 from functools import cache
 from types import ModuleType
-from typing import Final
+from typing import IO, Any, Final
 
 from knarr.client.command_headers import one_command
 from knarr.client.errors import ApiError, InputError
 from knarr.client.kubeconfig import ConfigError
+from knarr.kits.text.printing import echo, print_data, with_label
 from knarr.kubectl import commands, kuberc, plugins
 from knarr.kubectl.command import Command
 from knarr.kubectl.errors import AggregateError, CommandError, Exit, UsageError, format_for_user
@@ -96,17 +97,19 @@ def main(
     except (CommandError, InputError, ApiError, ConfigError, AggregateError, OSError) as error:
         sys.stdout.flush()
         text = format_for_user(error)
-        print(text, end="" if text.endswith("\n") else "\n", file=sys.stderr)
+        echo(text, nl=not text.endswith("\n"), err=True)
         _print_hints(hints)
         return 1
 
 
 def _print_hints(hints: Sequence[str]) -> None:
-    from knarr.kits.log_format import escape_unprintable
     from knarr.kits.text.color import paint
 
+    def paint_label(line: str, stream: IO[Any]) -> str:
+        return paint("hint:", "cyan", stream) + line.removeprefix("hint:")
+
     for hint in hints:
-        print(paint("hint:", "cyan", sys.stderr), escape_unprintable(hint), file=sys.stderr)
+        echo(with_label("hint", hint), err=True, painter=paint_label)
 
 
 def _run(arguments: list[str], program: str, fallback: Fallback, hints: list[str]) -> None:
@@ -165,7 +168,7 @@ def _default_options(preferences: kuberc.Preferences, path: list[str]) -> kuberc
     for command, defaults in preferences.defaults:
         words = command.split()
         if not {*words[:1]} & {*command_names()}:
-            print(f'Warning: command "{command}" not found to set kuberc override', file=sys.stderr)
+            echo(f'Warning: command "{command}" not found to set kuberc override', err=True)
         elif words[0] == path[0] and _pop_command(words)[0] == path:
             options += defaults
     return options
@@ -205,7 +208,7 @@ def _complete(arguments: list[str], program: str, fallback: Fallback, others: Ma
         found = [(name, known[name]) for name in sorted(known) if name.startswith(current)]
     if not found:
         found, files = complete([*before, current], path, flags, lambda line: Session(line.flags, program, fallback))
-    print(format_candidates(found, files=files))
+    print_data(format_candidates(found, files=files))
 
 
 def _command_summary(package: ModuleType, name: str) -> str:
@@ -261,7 +264,7 @@ def _unknown_command(word: str, path: list[str], package: ModuleType) -> UsageEr
 
 
 def _print_help(path: list[str], command: Command | None, package: ModuleType | None) -> None:
-    print(
+    echo(
         format_help(
             path, command, {name: _command_summary(package, name) for name in command_names(package)} if package else {}
         )

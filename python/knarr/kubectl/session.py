@@ -24,6 +24,7 @@ from knarr.kits.api_level import API_LEVEL, KUBERNETES
 from knarr.kits.objects import Object as Object
 from knarr.kits.system.bounded_read import LARGE_FILE_BYTES_MAX, read_file, read_stdin
 from knarr.kits.system.presence import exists
+from knarr.kits.text.printing import echo, escape
 from knarr.kubectl import kuberc
 from knarr.kubectl.errors import CommandError, UnprefixedError
 from knarr.kubectl.flags import Flag, Flags
@@ -326,11 +327,16 @@ class Session:
     # ---- the terminal ----
 
     def say(self, text: str, end: str = "\n") -> None:
-        sys.stdout.write(text + end)
+        """Print for a person. Control characters are escaped."""
+        self.write(escape(text) + end)
+
+    def write(self, data: str) -> None:
+        """Print exactly this, because a program reads it."""
+        sys.stdout.write(data)
 
     def warn(self, text: str) -> None:
         sys.stdout.flush()
-        print(text, file=sys.stderr)
+        echo(text, err=True)
 
     def read_file(self, name: str, bytes_max: int = LARGE_FILE_BYTES_MAX) -> bytes:
         """Read a file, or standard input for `-`."""

@@ -9,7 +9,7 @@ from typing import Any, Protocol
 
 from knarr.client.errors import ApiError
 from knarr.client.http import transport_error
-from knarr.kits.text.wording import printable
+from knarr.kits.text.wording import one_line
 
 Reporter = Callable[[str], None]
 
@@ -90,7 +90,7 @@ class ProgressBoard:
         if not errors:
             return ""
         age, error = min(errors, key=lambda each: each[0])
-        return f"the server's last error, {age:.0f} s ago: {printable(error.message)}"
+        return f"the server's last error, {age:.0f} s ago: {one_line(error.message)}"
 
     def with_last_error(self, text: str) -> str:
         return "; ".join(filter(None, (text, self.last_error())))

@@ -24,6 +24,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shlex
 import socket
 import time
 from collections.abc import Callable, Iterator
@@ -97,7 +98,7 @@ def check_ownership(state: NamespaceState, node: str, bridge: str) -> bool:
             )
         return False
     where = mark.directory
-    end = f"`knarr down --data-dir {mark.directory}`, {elsewhere}"
+    end = f"`knarr down --data-dir {shlex.quote(str(mark.directory))}`, {elsewhere}"
     if mark.node != node and (state.bound or state.data):
         raise ClaimError(f"the node of the cluster in {where} uses this network namespace", f"stop it with {end}")
     if state.used and not state.data:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from knarr.client.field_diff import field_changes
 from knarr.client.field_diff_text import short_form
-from knarr.kits.log_format import escape_unprintable
 from knarr.kits.objects import Object
 
 _VALUE_WIDTH = 40  # characters
@@ -16,5 +15,5 @@ def changed_fields(kind: str, before: Object | None, after: Object | None) -> tu
         return ()
     changes = field_changes(before, after)
     if kind == "Secret":
-        return tuple(escape_unprintable(each.path) for each in changes)
+        return tuple(each.path for each in changes)
     return tuple(short_form(each, width=_VALUE_WIDTH) for each in changes)

@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final, Literal, get_args
 
-from knarr.kits.text.wording import printable
-
 Impact = Literal["data", "lasting", "brief"]
 """`data`: data is lost or out of reach.
 
@@ -63,4 +61,4 @@ def check_acceptable(names: Iterable[str]) -> None:
     known = (*IMPACTS, *HARM_TYPES, *UNKNOWN_TYPES)
     for name in names:
         if name not in known:
-            raise ValueError(f'cannot accept "{printable(str(name))}"; the choices are {", ".join(known)}')
+            raise ValueError(f'cannot accept "{name}"; the choices are {", ".join(known)}')

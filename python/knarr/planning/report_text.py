@@ -7,7 +7,8 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from knarr.kits.text.wording import format_count, printable
+from knarr.kits.text.printing import escape_line, join_lines
+from knarr.kits.text.wording import format_count, one_line
 from knarr.planning.harm_types import IMPACTS
 from knarr.planning.report_records import Harm, ObjectChange, Unknown, WorkloadChange
 
@@ -52,16 +53,16 @@ def format_report(report: Content) -> str:
     heading = f"Plan for {report.change}: "
     is_idle = not (report.objects or report.workloads or report.harms or report.unknowns)
     if is_idle and not report.change.startswith("lose "):
-        return printable(f"{heading}nothing changes.")
-    assumptions = [printable(each) for each in report.assumptions if each not in STANDING_ASSUMPTIONS]
+        return escape_line(f"{heading}nothing changes.")
+    assumptions = [each for each in report.assumptions if each not in STANDING_ASSUMPTIONS]
     blocks = [
-        [printable(f"{heading}{_verdict(report)}.{_objects_sentence(report)}")],
+        [f"{heading}{_verdict(report)}.{_objects_sentence(report)}"],
         list(_object_lines(report)),
         list(_workload_lines(report)),
         list(_finding_lines(report)),
         _wrapped("assumed: ", "; ".join(assumptions)),
     ]
-    return "\n\n".join("\n".join(lines) for lines in blocks if lines)
+    return "\n\n".join(join_lines(lines) for lines in blocks if lines)
 
 
 def _verdict(report: Content) -> str:
@@ -96,12 +97,12 @@ def _object_lines(report: Content) -> Iterator[str]:
         fields = [field.replace(_POD_SPEC, "", 1) for field in each.fields[:_FIELDS_SHOWN_MAX]]
         if more := len(each.fields) - len(fields):
             fields.append(f"and {format_count(more, 'more field')}")
-        line = printable(f"{each.action} {each.title}")
+        line = f"{each.action} {each.title}"
         if len(fields) == 1 and len(f"{line}: {fields[0]}") <= _WIDTH:
-            yield f"{line}: {printable(fields[0])}"
+            yield f"{line}: {one_line(fields[0])}"
         else:
             yield line
-            yield from (f"  {printable(field)}" for field in fields)
+            yield from (f"  {one_line(field)}" for field in fields)
     if rest := ranked[_OBJECTS_SHOWN_MAX:]:
         yield f"and {len(rest):,} more, which -o json shows"
 
@@ -116,7 +117,7 @@ def _workload_lines(report: Content) -> Iterator[str]:
     rows = [("WORKLOAD", "READY NOW", "LOWEST", "AFTER", "PODS")]
     for each in shown:
         ready = str(each.ready_before), str(each.ready_lowest), str(each.ready_after)
-        rows.append((printable(each.title), *ready, _format_counts([each])))
+        rows.append((each.title, *ready, _format_counts([each])))
     widths = [max(len(row[column]) for row in rows) for column in range(len(rows[0]))]
     for row in rows:
         yield "   ".join(map(str.ljust, row, widths, strict=False)).rstrip()
@@ -155,7 +156,7 @@ def _finding_lines(report: Content) -> Iterator[str]:
         seen[each.label] += 1
     ranked = [each for _, each in sorted(turns)]
     for each in sorted(ranked[:_FINDINGS_SHOWN_MAX]):
-        yield from _wrapped(each.label, printable(each.text))
+        yield from _wrapped(each.label, one_line(each.text))
     if rest := Counter(each.type for each in ranked[_FINDINGS_SHOWN_MAX:]):
         types = ", ".join(f"{count:,} {name}" for name, count in sorted(rest.items()))
         yield f"and {rest.total():,} more, which -o json shows: {types}"

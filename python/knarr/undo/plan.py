@@ -14,8 +14,9 @@ from knarr.client.history_words import program_of
 from knarr.client.moments import local_time
 from knarr.client.protocol import Object, Resource
 from knarr.client.resources import SECRETS
+from knarr.kits.text.printing import join_lines
 from knarr.kits.text.timestamps import format_micro_time
-from knarr.kits.text.wording import command, printable
+from knarr.kits.text.wording import command, one_line
 from knarr.undo.objects import Key
 
 HIDDEN: Final = "(hidden)"
@@ -35,7 +36,7 @@ class Note:
     is_for_good: bool = False  # The note warns of data that is lost for good because the bin's disk is full.
 
     def lines(self, label: str) -> list[str]:
-        return [f"{label}: {printable(self.text)}", *([f"  hint: {printable(self.hint)}"] if self.hint else [])]
+        return [f"{label}: {one_line(self.text)}", *([f"  hint: {self.hint}"] if self.hint else [])]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,7 +76,7 @@ class Step:
         details = [line for each in self.fields for line in _field_lines(each)]
         if self.action == "update" and not details:
             details = [NO_FIELDS]
-        return [f"  {self.action:8}{printable(what)}", *(f"{'':12}{printable(line)}" for line in details)]
+        return [f"  {self.action:8}{what}", *(f"{'':12}{one_line(line)}" for line in details)]
 
 
 class Wait(NamedTuple):
@@ -125,12 +126,12 @@ class UndoPlan:
         entry = self.entry
         author = f"by {entry.user or 'an unknown user'} at {local_time(entry.time)}"
         origin = ", ".join(filter(None, (program_of(entry), author)))
-        lines = [printable(f"Entry {entry.id}: {origin}")]
+        lines = [f"Entry {entry.id}: {origin}"]
         lines += [line for step in self.steps for line in step.lines()]
-        lines += [f"  {'wait':8}until {printable(str(each.key))} is gone, and plan the rest" for each in self.waits]
+        lines += [f"  {'wait':8}until {each.key} is gone, and plan the rest" for each in self.waits]
         notes = {"warning": self.warnings, "DATA": self.dangers, "not undone": self.missing, "refused": self.refusals}
         lines += [line for label, found in notes.items() for line in _note_lines(label, found)]
-        return "\n".join(lines)
+        return join_lines(lines)
 
 
 def undo_command(entry: str, only: Key | None = None, is_partial: bool = False) -> str:

@@ -6,6 +6,7 @@ from click.testing import CliRunner
 from knarr.cli.entry_ids import split_entry_id
 from knarr.cli.history_report import View, entry_lines, notes
 from knarr.cli.root import root
+from knarr.cli.verbs.history import print_entry
 from knarr.client.history import Change, Gap, History, group_entries
 from knarr.client.moments import local_time
 
@@ -50,10 +51,12 @@ def test_an_overview_is_cut_and_says_where_the_rest_is():
 
 
 @pytest.mark.parametrize("operation", ["create", "update"])
-def test_others_cannot_write_to_the_terminal(operation):
+def test_others_cannot_write_to_the_terminal(operation, capsys):
     text = "a\x1b[2J\r\nb\x9b"
     hostile = change(text, user=text, command=text, operation=operation, after={"data": {text: text}})
-    assert all(line.isprintable() for line in lines(hostile, is_detailed=True))
+    print_entry(lines(hostile, is_detailed=True))
+    printed = capsys.readouterr().out.splitlines()
+    assert len(printed) == len(lines(hostile, is_detailed=True)) and all(line.isprintable() for line in printed)
 
 
 def test_the_values_of_a_secret_are_decoded_if_they_are_text():

@@ -49,15 +49,6 @@ def test_noise_is_left_out_and_status_unless_asked_for():
     assert after["metadata"]["annotations"] == {APPLIED: "{}"}
 
 
-@pytest.mark.parametrize("text", ["\x1b[2J", "a\rb", "\x9b1m", "a\u202eb", "a\n\x1b]0;b\x07\n"])
-def test_no_control_character_is_printed(text):
-    changes = field_changes(
-        {text: "old", "list": [{"name": text}]}, {text: text, "list": [{"name": text, "v": [text]}]}
-    )
-    lines = [summary(changes), *(line for change in changes for line in change_lines(change))]
-    assert len(changes) == 2 and all(line.isprintable() for line in lines)
-
-
 def test_two_long_texts_are_not_matched_line_by_line():
     old = "".join(f"{number}\n" for number in range(2000))
     assert short_form(FieldChange("t", f"a\n{old}a", f"b\n{old}b")) == "t: lines +2002 -2002"

@@ -87,13 +87,13 @@ def test_status_lists_the_worst_volumes_first_and_fails(status, monkeypatch):
     lines, problem = status(replace(MASTER, volume_backup_dir="/backups"))
     assert lines == [
         "5 local (1 FAILING, 1 OVERDUE, 1 without a backup, 1 backed up, 1 excluded)",
-        r"failing/data: backed up 20d ago (pods frozen); FAILING: the disk is full\x1b[2J",
+        "failing/data: backed up 20d ago (pods frozen); FAILING: the disk is full\x1b[2J",
         "overdue/data: backed up 20d ago (pods frozen); OVERDUE by 10d",
         "none/data: no backup",
         "good/data: backed up 20d ago (pods frozen)",
         "excluded/data: no backup; excluded",
     ]
-    assert problem.message.startswith(r"the last backup of the claim failing/data failed: the disk is full\x1b[2J (1 ")
+    assert problem.message.startswith("the last backup of the claim failing/data failed: the disk is full\x1b[2J (1 ")
     assert problem.hint == "free some space; then run `knarr volume backup failing/data`"
     monkeypatch.setattr(volume_status, "SHOWN_MAX", 2)
     assert status()[0][1:4] == [*lines[1:3], "and 3 more: see `knarr volume list`"]

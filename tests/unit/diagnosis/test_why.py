@@ -15,7 +15,7 @@ from knarr.client.http import HttpClient
 from knarr.client.resources import PODS
 from knarr.diagnosis import run
 from knarr.diagnosis.reader import Reader
-from knarr.kits.text.wording import format_quantity, printable
+from knarr.kits.text.wording import format_quantity, one_line
 
 from tests.cluster.diagnosis.cases import HTTP, NOWHERE, SECRET
 from tests.cluster.diagnosis.manifests import (
@@ -217,7 +217,7 @@ def test_an_invalid_command_line_is_rejected(arguments):
 
 
 def test_a_long_text_keeps_both_ends():
-    text = printable("pull: " + "x" * 5000 + ": not found\n")
+    text = one_line("pull: " + "x" * 5000 + ": not found\n")
     assert len(text) < 700 and text.startswith("pull: ") and text.endswith(": not found")
 
 

@@ -86,10 +86,10 @@ def test_lines_are_printed_in_the_requested_form(server, logs, arguments, printe
 def test_control_characters_are_exact_in_a_pipe_and_escaped_on_a_terminal(server, logs, monkeypatch):
     text, notice = "\x1b[2J\r\t\x7f\x9bé", b'{"notice":{"reason":"Damaged","message":"\\u001b[2J\\n"}}\n'
     server.add("a", stored(notice, line("a", 1, text, pod="p\x07"), line("a", 2, "\ufffd", messageBase64="mw==")))
-    warning = "Warning: node a: \\x1b[2J\\x0a\n"
+    warning = "Warning: node a: \\x1b[2J\n"
     assert logs("--history") == (0, text.encode() + b"\n\x9b\n", warning)
     monkeypatch.setattr(sys.stdout, "isatty", lambda: True)
-    escaped = "[pod/p\\x07/c] \\x1b[2J\\x0d\t\\x7f\\x9bé\n[pod/web/c] \\x9b\n"
+    escaped = "[pod/p\\x07/c] \\x1b[2J\\r\t\\x7f\\x9bé\n[pod/web/c] \\x9b\n"
     assert logs("--history --prefix") == (0, escaped.encode(), warning)
     first = logs("-o json")[1].decode().split("\n")[0]
     assert first.isprintable() and json.loads(first)["message"] == text

@@ -194,7 +194,8 @@ class Configuration:
         """Return the configuration as the installed containerd understands it. Blocks. Raises ValueError."""
         try:
             with tempfile.NamedTemporaryFile("w", encoding="utf-8", suffix=".toml") as file:
-                print(drop_ins.to_toml(config), file=file, flush=True)
+                file.write(drop_ins.to_toml(config) + "\n")
+                file.flush()
                 command = [find_program(self.binary) or self.binary, "--config", file.name, "config", "dump"]
                 done = subprocess.run(
                     command, capture_output=True, errors="replace", timeout=stretch(DUMP_SECONDS), check=False

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import errno
 import os
+import shlex
 import stat
 import struct
 from collections.abc import Collection, Iterator
@@ -59,7 +60,7 @@ class Traversal:
             if not parent.stat().st_mode & stat.S_IXOTH:
                 raise RuntimeCallError(
                     f"a pod with `hostUsers: false` cannot pass through {parent} to the data directory: "
-                    f"run `chmod o+x {parent}` on the node"
+                    f"run `chmod o+x {shlex.quote(str(parent))}` on the node"
                 )
 
     def _apply(self) -> None:

@@ -82,7 +82,7 @@ async def _print_all(searches: list[tuple[LogQuery, str]], *, has_timestamps: bo
 async def _print(http: HttpClient, query: LogQuery, prefix: str, has_timestamps: bool) -> str:
     """Print one service's log. Returns a message about what could not be read, or ""."""
     from knarr.client.log_search import LogLine, LogNotice, PartialResult, search
-    from knarr.kubectl.log_search import escape_controls, for_terminal
+    from knarr.kubectl.log_search import for_terminal
     from knarr.kubectl.remote.streams import write_unbuffered
 
     def text_of(line: LogLine) -> bytes:
@@ -92,12 +92,12 @@ async def _print(http: HttpClient, query: LogQuery, prefix: str, has_timestamps:
     try:
         async for item in search(http, query):
             if isinstance(item, LogNotice):
-                warn(escape_controls(str(item)))
+                warn(str(item))
                 continue
             lines = list(map(LogLine.decode, item))
             write_unbuffered(b"".join(map(text_of, lines)))
             for line in (each for each in lines if each.truncated):
-                warn(escape_controls(f"the line of {line.pod} at {line.timestamp} was too long and is cut"))
+                warn(f"the line of {line.pod} at {line.timestamp} was too long and is cut")
     except PartialResult as partial:
-        return escape_controls(str(partial))
+        return str(partial)
     return ""

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from knarr.cli.compose.shared import SERVICES, always, deployed_project
+from knarr.kits.text.printing import echo, print_data
 
 if TYPE_CHECKING:
     from knarr.compose.reader import Selection
@@ -47,10 +48,10 @@ def ps(
         containers = [each for each in list_containers(deployed, workloads, time.time()) if each.state in states]
     if only_services or quiet:
         for name in dict.fromkeys(each.service if only_services else each.name for each in containers):
-            click.echo(name, nl=bool(name))
+            echo(name, nl=bool(name))
     elif form == "json":
         for each in containers:
-            click.echo(json.dumps({key.title().replace("_", ""): value for key, value in asdict(each).items()}))
+            print_data(json.dumps({key.title().replace("_", ""): value for key, value in asdict(each).items()}))
     else:
         rows = [[getattr(each, column).partition("@")[0] or "-" for column in _COLUMNS] for each in containers]
-        click.echo(Table().lines([[column.upper() for column in _COLUMNS], *rows]), nl=False)
+        echo(Table().lines([[column.upper() for column in _COLUMNS], *rows]), nl=False)

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import click
-
 from knarr.cli.compose.shared import WAIT_SECONDS, say, warn
 from knarr.cli.global_flags import open_session
 from knarr.client.resources import PODS
@@ -14,6 +12,7 @@ from knarr.compose.stored import Stored
 from knarr.conventions.image_reports import ImageConfig
 from knarr.kits.deadline import Deadline
 from knarr.kits.objects import name_of
+from knarr.kits.text.printing import echo
 from knarr.kubectl.remote.streams import connect_to_container, relay, write_unbuffered
 from knarr.kubectl.session import Place
 
@@ -22,7 +21,7 @@ def run_detached(stored: Stored, component: Component) -> int:
     one_off = OneOff(stored, component, (), stdin=False, tty=False)
     with one_off.existing(stays=True):
         pod = one_off.await_start(Deadline(WAIT_SECONDS), say)
-    click.echo(name_of(pod))
+    echo(name_of(pod))
     return 0
 
 

@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, Final
+from typing import IO, TYPE_CHECKING, Any, Final
 
 import click
 
@@ -14,6 +14,7 @@ from knarr.cli.colors import highlight
 from knarr.cli.global_flags import open_session
 from knarr.cluster.refusal import Refusal
 from knarr.kits.text.color import Style, paint
+from knarr.kits.text.printing import echo, with_label
 
 if TYPE_CHECKING:
     from knarr.compose.deployed import Deployed
@@ -114,7 +115,6 @@ def project_in_cluster(project: str, namespace: str) -> Iterator[Stored]:
     from knarr.client.kubeconfig import ConfigError
     from knarr.compose.names import PART_OF, object_name
     from knarr.compose.stored import Stored
-    from knarr.kits.text.wording import printable
     from knarr.kubectl.errors import CommandError, format_for_user
 
     name = object_name(project)
@@ -122,16 +122,19 @@ def project_in_cluster(project: str, namespace: str) -> Iterator[Stored]:
         yield Stored(open_session().http, namespace or name, {PART_OF: name})
     except (ApiError, CommandError, ConfigError, InputError) as error:
         hint = "if you may use only some namespaces, name one with -n" if getattr(error, "code", 0) == 403 else ""
-        raise Refusal(printable(format_for_user(error).removeprefix("error: ")), hint) from None
+        raise Refusal(format_for_user(error).removeprefix("error: "), hint) from None
 
 
 def say(text: str) -> None:
-    click.echo(highlight(text, sys.stderr), err=True)
+    echo(text, err=True, painter=highlight)
 
 
 def warn(text: str) -> None:
-    say(f"warning: {text}")
+    say(with_label("warning", text))
 
 
 def show(title: str, state: str) -> None:
-    click.echo(f"{title}  {paint(state, _STYLES.get(state, 'yellow'), sys.stderr)}", err=True)
+    def paint_state(line: str, stream: IO[Any]) -> str:
+        return line.removesuffix(state) + paint(state, _STYLES.get(state, "yellow"), stream)
+
+    echo(f"{title}  {state}", err=True, painter=paint_state)

@@ -11,6 +11,7 @@ import click
 from knarr.cli.compose.shared import TIMEOUT, always, project_in_cluster, rejected_flag, say, show, warn
 from knarr.cli.global_flags import open_session
 from knarr.cluster.refusal import Refusal
+from knarr.kits.text.printing import echo
 from knarr.planning.harm_types import check_acceptable
 
 if TYPE_CHECKING:
@@ -87,11 +88,11 @@ def up(given: tuple[Selection, str], /, services: tuple[str, ...], **flags: Any)
     subject = f"{', '.join(services)} of {result.project}" if services else result.project
     verb = "are" if len(services) > 1 else "is"
     if not result.exit_code:
-        click.echo(f"{subject} {verb} up, in the namespace {result.namespace}")
+        echo(f"{subject} {verb} up, in the namespace {result.namespace}")
     width = max(map(len, result.addresses))
     for title, own in result.addresses.items():
         for address in own:
-            click.echo(f"{title.ljust(width)}  {address}")
+            echo(f"{title.ljust(width)}  {address}")
     if result.has_published_ports:
         say("Use these addresses on this machine too: published ports are not on localhost.")
     if result.exit_code:

@@ -6,6 +6,7 @@ import click
 
 from knarr.cli import options
 from knarr.cluster.config import load
+from knarr.kits.text.printing import echo
 from knarr.kits.text.timestamps import format_time
 
 EXTENDED_HINT = (
@@ -30,9 +31,9 @@ def status(data_dir: str | None, output: str | None) -> None:
     if output == "json":
         return options.print_json([{"name": each.name, "expires": format_time(each.expires)} for each in found])
     width = max(map(len, ["CERTIFICATE", *(each.name for each in found)]))
-    click.echo(f"{'CERTIFICATE':<{width}}  {'EXPIRES':<22}LEFT")
+    echo(f"{'CERTIFICATE':<{width}}  {'EXPIRES':<22}LEFT")
     for each in found:
-        click.echo(f"{each.name:<{width}}  {format_time(each.expires)}  {each.days}d")
+        echo(f"{each.name:<{width}}  {format_time(each.expires)}  {each.days}d")
 
 
 @command.command()
@@ -43,6 +44,6 @@ def renew(data_dir: str | None, due: bool) -> None:
     from knarr.cluster.pki.renewal import renew
 
     names = renew(load(data_dir), due)
-    click.echo(f"renewed: {', '.join(names)}" if names else "no certificate needs renewal")
+    echo(f"renewed: {', '.join(names)}" if names else "no certificate needs renewal")
     if "ca" in names:
-        click.echo(EXTENDED_HINT)
+        echo(EXTENDED_HINT)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from typing import Any
 
 import click
@@ -13,6 +12,7 @@ from knarr.cluster import checks, startup
 from knarr.cluster.checks.result import Result
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.status.sources import host_checks
+from knarr.kits.text.printing import echo
 
 
 @click.command()
@@ -32,9 +32,9 @@ def command(data_dir: str | None, output: str | None, **given: Any) -> None:
         options.print_json({"ok": not failed, "checks": [_row(name, each) for name, each in results]})
     else:
         for name, result in results:
-            click.echo(highlight(f"{result.status:9}{name:15}{result.message}", sys.stdout))
+            echo(f"{result.status:9}{name:15}{result.message}", painter=highlight)
             if result.fix:
-                click.echo(highlight(f"{'':24}fix: {result.fix}", sys.stdout))
+                echo(f"{'':24}fix: {result.fix}", painter=highlight)
     if failed:
         raise Refusal(f"these checks failed: {', '.join(failed)}", "apply the fixes, then run `knarr check` again")
 

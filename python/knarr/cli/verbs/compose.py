@@ -19,6 +19,7 @@ from knarr.cli.confirmation import confirm_on_terminal
 from knarr.cli.global_flags import given_flags, session_flags
 from knarr.cluster.refusal import Refusal
 from knarr.kits.objects import Object, name_of
+from knarr.kits.text.printing import echo, print_data
 
 if TYPE_CHECKING:
     from knarr.compose.reader import Selection
@@ -118,7 +119,7 @@ def down(given: tuple[Selection, str], volumes: bool, yes: bool, timeout: int) -
         warn(f"the project {name} has nothing in the namespace {stored.namespace}")
     else:
         state = f"is down, except for {', '.join(staying)}" if staying else "is down"
-        click.echo(f"{name} {state}" + (f"; its volumes stay: {', '.join(kept)}" if kept else ""))
+        echo(f"{name} {state}" + (f"; its volumes stay: {', '.join(kept)}" if kept else ""))
     if deleted:
         restore = f"knarr volume restore {deleted[0]} -n {stored.namespace} --from bin"
         say(f"While it is in the bin, a local volume comes back with: {restore}")
@@ -142,4 +143,4 @@ def convert_(given: tuple[Selection, str]) -> None:
     for warning in (*application.warnings, *warnings_of_values(project, application.objects())):
         warn(warning)
     use_utf8_output()
-    click.echo(manifests(application, namespace), nl=False)
+    print_data(manifests(application, namespace), nl=False)

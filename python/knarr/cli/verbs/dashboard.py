@@ -9,6 +9,7 @@ import click
 
 from knarr.cli.global_flags import connection_flags, open_connection
 from knarr.cluster.refusal import Refusal
+from knarr.kits.text.printing import echo
 
 if TYPE_CHECKING:
     from knarr.client.kubeconfig import Connection
@@ -51,6 +52,6 @@ async def _serve(connection: Connection, port: int) -> None:
         except OSError as error:
             reason = os.strerror(error.errno) if error.errno else str(error)
             raise Refusal(f"cannot listen on port {port}: {reason}", "choose another one with --port") from None
-        click.echo(f"The dashboard of {connection.servers[0]} runs until you press Ctrl-C. Open:", err=True)
-        click.echo(url)
+        echo(f"The dashboard of {connection.servers[0]} runs until you press Ctrl-C. Open:", err=True)
+        echo(url)
         await stop.wait()

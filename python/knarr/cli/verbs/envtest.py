@@ -7,6 +7,8 @@ from pathlib import Path
 
 import click
 
+from knarr.kits.text.printing import print_data
+
 
 @click.command(context_settings={"allow_interspersed_args": False})
 @click.option(
@@ -38,4 +40,4 @@ def command(directory: Path | None, program: tuple[str, ...]) -> None:
 
     # Validate KNARR_ENVTEST now, because a mistake is easier to see here than in the test suite's output.
     parts.chosen_parts()
-    click.echo(assets.write(directory) if directory else assets.write_to_cache())
+    print_data(str(assets.write(directory) if directory else assets.write_to_cache()))

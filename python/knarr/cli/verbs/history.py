@@ -5,13 +5,16 @@ from __future__ import annotations
 import re
 import sys
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Any, Final
+from typing import IO, TYPE_CHECKING, Any, Final
 
 import click
 
+from knarr.cli.colors import highlight
 from knarr.cli.entry_ids import ENTRY_ID, split_entry_id
 from knarr.cli.global_flags import given_flags, open_session, session_flags
 from knarr.cluster.refusal import Refusal
+from knarr.kits.text.color import paint
+from knarr.kits.text.printing import echo, join_lines, print_data
 
 if TYPE_CHECKING:
     from knarr.client.history import Change, Filters, History
@@ -70,7 +73,6 @@ def command(**given: Any) -> None:
     from knarr.client.errors import ApiError, InputError
     from knarr.client.history import permission_hint
     from knarr.client.kubeconfig import ConfigError
-    from knarr.kits.log_format import escape_unprintable
     from knarr.kubectl.errors import CommandError, format_for_user
 
     request = _Request(**given)
@@ -87,7 +89,7 @@ def command(**given: Any) -> None:
             _show(session, request, filters)
     except (ApiError, CommandError, ConfigError, InputError) as error:
         message = re.sub(r"^(error|Error from server[^:]*): ", "", format_for_user(error))
-        raise Refusal(escape_unprintable(message.strip()), permission_hint(error)) from None
+        raise Refusal(message.strip(), permission_hint(error)) from None
 
 
 def _validate(request: _Request) -> None:
@@ -163,7 +165,6 @@ def _show(session: Session, request: _Request, filters: Filters) -> None:
     from knarr.cli import history_report
     from knarr.client.history_commands import read_commands
     from knarr.codec import yaml_dump
-    from knarr.kits.text.color import paint
 
     history = session.finish(read_commands(session.http, limit=request.limit or None, **filters))
     # The entry may belong to a controller. Those entries are hidden by default, so search again with them included.
@@ -172,9 +173,9 @@ def _show(session: Session, request: _Request, filters: Filters) -> None:
         history = session.finish(read_commands(session.http, limit=request.limit or None, **filters))
     causes = _deletion_causes(session, history) if filters["name"] or filters["entry"] else {}
     if request.output == "json":
-        session.say(json.dumps(history_report.document(history, causes), indent=2))
+        print_data(json.dumps(history_report.document(history, causes), indent=2))
     elif request.output == "yaml":
-        session.say(yaml_dump(history_report.document(history, causes)), end="")
+        print_data(yaml_dump(history_report.document(history, causes)), nl=False)
     else:
         _print_entries(session, history, filters, causes)
     for note in history_report.notes(history, filters["since"], wants_details=request.with_details):
@@ -184,7 +185,7 @@ def _show(session: Session, request: _Request, filters: Filters) -> None:
         hint = "`knarr history -A` lists the entries"
         raise Refusal(f"the history has no entry {request.entry} that you may read and that fits the filters", hint)
     if request.output == "text" and history.entries and sys.stdout.isatty():
-        session.warn(f"{paint('hint:', 'cyan', sys.stderr)} `knarr undo {request.entry or 'ID'}` takes an entry back")
+        echo(f"hint: `knarr undo {request.entry or 'ID'}` takes an entry back", err=True, painter=highlight)
 
 
 def _deletion_causes(session: Session, history: History) -> dict[int, Change]:
@@ -196,21 +197,27 @@ def _deletion_causes(session: Session, history: History) -> dict[int, Change]:
     return {revision: cause for revision, cause in causes.items() if cause}
 
 
+def print_entry(lines: list[str]) -> None:
+    """Print the result of `entry_lines`, with its first line in bold."""
+
+    def paint_headline(text: str, stream: IO[Any]) -> str:
+        headline, newline, rest = text.partition("\n")
+        return paint(headline, "bold", stream) + newline + rest
+
+    echo(join_lines(lines), painter=paint_headline)
+
+
 def _print_entries(session: Session, history: History, filters: Filters, causes: dict[int, Change]) -> None:
     from knarr.cli.history_report import View, entry_lines
     from knarr.kits import clock
-    from knarr.kits.log_format import escape_unprintable
-    from knarr.kits.text.color import paint
 
     view = View(clock.now(), filters["namespace"], bool(filters["name"] or filters["entry"]), filters["secrets"])
     for index, entry in enumerate(history.entries):
-        headline, *lines = entry_lines(entry, view, causes)
-        gap = "\n" if index else ""
-        session.say(gap + "\n".join([paint(headline, "bold", sys.stdout), *lines]))
+        if index:
+            echo()
+        print_entry(entry_lines(entry, view, causes))
     if not history.entries and not filters["entry"]:
-        session.warn(
-            escape_unprintable(f"Found no changes{_describe(filters)}. {_explain_no_entries(session, filters)}")
-        )
+        session.warn(f"Found no changes{_describe(filters)}. {_explain_no_entries(session, filters)}")
 
 
 def _explain_no_entries(session: Session, filters: Filters) -> str:

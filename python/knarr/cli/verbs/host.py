@@ -13,6 +13,7 @@ from knarr.cluster.config import is_given, load
 from knarr.cluster.hosts import membership
 from knarr.cluster.settings import declarations, volume_backup_settings
 from knarr.cluster.settings.setting import split_items
+from knarr.kits.text.printing import echo
 
 
 @click.group()
@@ -59,7 +60,7 @@ def remove(
         if to is not None or skip or given:
             raise click.UsageError("--to, --skip and the flags for backups need --restore")
         membership.remove_host(load(data_dir), name, force, lifecycle.say_on_stderr)
-        click.echo(f"host {name} removed")
+        echo(f"host {name} removed")
         return
     if to == "":  # An empty name usually comes from an unset shell variable.
         raise click.UsageError("--to needs the name of a node")
@@ -70,4 +71,4 @@ def remove(
 
 
 def _say(line: str) -> None:
-    click.echo(line, err=line.startswith("warning: "))
+    echo(line, err=line.startswith("warning: "))

@@ -9,6 +9,7 @@ import click
 from knarr.cli import options
 from knarr.cluster.config import load as load_config
 from knarr.cluster.lifecycle import say_on_stderr
+from knarr.kits.text.printing import echo
 
 
 @click.group()
@@ -76,7 +77,7 @@ def list_(data_dir: str | None) -> None:
         rows.append((entry.name, digest, f"{entry.size / 1e6:.1f} MB", f"{loaded_nodes}/{wanted}"))
     width = [max(len(row[i]) for row in rows) for i in range(4)]
     for row in rows:
-        click.echo("  ".join(text.ljust(width[i]) for i, text in enumerate(row)).rstrip())
+        echo("  ".join(text.ljust(width[i]) for i, text in enumerate(row)).rstrip())
 
 
 @command.command()
@@ -101,7 +102,7 @@ def prune(dry_run: bool, data_dir: str | None) -> None:
     config = load_config(data_dir)
     unused = images.prune(config, dry_run)
     for entry in unused:
-        click.echo(f"{entry.name} {'would be removed' if dry_run else 'removed'}")
+        echo(f"{entry.name} {'would be removed' if dry_run else 'removed'}")
     if not unused:
         say_on_stderr("no loaded image is unused")
     if not dry_run:

@@ -9,6 +9,7 @@ import click
 from knarr.cli import options
 from knarr.cluster.config import load
 from knarr.cluster.ingress.settings import IMAGE
+from knarr.kits.text.printing import echo
 
 
 @click.group()
@@ -63,19 +64,19 @@ def enable(
     if gateway_crds or gateway_api is not None:
         changes["gateway_api"] = gateway_api is not False
     config = load(data_dir)
-    settings = install.enable(config, changes, Path(gateway_crds) if gateway_crds else None, click.echo)
+    settings = install.enable(config, changes, Path(gateway_crds) if gateway_crds else None, echo)
     if not timeout:
-        click.echo("ingress is enabled; `knarr status` shows when it serves")
+        echo("ingress is enabled; `knarr status` shows when it serves")
         return
 
     def report_delay(cause: str) -> None:
-        click.echo(cause)
+        echo(cause)
         if crash := find_crash(config):
             raise crash
 
-    click.echo("\n".join(ingress_status.lines(ingress_status.wait_until_serving(config, timeout, report_delay))))
+    echo("\n".join(ingress_status.lines(ingress_status.wait_until_serving(config, timeout, report_delay))))
     tls = ",tls=web-tls' --annotation kubernetes.io/tls-acme=true" if settings.acme_email else "'"
-    click.echo(f"next        knarr create ingress web --class traefik --rule 'HOST/*=SERVICE:PORT{tls}")
+    echo(f"next        knarr create ingress web --class traefik --rule 'HOST/*=SERVICE:PORT{tls}")
 
 
 @command.command()
@@ -85,4 +86,4 @@ def disable(data_dir: str | None) -> None:
     from knarr.cluster.ingress import install
 
     was_enabled = install.disable(load(data_dir))
-    click.echo("ingress is disabled; CRDs, routes and certificates stay" if was_enabled else "ingress is not enabled")
+    echo("ingress is disabled; CRDs, routes and certificates stay" if was_enabled else "ingress is not enabled")

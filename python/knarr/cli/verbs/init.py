@@ -9,6 +9,7 @@ import click
 from knarr.cli import options
 from knarr.cluster import lifecycle
 from knarr.cluster.hosts import tokens
+from knarr.kits.text.printing import echo
 
 TOKEN_TTL_SECONDS = 24 * 3600
 
@@ -35,7 +36,7 @@ def command(data_dir: str | None, output: str | None, **given: Any) -> None:
         }
         return options.print_json(found)
     lifecycle.say_next_steps(config, lambda text: options.warn(f"{text}\n"))
-    click.echo(f"""To add a node, run this as root on another host within a day:
+    echo(f"""To add a node, run this as root on another host within a day:
 
   {tokens.join_command(config, node)}
 

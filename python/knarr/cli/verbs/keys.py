@@ -11,6 +11,7 @@ from knarr.cluster import lifecycle
 from knarr.cluster.config import load
 from knarr.cluster.pki.rotation_state import CA, KEYS, RENEWED, RETIRED
 from knarr.cluster.settings.node_settings import duration_seconds
+from knarr.kits.text.printing import echo
 
 RETIRE_HINT = "run `knarr keys retire` when users and programs outside the cluster have new kubeconfigs and tokens"
 
@@ -48,13 +49,13 @@ def status(data_dir: str | None, output: str | None) -> None:
     if output == "json":
         options.print_json(found)
     elif found["stage"] is None:
-        click.echo("no key has been replaced")
+        echo("no key has been replaced")
     else:
-        click.echo(f"keys     {', '.join(found['keys'])}\nstarted  {found['started']}\nstage    {found['stage']}")
+        echo(f"keys     {', '.join(found['keys'])}\nstarted  {found['started']}\nstage    {found['stage']}")
         for each in found["behind"]:
-            click.echo(f"behind   {rotation.Laggard(**each)}")
+            echo(f"behind   {rotation.Laggard(**each)}")
         if found["stage"] != RETIRED:
-            click.echo(f"next     knarr keys {'retire' if found['stage'] == RENEWED else 'rotate'}")
+            echo(f"next     knarr keys {'retire' if found['stage'] == RENEWED else 'rotate'}")
 
 
 @command.command()
@@ -69,7 +70,7 @@ def rotate(data_dir: str | None, keys: tuple[str, ...], pause: bool, timeout: fl
 
     state = RotationDriver(load(data_dir), lifecycle.say_on_stderr, timeout, skip).rotate(keys, pause)
     if state.stage != RETIRED:
-        click.echo(RETIRE_HINT if state.stage == RENEWED else "run `knarr keys rotate` to continue")
+        echo(RETIRE_HINT if state.stage == RENEWED else "run `knarr keys rotate` to continue")
 
 
 @command.command()
@@ -83,4 +84,4 @@ def retire(data_dir: str | None, grace: float, timeout: float, skip: tuple[str, 
 
     state = RotationDriver(load(data_dir), lifecycle.say_on_stderr, timeout, skip).retire(grace)
     restart = ", and restart pods that have read the old CA" if CA in state.keys else ""
-    click.echo(f"save a new snapshot{restart}")
+    echo(f"save a new snapshot{restart}")

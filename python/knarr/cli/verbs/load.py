@@ -14,6 +14,7 @@ from knarr.cli.global_flags import connection_flags, given_flags, open_connectio
 from knarr.cluster.lifecycle import say_on_stderr
 from knarr.cluster.refusal import Refusal
 from knarr.kits.system.presence import is_dir
+from knarr.kits.text.printing import echo, print_data
 
 if TYPE_CHECKING:
     from knarr.client.kubeconfig import Connection
@@ -60,7 +61,7 @@ def command(
         if len(scenario) != 3 or not {*flags} <= {"scenario", "html"} or given_flags():
             raise click.UsageError("compare takes two files, and no option but --html")
         results = report.load_result(scenario[1]), report.load_result(scenario[2])
-        click.echo(report.format_comparison(*results))
+        echo(report.format_comparison(*results))
         if html is not None:
             Path(html).write_text(html_report.comparison_page(*results), encoding="utf-8")
         return
@@ -90,7 +91,7 @@ def command(
         held = result["held"]
         if html is not None:
             Path(html).write_text(html_report.render_page(result), encoding="utf-8")
-        click.echo(json.dumps(result) if output == "json" else report.format_result(result))
+        print_data(json.dumps(result) if output == "json" else report.format_result(result))
 
     asyncio.run(run(chosen, connection, say_on_stderr, show, yes_load_this_server))
     context.exit(0 if held else 1)

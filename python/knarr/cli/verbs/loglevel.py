@@ -11,6 +11,7 @@ from knarr.cluster.status.roles import describe_roles
 from knarr.cluster.supervision import log_level
 from knarr.cluster.supervision.processes import find_by_command_line, supervisor_of
 from knarr.kits.log_format import LEVELS
+from knarr.kits.text.printing import echo
 
 
 @click.command()
@@ -28,4 +29,4 @@ def command(data_dir: str | None, level: str | None) -> None:
         raise Refusal(f"processes of 0.3 or earlier have a fixed log level: {old}", hint)
     if level is not None:
         log_level.override(config, level)
-    click.echo(log_level.read(config))
+    echo(log_level.read(config))

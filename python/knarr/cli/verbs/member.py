@@ -10,6 +10,7 @@ from knarr.cluster.api import admin_client
 from knarr.cluster.config import load
 from knarr.cluster.hosts import membership
 from knarr.cluster.settings.parsing import parse_address
+from knarr.kits.text.printing import echo
 
 
 @click.group()
@@ -26,12 +27,12 @@ def list_(data_dir: str | None, output: str | None) -> None:
     members = found["members"]
     if output == "json":
         return options.print_json(members)
-    click.echo(f"{'NAME':<20}{'ADDRESS':<24}{'ROLE':<10}{'HEARD':<7}LAG")
+    echo(f"{'NAME':<20}{'ADDRESS':<24}{'ROLE':<10}{'HEARD':<7}LAG")
     for each in members:
         role = "leader" if each["leads"] else "voter" if each["voter"] else "learner"
         lag = "-" if each["lag"] is None else each["lag"]
         heard = "yes" if each["heard"] else "no" if membership.expects_heartbeats(found["standing"], each) else "-"
-        click.echo(f"{each['name']:<20}{each['address']:<24}{role:<10}{heard:<7}{lag}")
+        echo(f"{each['name']:<20}{each['address']:<24}{role:<10}{heard:<7}{lag}")
 
 
 @command.command()
@@ -57,5 +58,5 @@ def remove(data_dir: str | None, name: str) -> None:
     """Remove a master permanently, and revoke its certificates. Its Node stays; `knarr host remove` deletes both."""
     config = load(data_dir)
     membership.remove_member(config, name)
-    click.echo(membership.key_rotation_advice(config, name), err=True)
-    click.echo(f"member {name} removed")
+    echo(membership.key_rotation_advice(config, name), err=True)
+    echo(f"member {name} removed")

@@ -10,6 +10,7 @@ from knarr.cluster.config import Config, load
 from knarr.cluster.notifications import trial
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision.processes import supervisor_of
+from knarr.kits.text.printing import echo
 
 
 @click.group()
@@ -26,7 +27,7 @@ def test(data_dir: str | None) -> None:
     trial.adopt_supervisor_environment(config)
     failed = []
     for setting, error in trial.try_receivers(config):
-        click.echo(f"{setting:<16}{f'FAILED: {error}' if error else 'ok'}")
+        echo(f"{setting:<16}{f'FAILED: {error}' if error else 'ok'}")
         if error:
             failed.append(setting)
     if supervisor_of(config) is None:

@@ -9,6 +9,7 @@ from knarr.cli.confirmation import confirm_on_terminal
 from knarr.cluster import ipv6_addition, pod_ranges
 from knarr.cluster.config import load
 from knarr.cluster.refusal import Refusal
+from knarr.kits.text.printing import echo
 
 
 @click.group()
@@ -22,9 +23,9 @@ def list_(data_dir: str | None) -> None:
     """List the ranges, how many nodes use each, and how many can."""
     uses = pod_ranges.list_ranges(load(data_dir), options.warn)
     width = max(21, *(len(str(each.network)) + 3 for each in uses))
-    click.echo(f"{'RANGE':<{width}}{'NODES':<8}CAPACITY")
+    echo(f"{'RANGE':<{width}}{'NODES':<8}CAPACITY")
     for each in uses:
-        click.echo(f"{each.network!s:<{width}}{each.nodes:<8}{each.capacity}")
+        echo(f"{each.network!s:<{width}}{each.nodes:<8}{each.capacity}")
 
 
 @command.command()
@@ -59,10 +60,10 @@ def add(
         raise Refusal(f"{cidr!r} is more than one range", "add one pod range at a time; for Services, use --services")
     if ":" in cidr:
         request = ipv6_addition.Request(cidr, services, node_prefix, restore)
-        click.echo("\n".join(ipv6_addition.add(load(data_dir), request, options.warn, confirm)))
+        echo("\n".join(ipv6_addition.add(load(data_dir), request, options.warn, confirm)))
         return
     if services is not None or node_prefix is not None:
         message = f"{'--services' if services is not None else '--node-cidr-mask-size-ipv6'} needs an IPv6 pod range"
         raise Refusal(message, "leave it out; for more IPv4 addresses of Services, create a ServiceCIDR")
     added = pod_ranges.add(load(data_dir), cidr, options.warn, restore, confirm)
-    click.echo(f"pod range {added.network} added; its capacity in nodes is {added.capacity}")
+    echo(f"pod range {added.network} added; its capacity in nodes is {added.capacity}")

@@ -10,6 +10,7 @@ import click
 from knarr.cli import options
 from knarr.cluster import encryption, lifecycle
 from knarr.cluster.config import load
+from knarr.kits.text.printing import echo, print_data
 
 if TYPE_CHECKING:
     from knarr.cluster.documents import EncryptionStatus
@@ -28,7 +29,7 @@ def status(data_dir: str | None, output: str | None) -> None:
     change, or has a problem with its key file."""
     config = load(data_dir)
     found = encryption.status(config)
-    click.echo(json.dumps(found, indent=1) if output == "json" else format_status(found))
+    print_data(json.dumps(found, indent=1) if output == "json" else format_status(found))
     if (obstacle := encryption.blocking_problem(config, found)) is not None:
         raise obstacle
 
@@ -38,14 +39,14 @@ def status(data_dir: str | None, output: str | None) -> None:
 def enable(data_dir: str | None) -> None:
     """Encrypt all Secrets of a cluster from an earlier release, and remove their plain values from the masters' stores.
     It is safe to repeat."""
-    click.echo(format_status(encryption.enable(load(data_dir), lifecycle.say_on_stderr)))
+    echo(format_status(encryption.enable(load(data_dir), lifecycle.say_on_stderr)))
 
 
 @command.command()
 @options.data_dir
 def rotate(data_dir: str | None) -> None:
     """Encrypt all Secrets with a new key. If an earlier change is not finished, wait for that one instead."""
-    click.echo(format_status(encryption.rotate(load(data_dir), lifecycle.say_on_stderr)))
+    echo(format_status(encryption.rotate(load(data_dir), lifecycle.say_on_stderr)))
 
 
 def format_status(found: EncryptionStatus) -> str:

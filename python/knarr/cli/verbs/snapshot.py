@@ -19,6 +19,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.backup_s3_settings import is_url
 from knarr.kits.system.presence import exists
 from knarr.kits.system.terminal import is_interactive
+from knarr.kits.text.printing import echo
 from knarr.kits.text.timestamps import format_time
 
 FILE = click.Path(path_type=Path, dir_okay=False)
@@ -71,7 +72,7 @@ def save(data_dir: str | None, file: str | None, **given: Any) -> None:
     for each in saved_directories.collect(config):
         for warning in saved_directories.describe_omitted(each, str(config.paths.data_dir / each.path)):
             lifecycle.say_on_stderr(warning)
-    click.echo(f"{what}, with the cluster's private keys{', encrypted' if config.snapshot_recipients else ''}")
+    echo(f"{what}, with the cluster's private keys{', encrypted' if config.snapshot_recipients else ''}")
 
 
 @command.command()
@@ -145,7 +146,7 @@ def verify(data_dir: str | None, file: str, identity: Path | None, **given: Any)
     """Check that a file can be restored. Its data is loaded in a temporary directory."""
     with backup_locations.local_file(file, s3_settings(file, data_dir, given)) as local:
         about = snapshots.verify(local, read_identities(identity))
-    click.echo(f"{file} is good: saved by {about['by']} of cluster {about['clusterId']} at {about['taken']}")
+    echo(f"{file} is good: saved by {about['by']} of cluster {about['clusterId']} at {about['taken']}")
 
 
 @command.command("list")
@@ -162,7 +163,7 @@ def list_backups(data_dir: str | None, location: str | None, **given: Any) -> No
     if not found:
         lifecycle.say_on_stderr(f"no backups in {place}")
     for each in found:
-        click.echo(f"{format_time(each.taken)} {each.size:>12} {each.path}")
+        echo(f"{format_time(each.taken)} {each.size:>12} {each.path}")
     if len(ids := {backups.cluster_id_in_name(each.path) for each in found} - {""}) > 1:
         note = f"these are backups of {len(ids)} clusters; `knarr status` shows the id that is in the names of its own"
         lifecycle.say_on_stderr(f"warning: {note}")
@@ -172,4 +173,4 @@ def list_backups(data_dir: str | None, location: str | None, **given: Any) -> No
 @click.argument("file", type=FILE)
 def keygen(file: Path) -> None:
     """Write a new private key to FILE, and print its public key for --snapshot-recipients. Keep FILE safe."""
-    click.echo(snapshots.create_key(file))
+    echo(snapshots.create_key(file))

@@ -43,6 +43,7 @@ from knarr.cluster.status.findings import CLUSTER
 from knarr.cluster.status.sources import Scope
 from knarr.cluster.status.survey import Survey
 from knarr.cluster.status.verdict import judge
+from knarr.kits.text.printing import echo, join_lines, print_data
 
 if TYPE_CHECKING:
     from knarr.cluster.status.document import Master, Status
@@ -67,11 +68,11 @@ def command(data_dir: str | None, output: str | None, whole: bool) -> None:
     verdict = judge(survey, Scope.ALL if whole else Scope.STATUS)
     if report is None:
         use_utf8_output()
-        click.echo(highlight(str(verdict), sys.stdout))
+        echo(str(verdict), painter=highlight)
     elif output == "json":
-        click.echo(json.dumps(host_status.with_verdict(report, verdict), indent=1))
+        print_data(json.dumps(host_status.with_verdict(report, verdict), indent=1))
     else:
-        click.echo(highlight(format_status(report, verdict), sys.stdout))
+        echo(format_status(report, verdict), painter=highlight)
     if whole:
         sys.exit(0 if verdict.status in ("healthy", "progressing") else 1)
     if error := host_status.problem(verdict):
@@ -123,7 +124,7 @@ def format_status(report: Status, verdict: Diagnosis) -> str:
         f"data        {report['dataDir']}",
         *(f"not checked {each}" for each in verdict.unchecked),
     ]
-    return "\n".join(lines)
+    return join_lines(lines)
 
 
 def version_lines(report: Status) -> list[str]:

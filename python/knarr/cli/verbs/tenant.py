@@ -10,6 +10,7 @@ import click
 from knarr.cli.global_flags import connection_flags, open_connection
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.tenants.settings import LEVELS, Tenant, check_namespace, parse_changes
+from knarr.kits.text.printing import echo, print_data
 
 _Function = Callable[..., Any]
 _DEFAULTS = Tenant("")
@@ -59,10 +60,10 @@ def command(namespace: str, output: str | None, **flags: Any) -> None:
     if output:
         tenant = Tenant(namespace, **changes)
         if tenant.users or tenant.groups:
-            click.echo(_UNCHECKED.format(namespace), err=True)
-        click.echo("---\n".join(map(yaml_dump, all_objects(tenant))), nl=False)
+            echo(_UNCHECKED.format(namespace), err=True)
+        print_data("---\n".join(map(yaml_dump, all_objects(tenant))), nl=False)
     else:
-        click.echo(_summary(_install(namespace, changes)))
+        echo(_summary(_install(namespace, changes)))
 
 
 def _install(namespace: str, changes: Mapping[str, Any]) -> Tenant:
@@ -72,7 +73,6 @@ def _install(namespace: str, changes: Mapping[str, Any]) -> Tenant:
     from knarr.client.wire import Blocking
     from knarr.cluster.tenants.install import install
     from knarr.cluster.tenants.settings import NAME
-    from knarr.kits.text.wording import printable
 
     try:
         client = HttpClient(open_connection(), user_agent=NAME, wire=Blocking())
@@ -84,11 +84,11 @@ def _install(namespace: str, changes: Mapping[str, Any]) -> Tenant:
         raise Refusal(str(error)) from None
     except ApiError as error:
         hint = "remove the cause, and run the command again as an administrator"
-        raise Refusal(printable(f"cannot set up the namespace {namespace}: {error.message}"), hint) from None
+        raise Refusal(f"cannot set up the namespace {namespace}: {error.message}", hint) from None
     if not problems:
         return tenant
     lines = [f"the namespace {namespace} is not safe, so no new access was given:"]
-    lines += map(printable, problems[:_PROBLEMS_SHOWN_MAX])
+    lines += problems[:_PROBLEMS_SHOWN_MAX]
     if len(problems) > _PROBLEMS_SHOWN_MAX:
         lines.append(f"and {len(problems) - _PROBLEMS_SHOWN_MAX} more")
     hint = "change or delete these objects, or grant more, and run the same command again"

@@ -7,6 +7,7 @@ import click
 from knarr.cli import options
 from knarr.cluster.config import load
 from knarr.cluster.hosts import tokens
+from knarr.kits.text.printing import echo
 from knarr.kits.text.timestamps import format_time
 
 
@@ -24,17 +25,17 @@ def create(data_dir: str | None, master: bool, ttl: str, print_join_command: boo
     """Create a token and print it."""
     seconds, config = tokens.parse_ttl(ttl), load(data_dir)
     made = tokens.create(config, master, seconds)
-    click.echo(tokens.join_command(config, made) if print_join_command else made.text)
+    echo(tokens.join_command(config, made) if print_join_command else made.text)
 
 
 @command.command("list")
 @options.data_dir
 def list_(data_dir: str | None) -> None:
     """List the tokens."""
-    click.echo(f"{'TOKEN':<25}{'FOR':<9}{'TTL':<10}EXPIRES")
+    echo(f"{'TOKEN':<25}{'FOR':<9}{'TTL':<10}EXPIRES")
     for each in tokens.list_tokens(load(data_dir)):
         ends = format_time(each.expires) if each.expires else "<never>"
-        click.echo(f"{each.text:<25}{'masters' if each.master else 'nodes':<9}{format_ttl(each):<10}{ends}")
+        echo(f"{each.text:<25}{'masters' if each.master else 'nodes':<9}{format_ttl(each):<10}{ends}")
 
 
 @command.command()
@@ -45,7 +46,7 @@ def delete(data_dir: str | None, token: tuple[str, ...]) -> None:
     config = load(data_dir)
     for each in token:
         tokens.delete(config, each)
-        click.echo(f"token {each.partition('.')[0]} deleted")
+        echo(f"token {each.partition('.')[0]} deleted")
 
 
 def format_ttl(token: tokens.Token) -> str:

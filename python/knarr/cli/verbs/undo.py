@@ -12,6 +12,7 @@ from knarr.cli.colors import highlight
 from knarr.cli.entry_ids import split_entry_id
 from knarr.cli.global_flags import open_session, session_flags
 from knarr.cluster.refusal import Refusal
+from knarr.kits.text.printing import echo, print_data
 
 if TYPE_CHECKING:
     from knarr.undo import Note, UndoPlan
@@ -44,7 +45,6 @@ def command(
     from knarr.client.errors import ApiError, InputError
     from knarr.client.history import permission_hint
     from knarr.client.kubeconfig import ConfigError
-    from knarr.kits.text.wording import printable
     from knarr.kubectl.errors import CommandError, format_for_user
     from knarr.sdk.kinds import Kinds
     from knarr.sdk.undo import find_object
@@ -71,16 +71,16 @@ def command(
             seconds=seconds,
             confirm=screen.confirm,
             is_confirmed=yes,
-            say=lambda text: click.echo(printable(text), err=True),
+            say=lambda text: echo(text, err=True),
         )
         plan = session.finish(undo(session.http, request))
     except KeyboardInterrupt:
         raise Refusal("interrupted", "run the same undo again to continue") from None
     except UndoFailed as error:
-        raise Refusal(printable(error.message), printable(error.hint)) from None
+        raise Refusal(error.message, error.hint) from None
     except (ApiError, CommandError, ConfigError, InputError) as error:
         message = re.sub(r"^(error|Error from server[^:]*): ", "", format_for_user(error))
-        raise Refusal(printable(message), permission_hint(error)) from None
+        raise Refusal(message, permission_hint(error)) from None
     screen.show_outcome(plan, dry_run)
     if plan.refusals:
         is_avoidable = not any(each.is_firm for each in plan.refusals) and plan.steps
@@ -139,7 +139,7 @@ class _Screen:
         import json
 
         if self._wants_json:
-            click.echo(json.dumps(plan.to_dict(), indent=2))
+            print_data(json.dumps(plan.to_dict(), indent=2))
             return
         if plan.is_done and plan.steps:
             notes = [*(("warning", each) for each in plan.warnings), *(("not undone", each) for each in plan.missing)]
@@ -156,4 +156,4 @@ class _Screen:
         self._print("\n".join(lines))
 
     def _print(self, text: str) -> None:
-        click.echo(highlight(text, sys.stderr if self._wants_json else sys.stdout), err=self._wants_json)
+        echo(text, err=self._wants_json, painter=highlight)

@@ -8,6 +8,7 @@ from knarr.cli import options
 from knarr.cluster.config import resolve_data_dir, saved_settings
 from knarr.cluster.supervision import systemd_unit
 from knarr.cluster.supervision.processes import knarr_command as program
+from knarr.kits.text.printing import print_data
 
 
 @click.command()
@@ -24,4 +25,4 @@ def command(data_dir: str | None) -> None:
     directory = resolve_data_dir(data_dir)
     if saved_settings(directory):
         systemd_unit.save_proxies(directory)
-    click.echo(systemd_unit.render(program(), directory), nl=False)
+    print_data(systemd_unit.render(program(), directory), nl=False)

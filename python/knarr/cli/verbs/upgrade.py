@@ -13,6 +13,7 @@ from knarr.cluster.config import Config, load
 from knarr.cluster.ingress import install
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.status import ingress_status
+from knarr.kits.text.printing import echo
 
 _TRAEFIK_SECONDS_MAX: Final = 300
 
@@ -44,9 +45,9 @@ def _raise_level(config: Config) -> None:
         except NotFound:
             raise Refusal("this master still runs the previous release", "restart knarr on it") from None
     if levels["level"] == levels["previousLevel"]:
-        click.echo(f"the feature level is already {levels['level']}, and nothing is held back")
+        echo(f"the feature level is already {levels['level']}, and nothing is held back")
     else:
-        click.echo(f"the feature level has risen from {levels['previousLevel']} to {levels['level']}")
+        echo(f"the feature level has risen from {levels['previousLevel']} to {levels['level']}")
 
 
 def _update_traefik(config: Config) -> None:
@@ -55,9 +56,9 @@ def _update_traefik(config: Config) -> None:
     if outdated is None:
         return
     if outdated["isPinned"]:
-        click.echo(f"warning: {outdated['message']}; {outdated['hint']}")
+        echo(f"warning: {outdated['message']}; {outdated['hint']}")
         return
-    click.echo(f"{outdated['message']}: updating it")
-    install.enable(config, {}, None, click.echo)
-    ingress_status.wait_until_serving(config, _TRAEFIK_SECONDS_MAX, click.echo)
-    click.echo("Traefik is up to date")
+    echo(f"{outdated['message']}: updating it")
+    install.enable(config, {}, None, echo)
+    ingress_status.wait_until_serving(config, _TRAEFIK_SECONDS_MAX, echo)
+    echo("Traefik is up to date")

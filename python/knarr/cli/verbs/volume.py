@@ -15,6 +15,7 @@ from knarr.cli.confirmation import confirm_on_terminal
 from knarr.cli.global_flags import connection_flags, given_flags, open_session
 from knarr.cluster.refusal import Refusal
 from knarr.kits.system.terminal import is_interactive
+from knarr.kits.text.printing import echo, print_data
 
 if TYPE_CHECKING:
     from knarr.client.kubeconfig import Connection
@@ -129,14 +130,14 @@ def list_(claim: str | None, namespace: str, backups: bool, output: str | None, 
         if output:
             options.print_json(found)
         else:
-            click.echo(listing.format_backups(found))
+            echo(listing.format_backups(found))
 
     async def show_volumes(client: Client) -> None:
         document = await commands.list_volumes(client, chosen, namespace)
         if output:
             options.print_json(document)
             return
-        click.echo(listing.format_volumes(document, chosen or (namespace and f"the namespace {namespace}")))
+        echo(listing.format_volumes(document, chosen or (namespace and f"the namespace {namespace}")))
         for node, why in document["unreachable"].items():
             options.warn(f"warning: the sizes and the bin of node {node} are unknown, because {why}")
 
@@ -177,12 +178,12 @@ def password(saved: bool, data_dir: str | None) -> None:
         raise click.UsageError(f"{given_flags()[0].partition('=')[0]} does not apply: run this command on a master")
     require_master(config := load(data_dir))
     if not saved:
-        click.echo(password_command.show(config))
+        print_data(password_command.show(config))
         return
     stdin = sys.stdin.buffer
     text = click.prompt("Your copy of the password", hide_input=True, err=True).encode() if stdin.isatty() else None
     try:
-        click.echo(password_command.confirm(config, parse_password(text or stdin.read(), "the input")))
+        echo(password_command.confirm(config, parse_password(text or stdin.read(), "the input")))
     except ResticError as error:
         raise Refusal(str(error), error.hint) from None
 

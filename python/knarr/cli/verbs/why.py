@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-import sys
+import shlex
 from typing import TYPE_CHECKING
 
 import click
@@ -11,6 +11,7 @@ import click
 from knarr.cli.colors import highlight
 from knarr.cli.global_flags import open_session, session_flags
 from knarr.cluster.refusal import Refusal
+from knarr.kits.text.printing import echo, print_data
 
 if TYPE_CHECKING:
     from knarr.diagnosis import Diagnosis
@@ -49,7 +50,6 @@ def command(
     from knarr.client.errors import ApiError, InputError
     from knarr.client.history import permission_hint
     from knarr.client.kubeconfig import ConfigError
-    from knarr.kits.text.wording import printable
     from knarr.kubectl.errors import CommandError, format_for_user
     from knarr.kubectl.similar_objects import similar_workload
 
@@ -58,7 +58,7 @@ def command(
     words = arguments[0].rsplit("/", 1) if len(arguments) == 1 else list(arguments)
     if words and (len(words) != 2 or not all(words) or "/" in words[1]):
         if len(words) == 1 and (near := similar_workload(session, words[0])):
-            raise click.UsageError(f"name the object with its kind; did you mean {printable(near)}?")
+            raise click.UsageError(f"name the object with its kind; did you mean {near}?")
         raise click.UsageError("name one object as KIND/NAME, such as deployment/web, or nothing for the namespace")
     if words and all_namespaces:
         raise click.UsageError("an object is in one namespace: use -n instead of -A")
@@ -70,9 +70,12 @@ def command(
         diagnosis = _diagnose(session, words, all_namespaces, connect)
     except (ApiError, CommandError, ConfigError, InputError) as error:
         message = re.sub(r"^(error|Error from server[^:]*): ", "", format_for_user(error))
-        raise Refusal(printable(message), permission_hint(error)) from None
+        raise Refusal(message, permission_hint(error)) from None
     use_utf8_output()
-    click.echo(json.dumps(diagnosis.to_dict(), indent=2) if output == "json" else highlight(str(diagnosis), sys.stdout))
+    if output == "json":
+        print_data(json.dumps(diagnosis.to_dict(), indent=2))
+    else:
+        echo(str(diagnosis), painter=highlight)
     context.exit(0 if diagnosis.status == "healthy" else 1)
 
 
@@ -92,7 +95,6 @@ def _diagnose(session: Session, words: list[str], all_namespaces: bool, connect:
     from knarr.client.past import time_of
     from knarr.client.wire import finish
     from knarr.diagnosis import diagnose, diagnose_all
-    from knarr.kits.text.wording import printable
     from knarr.kubectl.similar_objects import similar_object
     from knarr.sdk.kinds import Kinds
 
@@ -110,5 +112,5 @@ def _diagnose(session: Session, words: list[str], all_namespaces: bool, connect:
         listing = f"`knarr get {target.resource.plural}{flag}` shows them"
         hint = f"did you mean {near}?" if near else listing
         if time_of(session.http):
-            hint = f"`knarr history {'/'.join(words)}` shows when it existed"
-        raise Refusal(printable(f"{target} was not found"), printable(hint)) from None
+            hint = f"`knarr history {shlex.quote('/'.join(words))}` shows when it existed"
+        raise Refusal(f"{target} was not found", hint) from None

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import shlex
 import tempfile
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
@@ -71,6 +72,6 @@ def list_backups(location: str, s3: Mapping[str, Any]) -> list[Backup]:
 def _object_url(location: str) -> Url:
     url = parse(location)
     if not url.key or location.endswith("/"):
-        hint = f"add the snapshot's name; `knarr snapshot list {url}` shows what is there"
+        hint = f"add the snapshot's name; `knarr snapshot list {shlex.quote(str(url))}` shows what is there"
         raise Refusal(f"{location} does not name an object", hint)
     return url

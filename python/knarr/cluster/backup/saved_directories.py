@@ -22,7 +22,6 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import admission
 from knarr.files import admission_manifests
 from knarr.files.kube_file import KubeFileError
-from knarr.kits.text.wording import printable
 
 INDEX: Final = "directories.json"
 
@@ -67,7 +66,7 @@ def collect(config: Config) -> list[Directory]:
 def describe_omitted(directory: Directory, root: str) -> list[str]:
     """A warning for each file that could not be saved."""
     omitted = directory.omitted.items()
-    return [printable(f"warning: the snapshot lacks {Path(root, name)}: {why}") for name, why in omitted]
+    return [f"warning: the snapshot lacks {Path(root, name)}: {why}" for name, why in omitted]
 
 
 def to_members(directories: list[Directory]) -> dict[str, bytes]:

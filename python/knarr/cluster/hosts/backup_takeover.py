@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any
@@ -17,7 +18,7 @@ from knarr.cluster.settings.parsing import NEVER
 from knarr.cluster.settings.setting import flag_of
 from knarr.cluster.settings.volume_backup_settings import FIELDS, POLICY_FIELDS
 from knarr.cluster.volumes import masters
-from knarr.kits.text.wording import command, format_names, printable
+from knarr.kits.text.wording import command, format_names
 
 
 def settings_for(config: Config, lost: str, entries: Mapping[str, str], given: Mapping[str, Any]) -> Config:
@@ -67,7 +68,7 @@ def warnings(before: Config, wanted: Config, lost: str, entries: Mapping[str, st
         if not masters.policy_of(entries[lost]):
             yield f"the schedule and retention of {lost} are unknown; this master will use {_describe_policy(wanted)}"
     elif location != wanted.volume_backup_dir:
-        yield f"{lost} made its backups in {printable(location)}; to use those, name them with --volume-backup-dir"
+        yield f"{lost} made its backups in {location}; to use those, name them with --volume-backup-dir"
 
 
 def _describe_policy(config: Config) -> str:
@@ -82,9 +83,10 @@ def no_backups_error(config: Config, lost: str, entries: Mapping[str, str]) -> R
     if lost not in entries:
         hint = "if there are some, name them with --volume-backup-dir. Otherwise remove it without --restore"
         return Refusal(f"{lost} has volumes, and no master makes backups of volumes", hint)
-    location = printable(masters.location_of(entries[lost]))
+    location = masters.location_of(entries[lost])
     if is_url(location):
-        cure = f"add --volume-backup-dir {location} --snapshot-s3-credentials FILE, and its other --snapshot-s3- flags"
+        flags = f"--volume-backup-dir {shlex.quote(location)} --snapshot-s3-credentials FILE"
+        cure = f"add {flags}, and its other --snapshot-s3- flags"
     else:
         cure = "mount that disk or a copy of it here, and add --volume-backup-dir DIR"
     hint = f"{cure}. If {lost} had a --volume-backup-password-file, add that flag too, with your copy"

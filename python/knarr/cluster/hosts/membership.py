@@ -35,7 +35,6 @@ from knarr.cluster.volumes import objects
 from knarr.cluster.waiting import Say, wait_until
 from knarr.conventions.volume_backup_states import state_of
 from knarr.kits.deadline import Deadline
-from knarr.kits.log_format import escape_unprintable
 from knarr.kits.objects import Object, has_ended, labels_of, name_of
 from knarr.kits.system.presence import is_dir
 
@@ -152,7 +151,7 @@ def report_stranded_volumes(config: Config, name: str, host: str, say: Say) -> N
         return
     now = time.time()
     lines = [
-        escape_unprintable(f"  {state.namespace}/{state.claim}: {state.describe_newest(now)}")
+        f"  {state.namespace}/{state.claim}: {state.describe_newest(now)}"
         for volume in volumes
         if objects.host_of(volume) == host and (state := state_of(volume, now))
     ]

@@ -11,6 +11,7 @@ import base64
 import datetime
 import re
 import secrets
+import shlex
 import string
 from dataclasses import dataclass
 from typing import Any
@@ -125,4 +126,5 @@ def ca_hash(config: Config) -> str:
 def join_command(config: Config, token: Token) -> str:
     """The command to run on the joining host."""
     master = " --master" if token.master else ""
-    return f"knarr join --server {config.external_url} --token {token.text} --ca-hash {ca_hash(config)}{master}"
+    server = shlex.quote(config.external_url)  # A shell would take the brackets of an IPv6 address for a pattern.
+    return f"knarr join --server {server} --token {token.text} --ca-hash {ca_hash(config)}{master}"

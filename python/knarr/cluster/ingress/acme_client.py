@@ -20,6 +20,7 @@ from josepy.errors import Error as JoseError
 from knarr.cluster.ingress.settings import LETS_ENCRYPT, IngressSettings
 from knarr.cluster.refusal import Refusal
 from knarr.kits.crypto.certificates import make_key, pem_of_key
+from knarr.kits.text.printing import print_data
 
 if TYPE_CHECKING:
     from knarr.cluster.ingress.documents import Order
@@ -101,7 +102,9 @@ def _describe(error: Exception) -> str:
 def main() -> None:
     order: Order = json.load(sys.stdin)
     try:
-        print(json.dumps(order_certificate(IngressSettings(**order["settings"]), order["account"], order["hosts"])))
+        print_data(
+            json.dumps(order_certificate(IngressSettings(**order["settings"]), order["account"], order["hosts"]))
+        )
     except Refusal as refusal:
         sys.exit(" ".join(refusal.message.split()))
 

@@ -12,7 +12,7 @@ from knarr.cluster.api.admin_client import SECONDS_MAX, send_to_master
 from knarr.cluster.config import Config
 from knarr.cluster.ingress.settings import NAME, NAMESPACE
 from knarr.cluster.refusal import Refusal
-from knarr.kits.text.wording import printable
+from knarr.kits.text.wording import one_line
 
 _RESTARTS_MIN: Final = 3  # One or two crashes may be bad luck.
 
@@ -38,7 +38,7 @@ async def read_crash(client: Client) -> Refusal | None:
     with suppress(ApiError):
         path = PODS.path(NAMESPACE, pod["metadata"]["name"], "log")
         if line := (await client.request("GET", path, params={"tailLines": "1"}, accept="*/*")).strip():
-            message += f": {printable(line.decode(errors='replace'))}"
+            message += f": {one_line(line.decode(errors='replace'))}"
     return Refusal(message, f"it stays enabled; see `knarr why -n {NAMESPACE} daemonset/{NAME}`")
 
 

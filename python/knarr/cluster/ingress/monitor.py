@@ -30,7 +30,7 @@ from knarr.diagnosis.route_faults import ACME, Fault
 from knarr.diagnosis.route_reports import TRAEFIK_DOWN
 from knarr.kits.objects import at, namespace_of
 from knarr.kits.tasks import Latch, TaskSet
-from knarr.kits.text.wording import printable
+from knarr.kits.text.wording import one_line
 
 PAUSE_SECONDS: Final = 0.5  # the shortest pause after a check
 # The pause is this many times the check's CPU time, so that checks take at most a tenth of a core.
@@ -150,7 +150,7 @@ def status_lines(found: list[tuple[Object, list[Fault]]]) -> list[str]:
     firsts = ((route, next((each for each in faults if each != TRAEFIK_DOWN), None)) for route, faults in found)
     lines = [(namespace_of(route), f"{ref_of(route)}: {fault.text}") for route, fault in firsts if fault]
     groups = ([line for _, line in group] for _, group in groupby(lines, lambda each: each[0]))
-    return [printable(each) for each in certificates.failure_lines(groups)]
+    return [one_line(each) for each in certificates.failure_lines(groups)]
 
 
 def _reference(route: Object) -> Object:

@@ -19,7 +19,6 @@ from knarr.cluster.ingress.settings import NAME, NAMESPACE, own_object
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.waiting import Say
 from knarr.kits.deadline import Deadline
-from knarr.kits.log_format import escape_unprintable
 
 POD: Final = "trial"
 SECONDS_MAX: Final = 300
@@ -62,7 +61,7 @@ def pending(pod: Object) -> str:
         return ""
     if "terminated" in state or status.get("phase") == "Failed":
         output = status.get("message") or state.get("terminated", {}).get("message") or "it has ended"
-        last_line = escape_unprintable(output.strip().rpartition("\n")[2])
+        last_line = output.strip().rpartition("\n")[2]
         raise Refusal(f"Traefik does not start with these arguments: {last_line}", HINT)
     if "running" in state:
         return "it runs, but does not serve the routes"

@@ -14,7 +14,8 @@ from typing import Final, NamedTuple
 
 from knarr.cluster.notifications.ledger import Message
 from knarr.cluster.settings.notify_settings import Service
-from knarr.kits.text.wording import format_count, printable
+from knarr.kits.text.printing import escape_line
+from knarr.kits.text.wording import format_count
 
 TEXT_BYTES_MAX: Final = 4000  # ntfy turns a message of 4,096 bytes or more into an attachment.
 SLACK_LENGTH_MAX: Final = 3000
@@ -82,7 +83,7 @@ def _shorten_to_fit(message: Message, bytes_max: int, escape: Callable[[str], st
 
 
 def _neutralize_markup(text: str) -> str:
-    text = text if text.isprintable() else printable(text)
+    text = escape_line(text)
     for pattern, replacement in _MARKUP:
         text = re.sub(pattern, replacement, text)
     return text

@@ -25,6 +25,7 @@ from knarr.cluster.status.verdict import whole_verdict
 from knarr.cluster.supervision import log_level, notifier_memory
 from knarr.cluster.supervision.notifier_timer import CHECK_SECONDS_MAX
 from knarr.kits import log_format
+from knarr.kits.text.printing import print_data
 
 VERDICT_SECONDS_MAX = 120.0
 SAVE_SECONDS_MAX: Final = 5.0  # The disk may hang.
@@ -42,7 +43,7 @@ def main(data_dir: str) -> NoReturn:
     try:
         config = load(data_dir)
         log_format.set_python_level(log_level.read(config))
-        print(run_check(config, _MEMORY), flush=True)
+        print_data(str(run_check(config, _MEMORY)))
         status = 0
     except Refusal as refusal:
         log.error("the check for faults cannot start", extra={"error": refusal.message})

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import base64
-import sys
 from pathlib import Path
 
 from knarr.cluster.api.masters import known_addresses
 from knarr.cluster.config import Config, bracket_ipv6, write_private
 from knarr.cluster.refusal import Refusal
 from knarr.kits.system.presence import exists, is_file
+from knarr.kits.text.printing import echo
 
 
 def write_all(config: Config) -> None:
@@ -35,11 +35,11 @@ def write_exported(config: Config, path: Path) -> None:
     present = path.read_bytes() if is_file(path) else b""
     content = exported_kubeconfig.updated(present, render_standalone(config, f"server: {config.external_url}"))
     if content is None:
-        print(f"warning: {path} is not updated, because knarr did not write it; move it away", file=sys.stderr)
+        echo(f"warning: {path} is not updated, because knarr did not write it; move it away", err=True)
         return
     if copy := exported_kubeconfig.copy_path(path, present, content):
         write_text(copy, present)
-        print(f"warning: {path} was for another knarr cluster; its earlier content is in {copy}", file=sys.stderr)
+        echo(f"warning: {path} was for another knarr cluster; its earlier content is in {copy}", err=True)
     write_text(path, content)
 
 

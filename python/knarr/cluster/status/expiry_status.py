@@ -26,7 +26,6 @@ from knarr.cluster.status.reads import find, list_all
 from knarr.cluster.status.supplied_certificates import parse_certificates, read_certificates, supplied_certificates
 from knarr.conventions.faults import FaultType, Finding, ObjectRef
 from knarr.kits.crypto.certificates import LEAF_DAYS, is_issued_by
-from knarr.kits.log_format import escape_unprintable
 from knarr.kits.text.timestamps import format_time, parse_time
 
 if TYPE_CHECKING:
@@ -95,7 +94,7 @@ def _describe_due(expiries: Sequence[Expiry]) -> list[Expiring]:
 
 
 def lines(due: Sequence[Expiring]) -> list[str]:
-    shown = [escape_unprintable(f"{each['message']}; {each['hint']}") for each in due[:SHOWN_MAX]]
+    shown = [f"{each['message']}; {each['hint']}" for each in due[:SHOWN_MAX]]
     more = [f"{len(due) - SHOWN_MAX} more expire soon; see `knarr status -o json`"] if due[SHOWN_MAX:] else []
     return [f"warning     {text}" for text in (*shown, *more)]
 

@@ -16,7 +16,6 @@ from knarr.cluster.status.findings import CLUSTER, from_refusal
 from knarr.cluster.waiting import Say, wait_until
 from knarr.conventions.faults import FaultType, Finding
 from knarr.kits.deadline import Deadline
-from knarr.kits.log_format import escape_unprintable
 from knarr.network.family import FAMILIES
 
 if TYPE_CHECKING:
@@ -86,7 +85,7 @@ def lines(ingress: IngressStatus) -> list[str]:
     texts = [*ingress["warnings"], *ingress["routeFaults"]]
     if outdated := ingress.get("outdated"):
         texts.append(f"{outdated['message']}; {outdated['hint']}")
-    warnings = (f"warning     {escape_unprintable(each)}" for each in texts)
+    warnings = (f"warning     {each}" for each in texts)
     return [f"ingress     {where} (Traefik is ready on {ready} node{'' if ready == 1 else 's'})", *warnings]
 
 

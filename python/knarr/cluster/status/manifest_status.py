@@ -15,7 +15,6 @@ from knarr.cluster.config import Config
 from knarr.cluster.manifests import directory, records
 from knarr.cluster.status.reads import list_all
 from knarr.conventions.faults import FaultType, Finding, ObjectRef
-from knarr.kits.log_format import escape_unprintable
 from knarr.kits.objects import name_of
 from knarr.kits.system.presence import exists
 
@@ -101,7 +100,7 @@ def _errors(file: ManifestFile) -> list[str]:
         texts.append(f"{place}: {each['message']}")
     if (hidden := len(file["errors"]) - ERRORS_SHOWN_MAX) > 0:
         texts.append(f"{file['path']}: {hidden} more in `knarr status -o json`")
-    return list(map(escape_unprintable, texts))
+    return texts
 
 
 def faults(manifests: Manifests, host: ObjectRef) -> Iterator[Finding]:

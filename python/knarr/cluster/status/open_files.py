@@ -11,7 +11,7 @@ from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.supervision.processes import role_process
 from knarr.conventions.volume_directories import directory_reports
-from knarr.kits.text.wording import format_names, printable
+from knarr.kits.text.wording import format_names
 
 _SECONDS_MAX: Final = 1.0  # the timeout for each master
 
@@ -29,6 +29,6 @@ def require_no_last_copies(config: Config) -> None:
         return
     if pods := sorted({each.pod for each in directory_reports(node).values() if each.pod}):
         raise Refusal(
-            printable(f"the directory of a volume is gone, and pod {format_names(pods)} may hold the only copy of it"),
+            f"the directory of a volume is gone, and pod {format_names(pods)} may hold the only copy of it",
             "save what the pod can still export; `knarr why -A` says how to go on. To stop anyway, add --yes",
         )

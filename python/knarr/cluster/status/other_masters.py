@@ -13,7 +13,6 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.status import master_status
 from knarr.cluster.status.survey import Survey
 from knarr.conventions.faults import VERDICT_PATH, Finding, finding_from_dict, host_ref
-from knarr.kits.text.wording import printable
 
 _SECONDS_MAX: Final = 40.0  # The master that is asked starts a process, which may wait for a hanging disk.
 
@@ -31,7 +30,7 @@ def faults(survey: Survey) -> Iterator[Finding]:
         try:
             verdict = response.result()
         except NotFound:
-            survey.unchecked.append(printable(f"master {name}, which has an earlier release; run `knarr status` there"))
+            survey.unchecked.append(f"master {name}, which has an earlier release; run `knarr status` there")
         except (ApiError, Refusal, ValueError) as error:
             probed = master_status.probe(survey.config, others[name])
             if absences := list(master_status.faults([probed], survey.volumes.has_volumes)):
@@ -39,7 +38,7 @@ def faults(survey: Survey) -> Iterator[Finding]:
             else:
                 survey.record_unchecked(f"master {name}", error)
         else:
-            survey.unchecked += (printable(f"on {name}, {each}") for each in verdict["unchecked"])
+            survey.unchecked += (f"on {name}, {each}" for each in verdict["unchecked"])
             yield from (_with_host_name(finding_from_dict(each), name) for each in verdict["findings"])
 
 

@@ -16,7 +16,6 @@ from knarr.cluster.settings import exposed_files, security
 from knarr.cluster.status.findings import CLUSTER
 from knarr.cluster.status.reads import find
 from knarr.conventions.faults import FaultType, Finding, ObjectRef
-from knarr.kits.log_format import escape_unprintable
 
 if TYPE_CHECKING:
     from knarr.cluster.api.documents import Member, Security
@@ -59,7 +58,7 @@ def _compare(config: Config, members: Sequence[Member]) -> SecurityStatus:
 def lines(compared: SecurityStatus) -> list[str]:
     differing = (f"{name} differs in {', '.join(keys)}" for name, keys in compared["differences"].items())
     silent = (f"{name} could not be compared" for name in compared["notCompared"])
-    files = (*(compared.get("changedFiles") or ()), *map(escape_unprintable, compared.get("exposedFiles") or ()))
+    files = (*(compared.get("changedFiles") or ()), *(compared.get("exposedFiles") or ()))
     return [f"security    {text}" for text in (*differing, *silent, *files)]
 
 

@@ -36,7 +36,7 @@ from knarr.cluster.status.roles import describe_roles
 from knarr.cluster.status.volume_survey import VolumeSurvey
 from knarr.conventions.faults import host_ref
 from knarr.kits.objects import Object, condition
-from knarr.kits.text.wording import printable
+from knarr.kits.text.wording import one_line
 
 if TYPE_CHECKING:
     from knarr.cluster.api.documents import AuditBackend, LoginProvider, Member, Members
@@ -87,7 +87,7 @@ class Survey:
             return cast("T", otherwise)
 
     def record_unchecked(self, what: str, error: Exception) -> None:
-        self.unchecked.append(printable(f"{what}: {getattr(error, 'message', error)}"))
+        self.unchecked.append(one_line(f"{what}: {getattr(error, 'message', error)}"))
 
     def _from_api[T](self, what: str, work: Callable[[], T], otherwise: Any) -> T:
         return self.attempt(what, work, otherwise) if self.is_ready else cast("T", otherwise)

@@ -20,7 +20,6 @@ from knarr.cluster.status.volume_survey import VolumeSurvey
 from knarr.cluster.volumes.objects import host_name
 from knarr.conventions.faults import FaultType, Finding, host_ref
 from knarr.conventions.volume_backup_states import WORST_FIRST, VolumeBackupState, state_of
-from knarr.kits.log_format import escape_unprintable
 from knarr.kits.text.human_time import duration
 from knarr.kits.text.wording import command
 
@@ -64,9 +63,7 @@ def status(config: Config, masters: Sequence[Master], survey: VolumeSurvey) -> V
         "stalled": stall,
         "counts": {verdict: counts[verdict] for verdict in WORST_FIRST},
         "volumes": [_describe_volume(each, each.host in gone, now) for each in listed],
-        "problem": None
-        if failure is None
-        else {"message": escape_unprintable(failure.message), "hint": escape_unprintable(failure.hint)},
+        "problem": None if failure is None else {"message": failure.message, "hint": failure.hint},
     }
 
 
@@ -184,5 +181,5 @@ def lines(backups: VolumeBackups) -> list[str]:
         details.append(backups["stalled"])
     return [
         f"volumes     {total:,} local ({summary})",
-        *(f"            {escape_unprintable(each)}" for each in details),
+        *(f"            {each}" for each in details),
     ]

@@ -9,6 +9,7 @@ because the kernel reuses the numbers of deleted namespaces.
 from __future__ import annotations
 
 import os
+import shlex
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from pathlib import Path
@@ -30,8 +31,8 @@ def check_available(config: Config) -> None:
         path = next(iter(netns.mount_points(inode or 0)), "")
         raise Refusal(
             f"the node of the cluster in {config.data_dir} is in another network namespace, {path or f'net:[{inode}]'}",
-            f"stop it with `knarr down --data-dir {config.data_dir}`, or run this there"
-            + (f": nsenter --net={path} knarr up" if path else ""),
+            f"stop it with `knarr down --data-dir {shlex.quote(str(config.data_dir))}`, or run this there"
+            + (f": nsenter --net={shlex.quote(str(path))} knarr up" if path else ""),
         )
     try:
         claim.check_available(node_id_of(config), AgentConfig.bridge, holds_cluster, remove_orphaned_network)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import TYPE_CHECKING, Final
@@ -19,6 +18,7 @@ from knarr.cluster.volumes.tasks import Request
 from knarr.conventions import volume_tasks
 from knarr.kits.objects import annotations_of, name_of
 from knarr.kits.text.byte_sizes import format_bytes
+from knarr.kits.text.printing import echo
 
 if TYPE_CHECKING:
     from knarr.cluster.volumes.documents import BackupRow, BinItem, Listing, Options
@@ -41,7 +41,7 @@ async def run(client: Client, request: Request, agrees: Callable[[str], bool] | 
         plan = task.read_plan()
         has_source = isinstance(plan, RestorePlan) and plan.source is not None
         if (has_source or plan.must_finish) and plan.reservation is None:
-            print(f"warning: {OLD_MASTER}", file=sys.stderr)
+            echo(f"warning: {OLD_MASTER}", err=True)
         answer = plan.answer
         if answer is None or ("options" in answer and not (agrees and agrees(f"{task.state.error}.\nGo on?"))):
             follow.raise_if_failed(task)
@@ -132,7 +132,7 @@ async def purge(client: Client, names: Sequence[str], confirm: Callable[[str], N
     if not names and inventory.silent:
         raise _not_found("not every bin is empty", inventory)
     if not chosen:
-        print("The bin is empty.")
+        echo("The bin is empty.")
 
 
 async def discard(client: Client, name: str) -> None:
@@ -159,7 +159,7 @@ async def cancel(client: Client, claim: str) -> None:
     if failed := [task for task in own if task.name in unresolved]:
         for task in failed:
             await tasks.cancel_task(client, task)
-        print(f"the failed restore of {claim} is no longer reported")
+        echo(f"the failed restore of {claim} is no longer reported")
     under_way = [task for task in own if not task.has_ended]
     if not under_way and not failed:
         raise Refusal(f"nothing is under way for {claim}", "`knarr volume list` shows the tasks")
@@ -167,7 +167,7 @@ async def cancel(client: Client, claim: str) -> None:
         await tasks.cancel_task(client, task)
     for task in under_way:
         ended = await follow.follow(client, task)
-        print(ended.state.error or f"the {task.request} had got too far to be cancelled, and is done")
+        echo(ended.state.error or f"the {task.request} had got too far to be cancelled, and is done")
 
 
 def _describe_size_and_node(item: BinItem) -> str:

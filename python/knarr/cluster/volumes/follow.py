@@ -14,11 +14,13 @@ from knarr.client.resources import CONFIG_MAPS
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.volumes import tasks
 from knarr.cluster.volumes.tasks import Request, Task
+from knarr.kits.text.printing import echo
 
 POLL_SECONDS: Final = 0.2
 LOG_SECONDS: Final = 5.0  # Without a terminal, a line of progress is printed this often.
 UNTAKEN_SECONDS: Final = 10.0
 OVERDUE_SECONDS: Final = 45.0  # Even a busy master starts a task's process within this time.
+_CLEAR_LINE: Final = "\r\x1b[K"
 
 
 class _Progress:
@@ -33,9 +35,9 @@ class _Progress:
             return
         if self._is_terminal:
             width = shutil.get_terminal_size().columns - 1
-            print(f"\r\033[K{text[:width]}", end="", file=sys.stderr, flush=True)
+            echo(text[:width], err=True, nl=False, painter=lambda line, _: _CLEAR_LINE + line)
         elif text and time.monotonic() - self._shown_at >= LOG_SECONDS:
-            print(text, file=sys.stderr, flush=True)
+            echo(text, err=True)
         else:
             return
         self._shown, self._shown_at = text, time.monotonic()
@@ -45,7 +47,7 @@ async def run_to_end(client: Client, request: Request) -> Task:
     """Run a task, or follow an equal task that is under way. Returns it when it has ended, even if it failed."""
     task = next((each for each in await tasks.list_tasks(client) if _is_same(each, request)), None)
     if task is not None:
-        print(f"this {request.operation} is under way already; following it", file=sys.stderr)
+        echo(f"this {request.operation} is under way already; following it", err=True)
     return await follow(client, task or await tasks.create_task(client, request))
 
 
@@ -68,7 +70,7 @@ async def follow(client: Client, task: Task) -> Task:
         while True:
             for message in task.state.messages[printed:]:
                 progress.show("")
-                print(message, file=sys.stderr if message.startswith("warning: ") else sys.stdout, flush=True)
+                echo(message, err=message.startswith("warning: "))
             printed = len(task.state.messages)
             if task.has_ended:
                 return task
@@ -88,7 +90,7 @@ async def follow(client: Client, task: Task) -> Task:
                 await asyncio.sleep(1.0)
     except asyncio.CancelledError:
         progress.show("")
-        print(f"\n{_advice_after_interrupt(task.request)}", file=sys.stderr)
+        echo(f"\n{_advice_after_interrupt(task.request)}", err=True)
         raise
     finally:
         progress.show("")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import shlex
 import time
 from collections.abc import Sequence
 from dataclasses import asdict, dataclass, field, replace
@@ -220,6 +221,7 @@ def _find_by_id(claim: str, wanted: str, sources: Sequence[Source]) -> Source | 
     if len(matches) > 1:
         raise Refusal(f"{name} is on several nodes", f"choose one, such as --from {name}@{matches[0].node}")
     if matches and matches[0].claim not in ("", claim):
-        hint = f"to give it another name: `knarr volume restore {matches[0].claim} --from {wanted} --as {claim}`"
+        restore = shlex.join(["knarr", "volume", "restore", matches[0].claim, "--from", wanted, "--as", claim])
+        hint = f"to give it another name: `{restore}`"
         raise Refusal(f"{name} is the data of claim {matches[0].claim}, not of {claim}", hint)
     return next(iter(matches), None)

@@ -1,4 +1,4 @@
-"""Formats phrases for findings, and makes text from the cluster safe to print."""
+"""Formats phrases for findings and hints."""
 
 from __future__ import annotations
 
@@ -13,12 +13,9 @@ _PLAIN_NAME: Final = re.compile(r"[A-Za-z0-9][-A-Za-z0-9.:_]{0,252}")
 _BYTE_UNITS: Final = (("Gi", 1 << 30), ("Mi", 1 << 20), ("Ki", 1 << 10))
 
 
-def printable(text: str, length_max: int = _TEXT_MAX) -> str:
-    """One line of limited length. Colors are removed, and other control characters are written as escapes."""
-    text = shorten(_COLOR.sub("", text).rstrip().replace("\n", " ").replace("\t", "    "), length_max)
-    if text.isprintable():
-        return text
-    return "".join(each if each.isprintable() else each.encode("unicode_escape").decode() for each in text)
+def one_line(text: str, length_max: int = _TEXT_MAX) -> str:
+    """The text as one line of limited length, without colors."""
+    return shorten(_COLOR.sub("", text).rstrip().replace("\n", " ").replace("\t", "    "), length_max)
 
 
 def shorten(text: str, length_max: int) -> str:

@@ -11,8 +11,8 @@ from contextlib import contextmanager
 from knarr.client.http import HttpClient
 from knarr.conventions.faults import ObjectRef
 from knarr.files.documents import to_utf8
-from knarr.kits.log_format import escape_unprintable
 from knarr.kits.objects import Object, uid_of
+from knarr.kits.text.printing import with_label
 from knarr.kubectl.errors import CommandError, UsageError
 from knarr.kubectl.hints.locations import locate
 from knarr.kubectl.printers.output import result_printer
@@ -42,7 +42,7 @@ def apply_atomically(
 
     def say(text: str) -> None:
         with _ignoring_closed_output():
-            session.warn(_printable(text))
+            session.warn(text)
 
     options = Options(
         timeout_seconds=flags.timeout or TIMEOUT_SECONDS,
@@ -50,7 +50,7 @@ def apply_atomically(
         accept=flags.accept,
         rollback=flags.rollback,
         say=say,
-        warn=lambda text: say(f"warning: {text}"),
+        warn=lambda text: say(with_label("warning", text)),
     )
     change = _Files(session, items, apply, params, find_stale)
     try:
@@ -59,16 +59,12 @@ def apply_atomically(
         for text in failure.details:
             say(f"\n{text}\n")
         session.hints[:] = [failure.hint]
-        raise CommandError(_printable(failure.message)) from None
+        raise CommandError(failure.message) from None
     if doubt := outcome.doubt():
         say(str(doubt))
     elif outcome.is_changed:
         say("The release works" + (", as far as it was checked." if outcome.unchecked else "."))
     return [change.results[ref] for ref in change.sources], CANNOT_TELL_CODE if doubt else 0
-
-
-def _printable(text: str) -> str:
-    return "\n".join(map(escape_unprintable, text.split("\n")))
 
 
 @contextmanager

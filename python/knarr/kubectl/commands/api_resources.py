@@ -32,7 +32,7 @@ def _list_api_resources(session: Session, line: Line) -> None:
     if flags.output in ENCODINGS:
         resources = list(map(_to_api_resource, found))
         listed = {"kind": "APIResourceList", "apiVersion": "v1", "groupVersion": "", "resources": resources}
-        session.say(encode(listed, flags.output, sort=False), end="")
+        session.write(encode(listed, flags.output, sort=False))
         return
     wide = flags.output == "wide"
     rows = [] if flags.no_headers else [_HEAD + (["VERBS", "CATEGORIES"] if wide else [])]

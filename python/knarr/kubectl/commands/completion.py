@@ -110,7 +110,7 @@ def _completion(session: Session, line: Line) -> None:
     script = _SCRIPTS.get(line.words[0])
     if script is None:
         raise line.usage_error(f'Unsupported shell type "{line.words[0]}".')
-    session.say(script.replace("NAME", session.program), end="")
+    session.write(script.replace("NAME", session.program))
 
 
 COMMAND = Command(

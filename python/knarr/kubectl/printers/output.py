@@ -5,13 +5,13 @@ Source: cli-runtime `pkg/genericclioptions/print_flags.go`.
 
 from __future__ import annotations
 
-import sys
 from collections.abc import Callable
 from functools import cache
 from typing import Final
 
 from knarr.codec import json_dumps, yaml_dump
 from knarr.kits.text.gofmt import sort_keys
+from knarr.kits.text.printing import echo, escape_line
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.flags import Flag, Flags
 from knarr.kubectl.session import Object, Session
@@ -50,7 +50,7 @@ def dry_run_mode(flags: Flags) -> str:
 @cache
 def _warn_deprecated(flag: str, instead: str) -> None:
     """Warn about a deprecated flag, once per process."""
-    print(f"Warning: {flag} is deprecated and can be replaced with {instead}.", file=sys.stderr)
+    echo(f"Warning: {flag} is deprecated and can be replaced with {instead}.", err=True)
 
 
 def result_printer(session: Session, operation: str) -> Printer:
@@ -61,7 +61,7 @@ def result_printer(session: Session, operation: str) -> Printer:
         if flags.template:
             return format_printer(session, "go-template")
         text = "" if flags.output else f" {operation}"
-        return lambda item: session.say(name_of(item) + text)
+        return lambda item: session.say(escape_line(name_of(item)) + text)
     return format_printer(session, flags.output)
 
 
@@ -71,13 +71,13 @@ def format_printer(session: Session, output: str, allowed: tuple[str, ...] = FOR
     if name not in allowed:
         raise unknown_format_error(output, allowed)
     if name == "name":
-        return lambda item: session.say("".join(f"{name_of(each)}\n" for each in items_of(item)), end="")
+        return lambda item: session.say("".join(f"{escape_line(name_of(each))}\n" for each in items_of(item)), end="")
     if name in ENCODINGS:
         return _encoding_printer(session, name, sort=sort)
     from knarr.kubectl.printers import templates
 
     template = templates.compile_template(session, name, argument or session.flags.template)
-    return lambda item: session.say(template(item), end="")
+    return lambda item: session.write(template(item))
 
 
 def unknown_format_error(output: str, allowed: tuple[str, ...]) -> CommandError:
@@ -92,7 +92,7 @@ def _encoding_printer(session: Session, name: str, *, sort: bool) -> Printer:
         nonlocal count
         count += 1
         session.say("---\n" if count > 1 and name == "yaml" else "", end="")
-        session.say(encode(hide_managed_fields(item, session.flags), name, sort=sort), end="")
+        session.write(encode(hide_managed_fields(item, session.flags), name, sort=sort))
 
     return show
 

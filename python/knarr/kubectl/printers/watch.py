@@ -92,7 +92,7 @@ def _event_printer(session: Session, printer: Callable[[Object], None]) -> Event
         if not event or output == "name":
             printer(item)
         elif output == "json":
-            session.say(json_dumps({"type": event, "object": sort_keys(item)}).decode())
+            session.write(json_dumps({"type": event, "object": sort_keys(item)}).decode() + "\n")
         else:
             printer({"type": event, "object": item})
 

@@ -9,6 +9,7 @@ from knarr.client.errors import ApiError
 from knarr.client.resources import CUSTOM_RESOURCE_DEFINITIONS
 from knarr.kits.objects import at
 from knarr.kits.system.terminal import is_interactive
+from knarr.kits.text.printing import echo
 from knarr.kubectl.errors import CommandError
 from knarr.kubectl.session import Place, Session
 
@@ -37,6 +38,6 @@ def _count_objects(session: Session, definition: str) -> int:
 
 
 def _ask(question: str, refusal: str) -> None:
-    print(f"{question} [y/N]: ", end="", file=sys.stderr, flush=True)
+    echo(f"{question} [y/N]: ", nl=False, err=True)
     if sys.stdin.readline().strip().lower() not in ("y", "yes"):
         raise CommandError(refusal)

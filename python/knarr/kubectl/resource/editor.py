@@ -6,6 +6,7 @@ Source: kubectl `pkg/cmd/util/editor`.
 from __future__ import annotations
 
 import os
+import shlex
 import subprocess
 import tempfile
 from collections.abc import Callable, Sequence
@@ -80,7 +81,9 @@ def edit(session: Session, items: Sequence[Item], submit: Submit, head: str = _H
             session.warn(f'A copy of your changes has been stored to "{path}"')
             raise
         if results.retryable:
-            session.warn(f"You can run `{session.program} replace -f {path}` to try this update again.")
+            session.warn(
+                f"You can run `{session.program} replace -f {shlex.quote(str(path))}` to try this update again."
+            )
             raise Exit(1)
         if results.missing:
             session.warn(f'The edits you made on deleted resources have been saved to "{path}"')

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import subprocess
-import sys
 from collections.abc import Sequence
 from pathlib import Path
 from tempfile import TemporaryFile
@@ -13,6 +12,7 @@ from typing import Final
 from knarr.files.limits import LimitError
 from knarr.files.named_files import checked_content, checked_documents, texts_at
 from knarr.kits.system.bounded_read import LARGE_FILE_BYTES_MAX, read_stream
+from knarr.kits.text.printing import echo
 from knarr.kubectl.errors import CommandError, as_command_error
 
 _MISSING: Final = (
@@ -60,7 +60,7 @@ def build_kustomization(directory: str, options: Sequence[str] = ()) -> bytes:
         messages = errors.read().decode(errors="replace")
     if child.returncode:
         raise CommandError(messages.removeprefix("Error: ").strip() or f"kustomize ended with {child.returncode}")
-    sys.stderr.write(messages)
+    echo(messages, err=True, nl=False)
     return output
 
 

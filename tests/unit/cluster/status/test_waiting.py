@@ -136,7 +136,7 @@ def test_ingress_does_not_wait_for_other_addresses(host, monkeypatch):
     monkeypatch.setattr(address_status, "status", lambda *_, **__: [{"address": "192.0.2.201", "waiting": "no node"}])
     assert ingress_status.lines(ingress_status.wait_until_serving(host.config, 5, print)) == [
         "ingress     ports 80 and 443 at 192.0.2.200 (Traefik is ready on 1 node)",
-        "warning     a\\x1b",
+        "warning     a\x1b",
         "warning     b",
     ]
     assert "at a, b, c, d, ... (" in ingress_status.lines(SERVING | {"addresses": list("abcde")})[0]

@@ -26,7 +26,7 @@ def _view_last_applied(session: Session, line: Line) -> None:
         raise line.usage_error(f"Unexpected -o output mode: {output}, the flag 'output' must be one of yaml|json")
     for text in found:
         item = json_loads(text)
-        session.say(yaml_dump(item) if output == "yaml" else json_dumps(item, indent=2).decode() + "\n", end="")
+        session.write(yaml_dump(item) if output == "yaml" else json_dumps(item, indent=2).decode() + "\n")
 
 
 COMMAND = Command(

@@ -68,7 +68,7 @@ def _dump(session: Session, _line: Line) -> None:
         found = {name: dump(f"{namespace}/{name}", path.format(namespace)) for name, path in _KINDS.items()}
         for pod in found["pods"]["items"] or []:
             with _redirect_output(flags.output_directory, f"{namespace}/{pod['metadata']['name']}/logs.txt"):
-                session.say(_fetch_pod_logs(session, pod), end="")
+                session.write(_fetch_pod_logs(session, pod))
     if flags.output_directory not in ("", "-"):
         session.say(f"Cluster info dumped to {flags.output_directory}")
 
