@@ -17,7 +17,7 @@ use crate::backlog::Backlog;
 use crate::catalog::Catalog;
 use crate::collector::Collector;
 use crate::labels::Interner;
-use crate::line::{NANOS_PER_SECOND, Source};
+use crate::line::{NANOS_PER_SECOND, Source, Span};
 use crate::losses::Reason;
 use crate::record::Format;
 use crate::tail::{ContainerPhase, ReadMode};
@@ -118,6 +118,16 @@ impl Store {
 
     pub fn untrack_removed(&self, prefix: &Path) -> io::Result<()> {
         self.with_collector(|collector| collector.untrack_removed(prefix))
+    }
+
+    /// Records that the log of `source`, last written at `until`, was removed while the store could not be opened.
+    pub fn record_gap(&self, source: Source, until: i64) {
+        let source = Arc::new(Source { lacks_details: true, ..source });
+        self.catalog.lock().losses.add(Some(&source), Reason::DiskFull, 0, Span { min: 0, max: until });
+    }
+
+    pub fn save_losses(&self) -> io::Result<()> {
+        self.with_collector(Collector::save_losses)?
     }
 
     /// Sets the size limit, and removes segments at once if the store exceeds it.

@@ -25,6 +25,7 @@ from ..node.pressure import THRESHOLDS, Observation
 from ..pods.podspec import log_dir_name
 from ..runtime import Container, ContainerState
 from .budget import budget
+from .gaps import Gaps
 from .sources import LogSource, PodSources
 
 if TYPE_CHECKING:
@@ -75,6 +76,7 @@ class LogCollector:
         self._pods: dict[str, _TrackedPod] = {}
         """Keyed by the name of the pod's log directory."""
         self._shippers: list[Shipper] = []
+        self._gaps = Gaps(config.log_store_dir.with_name("log-gaps.json"))
 
     async def open(self) -> None:
         """Open the store. Call this before the first pod is synced. If opening fails, `run` tries again."""
@@ -98,6 +100,8 @@ class LogCollector:
         """Keep the store within the free space, and report its problems."""
         while True:
             await self.open()
+            if self.store is not None and self._gaps.are_pending:
+                await asyncio.to_thread(_call_and_log_errors, partial(self._gaps.move_to, self.store))
             if problem := await asyncio.to_thread(self._apply_disk_budget):
                 report_failure(f"logs are not stored: {problem}")
             else:
@@ -204,6 +208,8 @@ class LogCollector:
         """Store a log's lines before a rotation, which compresses and removes older files."""
         if self.store is not None:
             await self._drain(self.store.flush, path)
+        elif await asyncio.to_thread(any, glob(path.parent, f"{path.name}.*")):  # The first rotation loses nothing.
+            await self._record_gaps([path])
 
     @asynccontextmanager
     async def removing(self, pod: v1.Pod, containers: Iterable[Container]) -> AsyncIterator[None]:
@@ -232,10 +238,16 @@ class LogCollector:
             await self._remove(paths)
 
     async def _store_last_lines(self, paths: list[Path]) -> None:
-        if (store := self.store) is not None and paths:
+        if (store := self.store) is None:
+            await self._record_gaps(paths)
+        elif paths:
             await self._submit_and_wait(self._namespace(paths[0]), lambda: None)
             for path in paths:
                 await self._drain(store.finish, path)
+
+    async def _record_gaps(self, paths: list[Path]) -> None:
+        if self.is_enabled:
+            await asyncio.to_thread(_call_and_log_errors, partial(self._gaps.add, paths))
 
     async def _drain(self, method: Callable[[Path], None], path: Path) -> None:
         call = partial(_call_and_log_errors, partial(method, path))

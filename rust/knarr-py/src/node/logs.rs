@@ -46,6 +46,16 @@ struct PySource {
     component: String,
 }
 
+/// The attributes of `knarr.agent.log_store.gaps.Gap`.
+#[derive(FromPyObject)]
+struct PyGap {
+    namespace: String,
+    pod: String,
+    uid: String,
+    container: String,
+    until_ns: i64,
+}
+
 /// Converts a dict or a `LogLabels`.
 fn to_labels(object: &Bound<'_, PyAny>) -> PyResult<Labels> {
     if let Ok(shared) = object.cast::<LogLabels>() {
@@ -141,6 +151,16 @@ impl LogStore {
     /// Like `flush`, but also store incomplete lines, because the files are about to be removed.
     fn finish(&self, py: Python<'_>, prefix: PathBuf) -> PyResult<()> {
         Ok(py.detach(|| self.0.finish(&prefix))?)
+    }
+
+    /// Record logs that were removed while the store could not be opened.
+    fn record_gaps(&self, py: Python<'_>, gaps: Vec<PyGap>) -> PyResult<()> {
+        Ok(py.detach(|| {
+            for PyGap { namespace, pod, uid, container, until_ns } in gaps {
+                self.0.record_gap(Source { namespace, pod, uid, container, ..Source::default() }, until_ns);
+            }
+            self.0.save_losses()
+        })?)
     }
 
     /// Stop following deleted files at or below `prefix`.

@@ -2,16 +2,20 @@
 Method: the store is a stand-in that notes its calls, which run at once and not in threads."""
 
 import asyncio
+import re
 from concurrent.futures import Future
 from types import SimpleNamespace as Fake
 
 import pytest
+from knarr._core import LogFilter
 from knarr.agent.log_store import collector
 from knarr.agent.runtime import ContainerState
 from knarr.kits.tasks import TaskHealth, supervise
+from knarr.logs.query import LogQuery
 from knarr.logs.settings import LogEndpoint, LogSettings
 
 from tests.support.jumping_clock import on_jumping_clock, running
+from tests.support.polling import until
 from tests.unit.agent.node.fakes import Steps, config_in, container, worker
 
 POD = worker("web").pod
@@ -137,3 +141,29 @@ def test_the_last_lines_are_stored_only_where_there_is_a_store(tmp_path, store):
     config.log_store_dir.mkdir()
     collector.collect_last_lines(config)
     assert store.steps == ["open", "finish", "close"]
+
+
+async def test_logs_that_are_removed_while_the_store_cannot_be_opened_leave_a_gap(tmp_path):
+    """This test has the real store, and a second agent finds the gaps."""
+    config = config_in(tmp_path, logs=LogSettings())
+    config.log_store_dir.parent.mkdir()
+    config.log_store_dir.touch()
+    write_logs(config, "c/0.log", "d/0.log", "silent/0.log")
+    for name in ("c", "d"):
+        (config.logs_dir / "shop_web_uid-web" / name / "0.log").write_text("a line\n")
+    logs = collector.LogCollector(config)
+    await logs.open()
+    async with logs.removing(POD, [container("c", ContainerState.EXITED)]):
+        pass
+    await logs.finish_pod("uid-web")
+    await logs.remove_pod("uid-web")
+    assert files(config) == []
+
+    config.log_store_dir.unlink()
+    logs = collector.LogCollector(config)
+    async with running(logs.run()):
+        await until(lambda: logs.metrics().get('knarr_logs_dropped_lines_total{reason="DiskFull"}') == 2)
+        records, _ = logs.store.search(LogFilter(LogQuery(namespace="shop", workload="Deployment/web"))).read()
+    await logs.close()
+    assert re.findall(rb"some lines of (\S+) were lost", records) == [b"shop/web/c", b"shop/web/d"]
+    assert not list(tmp_path.rglob("log-gaps.json"))
