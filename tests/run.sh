@@ -70,6 +70,7 @@ install_system_packages() {
         docker_packages
         install_packages crun=crun curl=curl systemd-analyze=systemd faketime=faketime openssl=openssl pebble=pebble strace=strace
         install_packages wg-quick=wireguard-tools wireguard-go=wireguard-go mkfs.ext4=e2fsprogs
+        install_packages /usr/lib/postgresql=postgresql
     fi
     ! is_selected rust || install_packages strace=strace kill=procps
     # Without root, the tests that need these are skipped.

@@ -6,18 +6,24 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import AsyncIterator
+from dataclasses import replace
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from knarr.agent.runtime import (
     ContainerSpec,
     ContainerState,
+    Mount,
     Runtime,
     RuntimeCallError,
     SandboxSpec,
+    Security,
 )
+from knarr.agent.runtime.cri_commands import CommandFinder
 from knarr.agent.runtime.hollow import HollowRuntime
 
+from deploy.images.build import shared_libraries
 from tests.support.polling import DEADLINE_SECONDS, until
 
 LABELS = {"knarr.dev/test": "suite"}
@@ -145,21 +151,73 @@ async def test_stopping_the_sandbox_ends_its_containers(runtime: Runtime, tmp_pa
     await runtime.remove_sandbox(sid)
 
 
-@pytest.mark.parametrize("runtime", ["cri", "docker"], indirect=True)
-async def test_a_command_that_times_out_loses_its_children(runtime: Runtime, tmp_path: Path) -> None:
-    """One child keeps the output open, and one does not. What another command has left behind stays."""
+def postgres_programs() -> Path:
+    if not (found := list(Path("/usr/lib/postgresql").glob("*/bin/postgres"))):
+        pytest.skip("Debian's package postgresql is not installed")
+    return max(found).parent
+
+
+def postgres(image: str) -> ContainerSpec:
+    """Debian's PostgreSQL as the first process. Its files are mounted, because its libraries make a large image."""
+    script = (
+        "initdb --no-sync --no-locale --auth=trust --username=postgres /tmp/data >/dev/null"
+        " && exec postgres -D /tmp/data -k /tmp -c listen_addresses= -c fsync=off"
+    )
+    programs = postgres_programs()
+    libraries = {each for name in ("postgres", "initdb", "psql") for each in shared_libraries(programs / name)}
+    paths = (programs.parent, "/usr/share/postgresql", "/usr/share/zoneinfo", *libraries)
+    return replace(
+        container(image),
+        command=("sh", "-c", script),
+        env=(
+            ("PATH", f"{programs}:/bin"),
+            ("LD_LIBRARY_PATH", ":".join({str(each.parent) for each in libraries})),
+            ("PGHOST", "/tmp"),
+            ("PGUSER", "postgres"),
+        ),
+        mounts=tuple(Mount(str(path), str(path), readonly=True) for path in paths),
+        security=Security(user=65534, group=65534),
+    )
+
+
+HANGING_SCRIPTS = (
+    "psql -c 'select pg_sleep(3001)'; exit 0",
+    "sh -c 'sleep 3002 | cat; exit 2' >/dev/null 2>&1; exit 2",
+    "until pg_isready -p 3003; do :; done",
+    "(sleep 3004 &); sleep 3005 & wait",
+)
+
+
+@pytest.mark.parametrize(
+    ("runtime", "has_events"), [("cri", True), ("cri", False), ("docker", False)], indirect=["runtime"]
+)
+async def test_commands_that_are_given_up_end_without_crashing_postgres(runtime, has_events, tmp_path, monkeypatch):
+    """Without containerd's events, the CRI runtime stands for another one. What an earlier command has left stays."""
+
+    async def output(script: str) -> bytes:
+        return (await runtime.exec_sync(cid, ["sh", "-c", script], 0)).stdout
+
+    async def only_the_earlier_child_is_left() -> bool:
+        assert re.findall(rb"\b300\d\b", await output("cat /proc/[0-9]*/cmdline")) == [b"3000"]
+        return True
+
+    if not has_events:
+        monkeypatch.setattr(CommandFinder, "_follow_events", AsyncMock())
     spec = sandbox(tmp_path)
-    cid = await runtime.create_container(await runtime.run_sandbox(spec), container(await image_of(runtime)), spec)
+    cid = await runtime.create_container(await runtime.run_sandbox(spec), postgres(await image_of(runtime)), spec)
     await runtime.start_container(cid)
-    await runtime.exec_sync(cid, ["sh", "-c", "sleep 3000 >/dev/null 2>&1 &"], 0)
-    scripts = ("sleep 3001; exit 0", "sleep 3002 >/dev/null 2>&1; exit 0")
+    checkpointer = "psql -Atc \"select pid from pg_stat_activity where backend_type = 'checkpointer'\""
+    before = await until(lambda: output(checkpointer))
+    await output("sleep 3000 >/dev/null 2>&1 &")
+
+    scripts = [*HANGING_SCRIPTS, *["sleep 3006 &"] * has_events]
     calls = [runtime.exec_sync(cid, ["sh", "-c", script], 1) for script in scripts]
     for error in await asyncio.gather(*calls, return_exceptions=True):
         assert isinstance(error, RuntimeCallError) and error.timed_out, error
+    await until(only_the_earlier_child_is_left)
 
-    async def only_the_other_child_is_left() -> bool:
-        processes = (await runtime.exec_sync(cid, ["sh", "-c", "cat /proc/[0-9]*/cmdline"], 0)).stdout
-        assert re.findall(rb"sleep\0(300\d)", processes) == [b"3000"]
-        return True
-
-    await until(only_the_other_child_is_left)
+    hook = asyncio.create_task(output("touch /tmp/hook; sh -c 'sleep 3007; exit 2'; exit 2"))
+    await until(lambda: output("ls /tmp/hook"))
+    hook.cancel()
+    await until(only_the_earlier_child_is_left)
+    assert await output(checkpointer) == before, (tmp_path / "logs/c/0.log").read_text()

@@ -11,7 +11,7 @@ import json
 import logging
 from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from dataclasses import asdict, replace
-from functools import partial
+from functools import lru_cache, partial
 from typing import Any
 
 from knarr.containerd import full_name
@@ -19,7 +19,7 @@ from knarr.containerd.api import events_pb2, task_events_pb2
 from knarr.kits.grpc import Service, unix_channel
 from knarr.kits.text.image_references import server_url
 
-from ..host import netns
+from ..host import netns, sessions
 from ..host.huge_pages import size_name
 from ..pods.podspec import POD_UID
 from . import (
@@ -42,8 +42,9 @@ from . import (
     ignore_not_found,
 )
 from ._cri import cri_pb2 as pb
-from .containerd_execs import ExecTimeouts
+from .commands import Commands, Request
 from .containerd_pulls import PullProgress
+from .cri_commands import CommandFinder
 from .cri_exec import ExecClient
 from .disk import flush_images
 from .grpc import to_runtime_error
@@ -55,6 +56,7 @@ log = logging.getLogger(__name__)
 CALL_SECONDS = 120.0
 """The timeout of all calls except pulls and stops, like kubelet's --runtime-request-timeout. Load extends it."""
 INFO_SECONDS = 30.0
+VISIBLE_CONTAINERS_MAX = 4096
 IMAGE_ANNOTATION = "knarr.dev/image"
 """The image's name in the pod's spec, which containerd 1.x does not keep."""
 
@@ -79,7 +81,9 @@ class CriRuntime:
         self._channel = unix_channel(endpoint, ("grpc.http2.bdp_probe", 0), ("grpc.http2.lookahead_bytes", 4 << 20))
         self._socket_path = endpoint.removeprefix("unix://")
         self._exec = ExecClient(endpoint)
-        self._exec_timeouts = ExecTimeouts(self._channel)
+        self._commands = Commands()
+        self._command_finder = CommandFinder(self._channel)
+        self._is_visible = lru_cache(VISIBLE_CONTAINERS_MAX)(sessions.is_visible)
         services = pb.DESCRIPTOR.services_by_name
         self._runtime = Service(self._channel, services["RuntimeService"], to_runtime_error, is_patient=True)
         self._images = Service(self._channel, services["ImageService"], to_runtime_error, is_patient=True)
@@ -222,11 +226,15 @@ class CriRuntime:
         return [_container_from_cri(c, sandbox_id=c.pod_sandbox_id, image=c.image.image) async for c in listed]
 
     async def exec_sync(self, container_id: str, command: Sequence[str], timeout_seconds: int) -> ExecResult:
-        request = pb.ExecSyncRequest(container_id=container_id, cmd=command, timeout=timeout_seconds)
-        if not timeout_seconds:
-            return await self._exec.run(request, None)
-        response = self._exec.run(request, timeout_seconds + CALL_SECONDS)
-        return await self._exec_timeouts.run(response, container_id, timeout_seconds)
+        request = pb.ExecSyncRequest(container_id=container_id, cmd=command)
+        if not await asyncio.to_thread(self._is_visible, container_id):  # Only the runtime can end this command.
+            request.timeout = timeout_seconds
+            return await self._exec.run(request, timeout_seconds + CALL_SECONDS if timeout_seconds else None)
+
+        def make_request() -> Request:
+            return Request(self._exec.run(request, None), self._command_finder.watch(container_id))
+
+        return await self._commands.run(container_id, timeout_seconds, make_request)
 
     async def exec_url(
         self, container_id: str, command: Sequence[str], *, tty: bool, stdin: bool, stdout: bool, stderr: bool
@@ -343,7 +351,8 @@ class CriRuntime:
                 raise
 
     async def close(self) -> None:
-        self._exec_timeouts.close()
+        await self._commands.close()
+        self._command_finder.close()
         await self._exec.close()
         await self._channel.close()
 

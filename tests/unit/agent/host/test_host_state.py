@@ -24,7 +24,6 @@ from knarr.agent.host import (
     freezer,
     programs,
     requirements,
-    sessions,
     slices,
     tcp_connections,
 )
@@ -35,7 +34,6 @@ from knarr.agent.host.paths import CNI_PLUGINS, COPIES_FILE
 from knarr.agent.host.pid_shares import BURST, PERIOD_SECONDS, PidShares
 from knarr.agent.runtime import Limits
 from knarr.kits.system.paths import short_socket_path
-from knarr.kits.system.process import Process
 from knarr.network.cni_files import OWN_FILE, TEARDOWN_FILE
 from knarr.network.linux.netlink import encode_attribute
 
@@ -228,27 +226,6 @@ async def test_process_limits_follow_new_pods_at_once_and_usage_periodically(tmp
         await asyncio.sleep(PERIOD_SECONDS)
         await shares.configure_pod("/a", Limits())
         assert int(limit.read_text()) == BURST
-
-
-def test_a_session_dies_with_its_descendants_parents_first_but_only_in_its_container(monkeypatch):
-    # the parent, session and container of each process
-    table = {30: (1, 30, "c1"), 20: (30, 20, "c1"), 21: (1, 21, "c1"), 22: (1, 30, "c2"), 23: (22, 23, "c1")}
-    killed = []
-
-    def stat(path):
-        parent, session, _ = table[pid := int(path.split("/")[2])]
-        return ["S", parent, 0, session, *[0] * 15, 100 - pid]
-
-    def kill(process, _number):
-        killed.append(process.pid)
-        table[31] = 1, 30, "c1"  # forked just before
-
-    monkeypatch.setattr(sessions, "os", SimpleNamespace(listdir=lambda _: ["self", *map(str, table)]))
-    monkeypatch.setattr(sessions, "stat_fields", stat)
-    monkeypatch.setattr(sessions, "read_or_empty", lambda path: f"0::/pod/{table[int(path.split('/')[2])][2]}")
-    monkeypatch.setattr(Process, "signal", kill)
-    sessions.kill_session(30, "c1", [Process(9, 91)])
-    assert killed == [30, 20, 9, 31]
 
 
 def test_only_the_outgoing_connections_of_a_process_count_as_silent(monkeypatch):

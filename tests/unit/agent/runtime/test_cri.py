@@ -214,8 +214,9 @@ async def test_streams_commands_and_usage(server, runtime):
     assert server.requests["Attach"] == [pb.AttachRequest(container_id="c", **streams)]
     server.responses["ExecSync"] = {"exit_code": 3, "stdout": b"out"}
     assert await runtime.exec_sync("c", ["hook"], 0) == ExecResult(3, b"out", b"")
-    assert not server.requests["Events.Subscribe"], "a command without a timeout is not watched"
-    assert await runtime.exec_sync("c", ["probe"], 3600) == ExecResult(3, b"out", b"")
+    for container, timeout in (("/", 0), ("in a virtual machine", 30)):  # Every cgroup's path has a slash.
+        assert await runtime.exec_sync(container, ["probe"], 30) == ExecResult(3, b"out", b"")
+        assert server.requests["ExecSync"][-1].timeout == timeout
     server.responses["ExecSync"] = []
     with pytest.raises(RuntimeCallError, match="sent no response"):
         await runtime.exec_sync("c", ["hook"], 0)

@@ -1,19 +1,16 @@
-"""Goal: what the Docker runtime does beside the Engine works: CNI plugins, timeouts, progress and files. Method: shell
-scripts as plugins, and fakes of processes in skipping time."""
+"""Goal: what the Docker runtime does beside the Engine works: CNI plugins, progress and files. Method: shell scripts as
+plugins."""
 
-import asyncio
 import json
 from dataclasses import replace
-from unittest.mock import AsyncMock, Mock
+from unittest.mock import Mock
 
 import pytest
 from knarr.agent.runtime import ContainerSpec, Mount, PortMapping, RuntimeCallError, SandboxSpec, Security, disk
-from knarr.agent.runtime.docker import convert, engine, exec_timeout, pulls
+from knarr.agent.runtime.docker import convert, engine, pulls
 from knarr.agent.runtime.docker.plugins import Plugins
 from knarr.agent.runtime.docker.unified import apply_unified
 from knarr.agent.runtime.pull_watch import Progress
-
-from tests.support.jumping_clock import elapsed, on_jumping_clock
 
 POD = SandboxSpec("p", "ns", "u", 0, ports=(PortMapping("UDP", 53, 5353),))
 RESULT = {"ips": [{"address": "10.1.0.2/24"}]}
@@ -86,32 +83,6 @@ async def test_what_is_missing_for_a_network_is_named(tmp_path):
         (tmp_path / name).unlink()
         with pytest.raises(RuntimeCallError, match=message):
             await cni.plugins.add("s", POD, "/ns")
-
-
-@pytest.mark.parametrize(
-    ("pid", "is_alive", "output_seconds", "message", "seconds"),
-    [
-        (7, True, 0.1, "", 0.1),
-        (7, True, 5, "", 5),
-        (7, True, 999, "command timed out after 10s", 10.25),
-        (7, False, 50, "", 50),
-        (7, None, 999, "Docker did not end its output", 130.25),
-        (0, None, 999, "Docker did not start the command in time", 120),
-    ],
-)
-@on_jumping_clock
-async def test_only_a_command_that_still_runs_is_killed(monkeypatch, pid, is_alive, output_seconds, message, seconds):
-    process = Mock(alive=lambda: is_alive)
-    monkeypatch.setattr(exec_timeout, "Process", Mock(of=lambda _: None if is_alive is None else process))
-    monkeypatch.setattr(asyncio, "to_thread", kill := AsyncMock())
-    output = asyncio.create_task(asyncio.sleep(output_seconds))
-    error = RuntimeCallError("")
-    try:
-        await exec_timeout.await_command(Mock(call=lambda *_: asyncio.sleep(0, {"Pid": pid})), "c", "e", output, 10)
-    except RuntimeCallError as raised:
-        error = raised
-    assert str(error).endswith(message) and bool(str(error)) == bool(message) and elapsed() == seconds
-    assert error.timed_out == kill.called == process.signal.called == ("timed out" in message)
 
 
 async def test_a_pull_advances_only_when_a_layer_changes(monkeypatch):

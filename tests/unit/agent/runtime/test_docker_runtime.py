@@ -71,7 +71,6 @@ async def docker(tmp_path_factory, monkeypatch):
         fake.unified = Mock()
         fake.flush = Mock()
         monkeypatch.setattr(runtime_module, "apply_unified", fake.unified)
-        monkeypatch.setattr(runtime_module, "await_command", AsyncMock())
         monkeypatch.setattr(runtime_module, "EXIT_CODE_SECONDS", (0, 0, 0))
         monkeypatch.setattr(engine_module, "flush_images", fake.flush)
         fake.engine = Engine(f"unix://{fake.root}/docker.sock")
@@ -354,9 +353,6 @@ async def test_a_command_gives_its_bounded_output_and_its_late_exit_code(docker,
     docker.exec_states = [{"Running": on, "ExitCode": code} for on, code in ((True, 0), (False, None), (False, 3))]
     assert await runtime.exec_sync(running, ["check"], 0) == ExecResult(3, b"abcde", b"bad")
     assert docker.last(f"POST /containers/{running}/exec").body["Cmd"] == ["check"]
-    runtime_module.await_command.side_effect = RuntimeCallError("late", timed_out=True)
-    with pytest.raises(RuntimeCallError, match="late"):
-        await runtime.exec_sync(running, ["check"], 1)
 
 
 async def test_a_command_without_an_exit_code_is_an_error(docker, runtime, running):

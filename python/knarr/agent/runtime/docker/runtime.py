@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any
 
 from knarr.containerd import full_name
-from knarr.kits.system import netns
+from knarr.kits.system import netns, process
 from knarr.kits.system.paths import write_atomic
 from knarr.network.family import family_of
 
@@ -39,13 +39,13 @@ from .. import (
     SandboxSpec,
     ignore_not_found,
 )
+from ..commands import Commands, Request
 from ..disk import read_state
 from ..image_names import digest_name
 from ..pull_watch import PullStalled
 from . import convert
 from .convert import CONTAINER, KIND, SANDBOX, Machine
 from .engine import CALL_SECONDS, STDOUT, Connection, Engine, quote_image_name
-from .exec_timeout import await_command
 from .plugins import Plugins
 from .pulls import Pulls
 from .streams import EXEC_FAILED_PREFIX, Process, StreamingServer, forward_ports, run_command
@@ -86,6 +86,7 @@ class DockerRuntime:
         self._pulled_ids_file = folder / "pulled.json"
         self._pulls = Pulls(engine)
         self._streams = StreamingServer()
+        self._commands = Commands()
         self._releasing = asyncio.Lock()
         self._info: Mapping[str, Any] = {}
         self._version: object = None
@@ -268,34 +269,33 @@ class DockerRuntime:
     # Processes
 
     async def exec_sync(self, container_id: str, command: Sequence[str], timeout_seconds: int) -> ExecResult:
-        options = {"AttachStdout": True, "AttachStderr": True}
-        exec_id, connection = await self._exec(container_id, command, options)
-        stdout, stderr = bytearray(), bytearray()
+        exec_id = await self._create_exec(container_id, command, {"AttachStdout": True, "AttachStderr": True})
 
-        async def read_output() -> None:
+        async def running() -> set[int]:
+            pid = (await self._engine.call("GET", f"/exec/{exec_id}/json"))["Pid"]
+            return {pid} if process.Process.of(pid) else set()
+
+        return await self._commands.run(container_id, timeout_seconds, lambda: Request(self._run(exec_id), running))
+
+    async def _run(self, exec_id: str) -> ExecResult:
+        connection = await self._start_exec(exec_id, tty=False)
+        stdout, stderr = bytearray(), bytearray()
+        try:
             async for kind, data in connection.output(terminal=False):
                 kept = stdout if kind == STDOUT else stderr
                 kept += data[: OUTPUT_BYTES_MAX - len(kept)]
-
-        output = asyncio.create_task(read_output())
-        try:
-            if timeout_seconds:
-                await await_command(self._engine, container_id, exec_id, output, timeout_seconds)
-            await output
         finally:
-            output.cancel()
             connection.close()
         if stdout.startswith(EXEC_FAILED_PREFIX):
             raise RuntimeCallError(stdout.decode(errors="replace").strip())
         return ExecResult(await self._wait_for_exit_code(exec_id), bytes(stdout), bytes(stderr))
 
-    async def _exec(
-        self, container_id: str, command: Sequence[str], options: Mapping[str, bool]
-    ) -> tuple[str, Connection]:
+    async def _create_exec(self, container_id: str, command: Sequence[str], options: Mapping[str, bool]) -> str:
         body = {"Cmd": list(command), **options}
-        exec_id = (await self._engine.call("POST", f"/containers/{container_id}/exec", body=body))["Id"]
-        start = {"Detach": False, "Tty": options.get("Tty", False)}
-        return exec_id, await self._engine.hijack(f"/exec/{exec_id}/start", body=start)
+        return str((await self._engine.call("POST", f"/containers/{container_id}/exec", body=body))["Id"])
+
+    async def _start_exec(self, exec_id: str, tty: bool) -> Connection:
+        return await self._engine.hijack(f"/exec/{exec_id}/start", body={"Detach": False, "Tty": tty})
 
     async def _wait_for_exit_code(self, exec_id: str) -> int:
         for delay in EXIT_CODE_SECONDS:
@@ -312,7 +312,8 @@ class DockerRuntime:
 
         async def start() -> Process:
             attached = {"AttachStdin": stdin, "AttachStdout": stdout, "AttachStderr": stderr and not tty, "Tty": tty}
-            exec_id, connection = await self._exec(container_id, command, attached)
+            exec_id = await self._create_exec(container_id, command, attached)
+            connection = await self._start_exec(exec_id, tty)
             exit_code = partial(self._wait_for_exit_code, exec_id)
             return Process(connection, partial(self._resize_terminal, f"/exec/{exec_id}"), exit_code)
 
@@ -489,6 +490,7 @@ class DockerRuntime:
         raise RuntimeCallError("Docker ended its events")
 
     async def close(self) -> None:
+        await self._commands.close()
         await self._streams.close()
         await self._engine.close()
 
