@@ -41,18 +41,23 @@ from knarr.plan_engine.workloads import Findings, assess_workloads, new_pending_
 from knarr.planning.kinds import COPIED, Coverage
 from knarr.planning.report import Harm, Unknown
 
+#: The admission plugins that refuse a write if an object of this kind is missing, or is only a substitute.
 _PLUGINS: Final = {
-    resources.PRIORITY_CLASSES: "Priority",
-    resources.RUNTIME_CLASSES: "RuntimeClass",
-    resources.SERVICE_ACCOUNTS: "ServiceAccount",
+    "DeviceAdminAccess": resources.NAMESPACES,
+    "NodeDeclaredFeatureValidator": resources.NODES,
+    "PersistentVolumeClaimResize": resources.STORAGE_CLASSES,
+    "PodResizeValidator": resources.NODES,
+    "Priority": resources.PRIORITY_CLASSES,
+    "RuntimeClass": resources.RUNTIME_CLASSES,
+    "ServiceAccount": resources.SERVICE_ACCOUNTS,
 }
 
 
 def disabled_plugins(coverage: Coverage) -> list[str]:
-    """The admission plugins to disable. They need objects that were not copied, so they would wrongly refuse pods."""
+    """The admission plugins to disable. They need objects that were not copied, so they would refuse valid writes."""
     return [
         plugin
-        for resource, plugin in _PLUGINS.items()
+        for plugin, resource in _PLUGINS.items()
         if not all(coverage.has(resource, each) for each in coverage.partial.get("pods", [""]))
     ]
 

@@ -35,6 +35,9 @@ _FINALIZERS: Final = (
 #: it may contain a copy of the Secret's values.
 _PLAIN_ANNOTATIONS: Final = ("kubernetes.io/service-account.name", "kubernetes.io/service-account.uid")
 _LAST_APPLIED: Final = "kubectl.kubernetes.io/last-applied-configuration"
+#: Admission requires PEM in these keys of a Secret that a tenant's route uses.
+_PEM_KEYS: Final = ("tls.crt", "tls.key")
+_PEM_MARK: Final = "-----BEGIN"
 #: These kinds are copied without managedFields, because nobody applies them, and that field is a third of their size.
 _WITHOUT_MANAGERS: Final = (resources.PODS, resources.REPLICA_SETS, resources.CONTROLLER_REVISIONS, resources.NODES)
 _RESERVED_RANGE: Final = ipaddress.IPv4Network("240.0.0.0/4")  # Routers do not forward this range.
@@ -141,34 +144,46 @@ class Cleaner:
             manifest = json.loads(text)
             masked = self.clean(resources.SECRETS, manifest)
         except ValueError, TypeError, AttributeError:
-            return self._mask(text)
+            return self._mask(_LAST_APPLIED, text)
         return json.dumps(masked, sort_keys=True, separators=(",", ":")) + "\n"
 
-    def _mask(self, text: str) -> str:
-        return base64.b64decode(self._mask_encoded(_encode(text))).decode()
+    def _mask(self, key: str, text: str) -> str:
+        return base64.b64decode(self._mask_encoded(key, _encode(text))).decode()
 
-    def _mask_encoded(self, encoded: str) -> str:
-        """Mask a value in base64.
+    def _mask_encoded(self, key: str, encoded: str) -> str:
+        """Mask a value in base64. A value that is already masked stays as it is.
 
-        A mask is JSON, because some types of Secret require that. A value that is already masked stays as it is.
+        The copy must accept a mask wherever the real server accepts the value. So an empty value stays empty, and PEM
+        stays PEM. Any other mask is JSON, because some types of Secret require that.
         """
         encoded = "".join(encoded.split())  # Line breaks mean nothing in base64.
-        if encoded not in self._masks:
-            digest = hmac.digest(self._key, encoded.encode(errors="replace"), "sha256")
-            encoded = _encode(f'{{"mask":"{digest[:12].hex()}"}}')
-            self._masks.add(encoded)
-        return encoded
+        if not encoded or encoded in self._masks:
+            return encoded
+        digest = hmac.digest(self._key, encoded.encode(errors="replace"), "sha256")[:12].hex()
+        if key in _PEM_KEYS and _is_pem(encoded):
+            mask = _encode(f"{_PEM_MARK} MASK-----\n{digest}\n-----END MASK-----\n")
+        else:
+            mask = _encode(f'{{"mask":"{digest}"}}')
+        self._masks.add(mask)
+        return mask
+
+
+def _is_pem(encoded: str) -> bool:
+    try:
+        return _PEM_MARK.encode() in base64.b64decode(encoded)
+    except ValueError:
+        return False
 
 
 def _encode(text: str) -> str:
     return base64.b64encode(text.encode(errors="replace")).decode()
 
 
-def _convert_values(values: Any, convert: Callable[[str], str]) -> Any:
-    """Convert the values of a map. None values stay, because in a patch None deletes a key."""
+def _convert_values(values: Any, convert: Callable[[str, str], str]) -> Any:
+    """Pass each key and value of a map to `convert`. None values stay, because in a patch None deletes a key."""
     if not isinstance(values, dict):
         return None
-    return {key: None if value is None else convert(str(value)) for key, value in values.items()}
+    return {key: None if value is None else convert(key, str(value)) for key, value in values.items()}
 
 
 def _without(fields: Object, *names: str) -> Object:

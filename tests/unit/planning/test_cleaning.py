@@ -59,6 +59,15 @@ def test_masks_tell_which_keys_change_but_only_within_one_copy():
     assert cleaner().clean(resources.SECRETS, {"data": {"a": ENCODED}})["data"]["a"] != stored["a"]
 
 
+def test_a_mask_keeps_the_form_that_admission_checks():
+    pem = f"-----BEGIN PRIVATE KEY-----\n{ENCODED}\n-----END PRIVATE KEY-----\n"
+    values = {"tls.key": pem, "tls.crt": VALUE, ".dockerconfigjson": json.dumps({"password": pem}), "later": ""}
+    masks = cleaner().clean(resources.SECRETS, {"stringData": values})["stringData"]
+    assert masks["tls.key"].startswith("-----BEGIN ") and ENCODED not in masks["tls.key"]
+    assert json.loads(masks["tls.crt"]).keys() == json.loads(masks[".dockerconfigjson"]).keys() == {"mask"}
+    assert masks["later"] == ""
+
+
 def test_nothing_that_could_be_called_remains():
     addresses = [{"type": "InternalIP", "address": "10.0.0.1"}]
     node = {"metadata": {}, "status": {"addresses": addresses, "daemonEndpoints": {"kubeletEndpoint": {"Port": 1}}}}
