@@ -185,9 +185,13 @@ class ClusterDns:
             self._underscore_names[key] = alias
             self._server.put_external(namespace, alias, f"{name}.{namespace}.svc.{self._domain}")
 
-    def put_namespace(self, name: str) -> None:
+    def put_namespace(self, name: str, is_isolated: bool = False) -> None:
+        """is_isolated: the searches of other namespaces' pods must skip this namespace's Services."""
         self._namespaces.add(name)
-        self._server.put_namespace(name)
+        if is_isolated:
+            self._server.put_isolated_namespace(name)
+        else:
+            self._server.put_namespace(name)
 
     def remove_namespace(self, name: str) -> None:
         self._namespaces.discard(name)

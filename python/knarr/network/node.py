@@ -16,7 +16,8 @@ from knarr.conventions import node_faults
 from knarr.conventions.faults import FaultType
 from knarr.conventions.ipv6 import pod_ranges as ipv6_pod_ranges
 from knarr.conventions.node_reports import Fields
-from knarr.kits.objects import Object
+from knarr.conventions.tenants import ISOLATED
+from knarr.kits.objects import Object, labels_of
 from knarr.kits.system.load import stretch
 from knarr.kits.tasks import Latch, report_member_health, supervise
 from knarr.network import bridge, cni_files, dns, firewall, nft, replacements
@@ -197,7 +198,7 @@ class NodeNetwork:
 
     def _put_namespace(self, namespace: Object, warn: Warn) -> None:
         if self._names is not None:
-            self._names.put_namespace(namespace["metadata"]["name"])
+            self._names.put_namespace(namespace["metadata"]["name"], labels_of(namespace).get(ISOLATED) == "true")
         if namespace["metadata"]["name"] == pod_ranges.NAMESPACE:
             self._put_ranges(namespace, warn)
 

@@ -93,6 +93,8 @@ pub struct Index {
     /// All namespaces. They are stored separately, because a namespace without Services still has DNS names below
     /// `pod`.
     namespaces: HashSet<String, FixedState>,
+    /// The namespaces of tenants. Their Services must not capture the outside names that other pods look up.
+    isolated: HashSet<String, FixedState>,
 }
 
 impl Index {
@@ -118,10 +120,21 @@ impl Index {
 
     pub fn put_namespace(&mut self, namespace: &str) {
         self.namespaces.insert(namespace.into());
+        self.isolated.remove(namespace);
+    }
+
+    pub fn put_isolated_namespace(&mut self, namespace: &str) {
+        self.namespaces.insert(namespace.into());
+        self.isolated.insert(namespace.into());
     }
 
     pub fn remove_namespace(&mut self, namespace: &str) {
         self.namespaces.remove(namespace);
+        self.isolated.remove(namespace);
+    }
+
+    pub(crate) fn is_isolated(&self, namespace: &str) -> bool {
+        self.isolated.contains(namespace)
     }
 
     pub fn get(&self, namespace: &str, name: &str) -> Option<&Service> {

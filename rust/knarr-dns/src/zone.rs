@@ -81,7 +81,7 @@ impl Zone<'_> {
     /// Resolves a name, or returns None if it does not exist. Follows aliases within the zone. If an alias leads to no
     /// records, the answer is empty.
     pub fn resolve(&self, name: &Name, kind: RecordType) -> Option<Records> {
-        let mut found = self.look_up(name, kind)?;
+        let mut found = self.look_up(name, kind).or_else(|| self.alias_past_tenant(name, kind))?;
         while let Some(target) = unresolved_alias(&found.answers, kind).filter(|target| self.contains(target)) {
             match self.look_up(target, kind) {
                 Some(more) if !more.answers.is_empty() && found.answers.len() <= ALIASES_MAX => {
@@ -91,6 +91,22 @@ impl Zone<'_> {
             }
         }
         Some(found)
+    }
+
+    /// Ends a resolver's search before it reaches a tenant's Service.
+    ///
+    /// A pod in `shop` looks up `example.dev` as `example.dev.shop.svc.ZONE`, then as `example.dev.svc.ZONE`, and only
+    /// later as it stands. So the tenant `dev` could capture that name with a Service `example`. If it has one, the
+    /// first query gets an alias for the outside name.
+    fn alias_past_tenant(&self, name: &Name, kind: RecordType) -> Option<Records> {
+        let outside = with_labels(name, |labels| {
+            let [searched @ .., client, "svc"] = self.strip_domain(labels)? else { return None };
+            let [.., _, tenant] = searched else { return None };
+            (tenant != client && self.index.is_isolated(tenant)).then(|| searched.join("."))
+        })?;
+        self.look_up(&self.qualified_name(&format!("{outside}.svc"))?, kind)?;
+        let target = Name::from_ascii(format!("{outside}.")).ok()?;
+        Some(records_of_type(name, RecordType::CNAME, [RData::CNAME(CNAME(target))]))
     }
 
     pub fn start_of_authority(&self) -> Option<Record> {

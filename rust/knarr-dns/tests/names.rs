@@ -44,6 +44,8 @@ fn index() -> Index {
         endpoint("fd44:1::", ""),
     ];
     index.put("default", "dual", Service::Headless { endpoints });
+    index.put_isolated_namespace("dev");
+    index.put("dev", "example", Service::Headless { endpoints: vec![endpoint("10.244.0.9", "www")] });
     index.put("default", "nobody", Service::Headless { endpoints: vec![] });
     index.put("default", "outside", Service::External { name: "example.org".into() });
     index.put("default", "inside", Service::External { name: "web.default.svc.cluster.local".into() });
@@ -101,6 +103,17 @@ fn an_srv_query_for_65536_endpoints_gets_a_response() {
         let reply = Message::from_vec(&reply).expect("reply");
         assert!(reply.metadata.truncation && reply.answers.len() >= at_least);
     }
+}
+
+#[test]
+fn the_search_of_another_namespace_skips_a_tenants_service() {
+    check("example.dev.default.svc.cluster.local.", RecordType::A, "NoError; CNAME example.dev.");
+    check("www.example.dev.default.svc.cluster.local.", RecordType::TXT, "NoError; CNAME www.example.dev.");
+    check("other.dev.default.svc.cluster.local.", RecordType::A, "NXDomain");
+    check("example.dev.dev.svc.cluster.local.", RecordType::A, "NXDomain");
+    check("web.default.dev.svc.cluster.local.", RecordType::A, "NXDomain");
+    check("example.dev.svc.default.svc.cluster.local.", RecordType::A, "NXDomain");
+    check("example.dev.svc.cluster.local.", RecordType::A, "NoError; A 10.244.0.9");
 }
 
 #[test]

@@ -263,6 +263,9 @@ impl Scheduler {
     pub fn put_namespace(&mut self, name: &str, object: Option<&Value>) {
         let labels = labels_of(object.and_then(|object| object.path(&["metadata", "labels"])));
         self.state.relations.put_namespace(name, labels);
+        if self.state.volumes.put_namespace(name, object) {
+            self.retry_unschedulable();
+        }
         self.requeue_woken_pods();
     }
 

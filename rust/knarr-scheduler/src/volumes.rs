@@ -9,9 +9,9 @@
 //! ```
 //! Source: kube-scheduler's plugins VolumeBinding, VolumeRestrictions, VolumeZone and NodeVolumeLimits.
 //!
-//! There are three differences from kube-scheduler. A claim gets only one volume, even if a pod lists it twice. The
+//! There are four differences from kube-scheduler. A claim gets only one volume, even if a pod lists it twice. The
 //! `selected-node` annotation is ignored if the class has no provisioner. Scoring uses the smallest
-//! `CSIStorageCapacity` that fits.
+//! `CSIStorageCapacity` that fits. A tenant's claim gets no free volume.
 
 mod index;
 mod matching;
@@ -32,6 +32,8 @@ pub use objects::{ObjectVersion, SELECTED_NODE};
 pub use reservation::Reservation;
 
 const READ_WRITE_ONCE_POD: &str = "ReadWriteOncePod";
+/// The label of a tenant's Namespace.
+const ISOLATED: &str = "knarr.dev/isolated";
 
 /// What a pod's claims require of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -52,8 +54,10 @@ pub struct VolumeRequirements {
 pub struct Volumes {
     claims: HashMap<ClaimName, Claim>,
     volumes: HashMap<Str, Volume>,
-    /// The volumes that any claim may take.
+    /// The volumes that any claim may take, except a tenant's.
     free: StorageIndex,
+    /// The namespaces of tenants.
+    isolated: HashSet<Str>,
     /// For each claim, the volumes that are pre-bound to the claim or reserved for it.
     prebound: HashMap<ClaimName, BTreeSet<Str>>,
     classes: HashMap<Str, Class>,
@@ -104,6 +108,15 @@ impl Volumes {
             None => self.free.remove(&volume.class, volume.terms.as_deref(), &(volume.storage, name)),
         }
         Some(volume)
+    }
+
+    /// Updates a Namespace; None removes it. Returns whether more pods may fit now.
+    pub fn put_namespace(&mut self, name: &str, object: Option<&Value>) -> bool {
+        if object.is_some_and(|object| object.str_at(&["metadata", "labels", ISOLATED]) == "true") {
+            self.isolated.insert(Str::from(name));
+            return false;
+        }
+        self.isolated.remove(name)
     }
 
     /// Adds or updates a StorageClass, or removes it if `object` is None.

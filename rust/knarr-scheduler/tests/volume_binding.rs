@@ -188,6 +188,16 @@ impl World {
     }
 }
 
+#[test]
+fn a_tenants_claim_gets_only_a_volume_that_is_reserved_for_it() {
+    let mut world = World::new();
+    world.create(WatchedKind::Namespace, "ns", value!({ "metadata": { "labels": { "knarr.dev/isolated": "true" } } }));
+    world.disk("v", "a", "1Gi").disk("w", "b", "1Gi").claim("data", "static", "1Gi").pod("p", &["data"]);
+    assert_eq!(world.round(), [NO_VOLUME]);
+    world.patch("w", r#"{"spec": {"claimRef": {"namespace": "ns", "name": "data"}}}"#);
+    assert_eq!(world.round(), ["p chose b data=w"]);
+}
+
 /// Creates a world in which node a has been chosen for pod p, but the pod's claim is not bound yet. If `class` is
 /// `static`, volume v has been chosen for the claim. Otherwise the claim needs a new volume.
 fn waiting(class: &str) -> World {

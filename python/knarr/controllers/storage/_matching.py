@@ -8,7 +8,15 @@ from functools import cached_property
 from typing import Final
 
 from knarr.controllers.runtime.declare import Identity, Views
-from knarr.controllers.storage._rows import SELECTED_NODE, Claim, Node, StorageClass, Volume, volumes_with_claim_ref
+from knarr.controllers.storage._rows import (
+    SELECTED_NODE,
+    Claim,
+    Namespace,
+    Node,
+    StorageClass,
+    Volume,
+    volumes_with_claim_ref,
+)
 from knarr.kits.text.quantity import resource_amount
 
 NO_PROVISIONER: Final = "kubernetes.io/no-provisioner"
@@ -35,12 +43,19 @@ class VolumeMatcher:
             )
         return next(self.acceptable(claim, (volume for volume in self._free if volume.name not in taken)), None)
 
+    def needs_reservation(self, claim: Claim) -> bool:
+        """Whether the claim is a tenant's. It gets no free volume, because that may hold somebody else's data."""
+        namespace = self._views[Namespace].get("", claim.namespace)
+        return namespace is not None and namespace.isolated == "true"
+
     def acceptable(self, claim: Claim, volumes: Iterable[Volume]) -> Iterator[Volume]:
         """Yield the free volumes that the binder may choose for a claim.
 
         If the class waits for a pod, the scheduler chooses. But a scheduler of an earlier release chooses only a node,
         even if the class has no provisioner. The binder then chooses among that node's volumes.
         """
+        if self.needs_reservation(claim):
+            return
         found, node = self._views[StorageClass].get("", claim.storage_class), None
         if found is not None and found.waits_for_consumer:
             node = self._views[Node].get("", claim.annotation(SELECTED_NODE))

@@ -9,6 +9,7 @@ from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES
 from knarr.controllers._plans import patch_object
 from knarr.controllers.runtime.declare import ObjectRow, Views
 from knarr.controllers.runtime.plan import Write
+from knarr.conventions.tenants import ISOLATED, LOCAL_VOLUMES
 
 BIND_COMPLETED: Final = "pv.kubernetes.io/bind-completed"
 BOUND_BY_CONTROLLER: Final = "pv.kubernetes.io/bound-by-controller"
@@ -112,6 +113,11 @@ class StorageClass(ObjectRow):
         return self.binding == "WaitForFirstConsumer"
 
 
+class Namespace(ObjectRow):
+    isolated: Annotated[str | None, f"metadata.labels['{ISOLATED}']"]
+    local_volumes: Annotated[str | None, f"metadata.labels['{LOCAL_VOLUMES}']"]
+
+
 class Node(ObjectRow):
     labels: Annotated[dict[str, str] | None, "metadata.labels"]
     annotations: Annotated[dict[str, str] | None, "metadata.annotations"]
@@ -159,3 +165,9 @@ def volumes_with_claim_ref(views: Views, namespace: str, name: str) -> list[Volu
     """The volumes whose claimRef has this name, with any uid."""
     found = views[Volume].with_field("spec.claimRef.name", name)
     return [volume for volume in found if volume.claim_key == (namespace, name)]
+
+
+def pending_claims(views: Views, namespace_key: str) -> list[str]:
+    """The keys of the pending claims in the Namespace with this key."""
+    claims = views[Claim].in_namespace(namespace_key.removeprefix("/"))
+    return [f"{each.namespace}/{each.name}" for each in claims if each.phase == "Pending"]

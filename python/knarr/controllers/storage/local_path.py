@@ -21,13 +21,20 @@ from datetime import datetime
 from typing import Annotated, Any, Final
 
 from knarr.client.protocol import Object
-from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, PODS, STORAGE_CLASSES
+from knarr.client.resources import (
+    NAMESPACES,
+    NODES,
+    PERSISTENT_VOLUME_CLAIMS,
+    PERSISTENT_VOLUMES,
+    PODS,
+    STORAGE_CLASSES,
+)
 from knarr.controllers._plans import patch_object, reference_to
 from knarr.controllers.runtime.cached import from_all_rows
 from knarr.controllers.runtime.declare import Controller, ObjectRow, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write, reference
-from knarr.controllers.runtime.wakes import Every, Itself, NamedByField
+from knarr.controllers.runtime.wakes import Every, Itself, NamedByField, Related
 from knarr.controllers.storage import _forgotten_volumes
 from knarr.controllers.storage._protection import add_finalizer, remove_finalizer
 from knarr.controllers.storage._rows import (
@@ -36,11 +43,13 @@ from knarr.controllers.storage._rows import (
     PROVISIONER,
     SELECTED_NODE,
     Claim,
+    Namespace,
     Node,
     StorageClass,
     Volume,
     clear_selected_node,
     patch_volume,
+    pending_claims,
     require_claim_gone,
     require_claim_unchanged,
 )
@@ -190,6 +199,8 @@ def _provision(views: Views, plan: Plan, claim: Claim, now: datetime) -> None:
     problem = ""
     if "local-path" in views.settings.get("disable", ()):
         problem = "local-path is off in this cluster: see the setting `disable`"
+    elif (namespace := views[Namespace].get("", claim.namespace)) and namespace.local_volumes == "false":
+        problem = "a tenant gets local volumes only with --local-volumes"
     elif not chosen:
         problem = "no node was chosen: the class needs the volumeBindingMode WaitForFirstConsumer"
     elif node is None:
@@ -386,6 +397,7 @@ CONTROLLER = Controller(
                 Every(Claim, with_field=_PENDING, fields=("metadata.annotations['knarr.dev/volumes']",)),
             ),
         ),
+        Watch(NAMESPACES, Namespace, (Related(Itself(), pending_claims),)),
         # "Claim" matches both persistentVolumeClaim and volumeClaimTemplate.
         Watch(PODS, Pod, (Itself(fields=("status.phase",), containing=("spec.volumes", "Claim")),)),
     ),

@@ -12,7 +12,8 @@ Nothing is reconciled periodically, so a volume's reconcile also handles the aff
 Source: kubernetes `pkg/controller/volume/persistentvolume/pv_controller.go` and `pkg/controller/volume/expand`.
 
 Unlike in Kubernetes, a half-finished binding is completed even if its volume is being deleted. If a claim without a
-provisioner has the annotation `selected-node`, it gets a free volume on that node, or the annotation is removed.
+provisioner has the annotation `selected-node`, it gets a free volume on that node, or the annotation is removed. A
+tenant's claim gets no free volume.
 """
 
 from __future__ import annotations
@@ -24,12 +25,12 @@ from typing import Final, Literal
 
 from knarr.client.errors import ApiError, NotFound
 from knarr.client.protocol import Object
-from knarr.client.resources import NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES
+from knarr.client.resources import NAMESPACES, NODES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES
 from knarr.controllers._plans import reference_to
 from knarr.controllers.runtime.declare import Controller, Identity, Question, Views, Watch, Writes
 from knarr.controllers.runtime.objects import split
 from knarr.controllers.runtime.plan import Event, Plan, Write
-from knarr.controllers.runtime.wakes import Every, Itself
+from knarr.controllers.runtime.wakes import Every, Itself, Related
 from knarr.controllers.storage._matching import NO_PROVISIONER, VolumeMatcher, mismatch_reason, volume_modes_differ
 from knarr.controllers.storage._rows import (
     BIND_COMPLETED,
@@ -39,12 +40,14 @@ from knarr.controllers.storage._rows import (
     PROVISIONER,
     SELECTED_NODE,
     Claim,
+    Namespace,
     Node,
     StorageClass,
     Volume,
     clear_selected_node,
     patch_claim,
     patch_volume,
+    pending_claims,
     require_claim_gone,
     require_claim_unchanged,
     volumes_with_claim_ref,
@@ -57,6 +60,7 @@ _MIGRATED_TO: Final = "pv.kubernetes.io/migrated-to"
 _IN_TREE: Final = "kubernetes.io/"  # the prefix of in-tree provisioners, which external ones may not use
 _UNBOUND_STATUS: Final = dict.fromkeys(("accessModes", "capacity", "currentVolumeAttributesClassName"))
 _RETRY_SECONDS: Final = 5.0
+_NOT_RESERVED: Final = "a tenant gets an existing volume only if an administrator reserves it with a claimRef"
 
 
 def reconcile(views: Views, key: str, now: datetime) -> Plan:
@@ -141,6 +145,8 @@ class _Binder:
             # Bound, the classes must match. Otherwise the author could get a class that their quota does not allow.
             text = f'Cannot bind to requested volume "{name}": storageClassName does not match'
             self.plan.events.append(_event(claim, "VolumeMismatch", text, "Warning"))
+        elif volume.is_free and claim.phase != "Bound" and self._matcher.needs_reservation(claim):
+            self.plan.events.append(_event(claim, "FailedBinding", _NOT_RESERVED, "Warning"))
         elif name not in self._taken:
             self._bind(claim, volume)
 
@@ -173,6 +179,8 @@ class _Binder:
         elif not (volume.is_free or volume.is_for(claim)):
             text = f'volume "{volume.name}" already bound to a different claim.'
             self._keep_pending(claim, _event(claim, "FailedBinding", text, "Warning"))
+        elif volume.is_free and self._matcher.needs_reservation(claim):
+            self._keep_pending(claim, _event(claim, "FailedBinding", _NOT_RESERVED, "Warning"))
         elif volume.is_free and (why := mismatch_reason(volume, claim)):
             text = f'Cannot bind to requested volume "{volume.name}": {why}'
             self._keep_pending(claim, _event(claim, "VolumeMismatch", text, "Warning"))
@@ -184,6 +192,9 @@ class _Binder:
         found = self._views[StorageClass].get("", claim.storage_class)
         if not claim.specifies_class and (default := _default_class(self._views)) is not None:
             self.plan.writes.append(patch_claim(claim, {"spec": {"storageClassName": default.name}}))
+        elif (found is None or found.provisioner == NO_PROVISIONER) and self._matcher.needs_reservation(claim):
+            text = f'the class "{claim.storage_class}" creates no volumes, and {_NOT_RESERVED}'
+            self._keep_pending(claim, _event(claim, "FailedBinding", text, "Warning"))
         elif not claim.storage_class:
             text = "no persistent volumes available for this claim and no storage class is set"
             self._keep_pending(claim, _event(claim, "FailedBinding", text))
@@ -371,6 +382,7 @@ CONTROLLER = Controller(
         Watch(STORAGE_CLASSES, StorageClass, (Every(Claim, with_field=("status.phase", "Pending")),)),
         Watch(PERSISTENT_VOLUMES, Identity),
         Watch(NODES, Node),
+        Watch(NAMESPACES, Namespace, (Related(Itself(), pending_claims),)),
     ),
     writes=(
         Writes(PERSISTENT_VOLUMES, ("get", "patch"), fields=("spec.claimRef", "metadata.annotations")),

@@ -100,6 +100,10 @@ impl Dns {
         self.0.update(|index| index.put_namespace(namespace));
     }
 
+    fn put_isolated_namespace(&self, namespace: &str) {
+        self.0.update(|index| index.put_isolated_namespace(namespace));
+    }
+
     fn remove_namespace(&self, namespace: &str) {
         self.0.update(|index| index.remove_namespace(namespace));
     }

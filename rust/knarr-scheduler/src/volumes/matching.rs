@@ -80,6 +80,9 @@ impl Volumes {
             let here = own.find(|volume| host.matches(volume.terms.as_deref()));
             return here.map(|volume| Some(&volume.id.name)).ok_or(RejectionReason::NoVolume);
         }
+        if self.isolated.contains(&key.0) {
+            return Ok(None); // A free volume may hold somebody else's data.
+        }
         let fits = |volume: &Volume| {
             volume.satisfies(claim)
                 && claim.selector.as_ref().is_none_or(|selector| selector.matches(&volume.labels))

@@ -7,7 +7,7 @@ from typing import Any
 from unittest.mock import ANY
 
 import pytest
-from knarr.client.resources import PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES
+from knarr.client.resources import NAMESPACES, PERSISTENT_VOLUME_CLAIMS, PERSISTENT_VOLUMES, STORAGE_CLASSES
 from knarr.controllers.storage._rows import (
     BIND_COMPLETED,
     BOUND_BY_CONTROLLER,
@@ -15,6 +15,7 @@ from knarr.controllers.storage._rows import (
     PROVISIONER,
     SELECTED_NODE,
 )
+from knarr.conventions.tenants import ISOLATED, LOCAL_VOLUMES
 
 from tests.unit.controllers.storage.test_storage import CHOSEN, change, claim, state, volume, world
 from tests.unit.controllers.support import World
@@ -419,3 +420,38 @@ def test_a_claim_that_calls_itself_bound_gets_no_volume_of_another_class(phase: 
     w.settle()
     assert (state(w)["c"][0], state(w)["v"][0]) == (phase, "Available")
     assert reasons(w) == {"VolumeMismatch"}
+
+
+@pytest.mark.parametrize(
+    ("cls", "spec", "annotations"),
+    [
+        ("", {}, {}),
+        ("", {"volumeName": "v"}, {}),
+        ("", {"volumeName": "v"}, {BIND_COMPLETED: "yes"}),
+        ("", {"selector": {"matchExpressions": [{"key": "any", "operator": "DoesNotExist"}]}}, {}),
+        ("by-hand", {}, CHOSEN),
+    ],
+)
+def test_a_tenant_gets_a_free_volume_only_once_it_is_reserved(cls, spec, annotations) -> None:
+    w = world()
+    w.put(NAMESPACES, {"metadata": {"name": "a", "labels": {ISOLATED: "true"}}})
+    volume(w, "v", cls=cls)
+    claim(w, "c", cls=cls, **annotations)
+    change(w, PERSISTENT_VOLUME_CLAIMS, "c", spec=spec)
+    w.settle()
+    assert (state(w)["c"][0], state(w)["v"]) == ("Pending", ("Available", ""))
+    assert any("claimRef" in text for _, text in w.events)
+    change(w, PERSISTENT_VOLUMES, "v", spec={"claimRef": BY_NAME})
+    w.settle()
+    assert state(w) == {"c": ("Bound", "v"), "v": ("Bound", "c")}
+
+
+def test_a_tenant_gets_a_local_volume_only_once_that_is_granted() -> None:
+    w = world()
+    w.put(NAMESPACES, {"metadata": {"name": "a", "labels": {ISOLATED: "true", LOCAL_VOLUMES: "false"}}})
+    claim(w, "c", **CHOSEN)
+    w.settle()
+    assert state(w) == {"c": ("Pending", "")}
+    change(w, NAMESPACES, "a", metadata={"labels": {LOCAL_VOLUMES: "true"}})
+    w.settle()
+    assert state(w)["c"][0] == "Bound"

@@ -84,7 +84,7 @@ class FakeDnsServer:
         self.namespaces = set()
         self.upstreams = self.clients = None
         self.take_outcomes = dict
-        self.put_namespace = self.namespaces.add
+        self.put_namespace = self.put_isolated_namespace = self.namespaces.add
         self.remove_namespace = self.namespaces.discard
         self.put_cluster = self.put_headless = self.put_healthy_first = self.put_external = self._put
 
