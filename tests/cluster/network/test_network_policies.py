@@ -9,6 +9,8 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from knarr.cluster.tenants import objects
+from knarr.cluster.tenants.settings import Tenant
 
 from tests.support.clusters import eventually, run
 from tests.support.hosts import HostCluster
@@ -100,3 +102,13 @@ def test_policies_decide_who_connects(real: HostCluster, server: str) -> None:
 
     real.ok("delete", "networkpolicies", "--all", "-n", "inside")
     assert eventually(lambda: who_reaches(real, server) == set(CLIENTS))
+
+    for namespace in ("inside", "outside"):
+        create(real, namespace, objects.reach_policy(Tenant(namespace)))
+    to_all = {"podSelector": {}, "policyTypes": ["Egress"], "egress": [{}]}
+    create(real, "outside", objects.reach_policy(Tenant("outside")) | {"metadata": {"name": "all"}, "spec": to_all})
+    assert eventually(lambda: who_reaches(real, server) == {"friend", "stranger"}), "a tenant cannot widen its reach"
+    real.ok("apply", "-f", "-", stdin=json.dumps(objects.reach_policy(Tenant("outside", reach=["inside"]))))
+    assert eventually(lambda: reaches(real, "guest", server))
+    real.ok("delete", "networkpolicies", "--all", "-n", "inside")
+    real.ok("delete", "networkpolicies", "--all", "-n", "outside")

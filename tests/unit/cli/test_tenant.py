@@ -3,10 +3,12 @@ other namespace safe. Method: the command in this process, against a control pla
 a tenant has its own."""
 
 import functools
+import json
 from dataclasses import replace
 
 import pytest
 from click.testing import CliRunner
+from knarr.cli.plan_commands import run as plan_command
 from knarr.cli.root import root
 from knarr.client import HttpClient, load_kubeconfig, resources
 from knarr.client.discovery import discover
@@ -20,6 +22,7 @@ from knarr.cluster.tenants import install, objects
 from knarr.cluster.tenants.settings import HOSTS, NAME
 
 from tests.support import doc_examples as manual
+from tests.support import plans
 from tests.support.polling import eventually
 
 GATEWAY_API = "gateway.networking.k8s.io"
@@ -204,6 +207,45 @@ def test_the_role_changes_no_guard_and_no_status(admin, alice):
     assert not admin.may("alice", "default", "get", "", "pods")
 
 
+def test_only_an_administrator_changes_which_pods_a_tenant_reaches(knarr_cluster, admin, alice):
+    policies = resources.NETWORK_POLICIES
+    alice.create(policies, "safe", "own", spec={"podSelector": {}, "egress": [{}]})
+    finish(alice.client.delete(policies, "own", "safe"))
+    for request in (
+        lambda: alice.client.patch(policies, NAME, {"spec": {"egress": [{}]}}, "safe"),
+        lambda: alice.client.delete(policies, NAME, "safe"),
+        lambda: alice.client.call("DELETE", policies.path("safe")),
+    ):
+        with pytest.raises(ApiError, match="only an administrator"):
+            finish(request())
+    assert "the pods of shared" in tenant(knarr_cluster, "safe", "--reach=shared")
+    assert "shared" in str(admin.get(policies, NAME, "safe")["spec"])
+    tenant(knarr_cluster, "safe", "--reach=none")
+    assert "shared" not in str(admin.get(policies, NAME, "safe")["spec"])
+
+
+def test_a_tenant_can_plan_a_tls_route_and_a_larger_claim(knarr_cluster, admin, alice, tmp_path, capsys):
+    admin.create(resources.STORAGE_CLASSES, "", "growing", provisioner="example.com/disk", allowVolumeExpansion=True)
+    claims = resources.PERSISTENT_VOLUME_CLAIMS
+    alice.create(claims, "safe", "data", spec=claim("growing"))
+    reserved = {"claimRef": {"namespace": "safe", "name": "data"}, "hostPath": {"path": "/data"}}
+    disk = {"capacity": {"storage": "1Gi"}, "accessModes": ["ReadWriteOnce"], "storageClassName": "growing"}
+    admin.create(resources.PERSISTENT_VOLUMES, "", "data", spec=disk | reserved)
+    eventually(lambda: alice.get(claims, "data", "safe")["status"]["phase"] == "Bound")
+    grown = plans.core("PersistentVolumeClaim", "data", spec=claim("growing", "2Gi"))
+    (tmp_path / "claim.yaml").write_text(json.dumps(grown))
+    script = """
+    openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout key -out crt -subj /CN=safe.test
+    knarr create secret tls site -n safe --cert crt --key key
+    knarr create ingress site -n safe --rule 'safe.test/*=web:80,tls=site' --dry-run=client -o yaml >route.yaml
+    """
+    assert manual.shell(script, tmp_path, KUBECONFIG=knarr_cluster.kubeconfig).code == 0
+    plan_command(["apply", "-n", "safe", "--as=alice", "-f", str(tmp_path), f"--kubeconfig={knarr_cluster.kubeconfig}"])
+    output = capsys.readouterr()
+    assert "create Ingress safe/site" in output.out, output
+    assert "update PersistentVolumeClaim safe/data" in output.out and "rejects" not in output.out
+
+
 def test_the_role_cannot_grant_itself_more(alice):
     rules = [{"apiGroups": [""], "resources": ["resourcequotas"], "verbs": ["delete"]}]
     assert "not currently held" in alice.refusal(resources.ROLES, "safe", rules=rules)
@@ -286,7 +328,7 @@ def test_a_namespace_that_is_refused_is_left_without_guards(knarr_cluster, admin
     assert "mistaken.test" in refusal_of(knarr_cluster, "mistaken", "--user=bob")
     after = admin.get(resources.NAMESPACES, "mistaken")["metadata"]
     assert (after["labels"], after.get("annotations")) == (before["labels"], None)
-    for resource in (resources.RESOURCE_QUOTAS, resources.LIMIT_RANGES, resources.ROLES):
+    for resource in (resources.RESOURCE_QUOTAS, resources.LIMIT_RANGES, resources.ROLES, resources.NETWORK_POLICIES):
         assert not finish(admin.client.list(resource, "mistaken"))["items"]
     with pytest.raises(ApiError, match="not found"):
         admin.get(resources.VALIDATING_ADMISSION_POLICIES, f"{NAME}-mistaken")
@@ -357,7 +399,7 @@ def test_the_commands_of_the_manual_work(knarr_cluster, admin, tmp_path):
     assert "the group students" in tenant(knarr_cluster, "lab")
 
 
-@pytest.mark.parametrize("name", ["safe", "safe.claims", "safe.volumes"])
+@pytest.mark.parametrize("name", ["safe", "safe.claims", "safe.network", "safe.volumes"])
 def test_the_policy_has_no_type_errors(admin, alice, name):
     policy = functools.partial(admin.get, resources.VALIDATING_ADMISSION_POLICIES, f"{NAME}-{name}")
     eventually(lambda: policy().get("status", {}).get("observedGeneration"))

@@ -20,14 +20,22 @@ def test_a_bad_host_is_rejected(host):
 
 
 @pytest.mark.parametrize(
-    "flags", [{"cpu": "two"}, {"memory": "4"}, {"storage": "-1"}, {"users": ("",)}, {"groups": ("none", "a")}]
+    "flags",
+    [
+        {"cpu": "two"},
+        {"memory": "4"},
+        {"storage": "-1"},
+        {"users": ("",)},
+        {"groups": ("none", "a")},
+        {"reach": ("a,b",)},
+    ],
 )
 def test_a_bad_option_is_rejected(flags):
     with pytest.raises(Refusal, match=f"--{next(iter(flags)).rstrip('s')}"):
         parse_changes(flags)
 
 
-@pytest.mark.parametrize("name", ["default", "kube-system", "knarr-ingress", "Team", "a.b", "a/b", "", "a" * 64])
+@pytest.mark.parametrize("name", ["default", "kube-system", "knarr-ingress", "svc", "Team", "a.b", "a/b", "", "a" * 64])
 def test_a_namespace_that_cannot_be_given_away_is_rejected(name):
     with pytest.raises(Refusal):
         check_namespace(name)
@@ -39,7 +47,9 @@ def test_only_given_options_are_changes():
 
 
 def test_the_options_are_read_back_from_the_namespace():
-    tenant = Tenant("team", ["alice"], [], ["*.a.com", "b.com"], memory="1Gi", local_volumes=True, ports=2)
+    tenant = Tenant(
+        "team", ["alice"], [], ["*.a.com", "b.com"], memory="1Gi", local_volumes=True, ports=2, reach=["db"]
+    )
     assert Tenant.of(objects.namespace(tenant)) == tenant
 
 

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from knarr.conventions.tenants import REACH_POLICY, REACH_SELECTOR
 from knarr.network.elements import Elements
 from knarr.network.family import IPV4, IPV6
 from knarr.network.policy.policies import RULES_MAX, PolicyChain, merge_ranges, parse_pod, parse_pod_at
@@ -284,3 +285,14 @@ def test_a_rule_without_peers_opens_its_ports_to_all_beside_one_with_peers() -> 
     rules = [{"from": [{"podSelector": {}}], "ports": [{"port": 80}]}, {"ports": [{"port": 80}]}]
     made = settled([policy(ingress=rules)], [pod("web", "10.244.0.2")])
     assert rules_of(made, "ingress", "10.244.0.2") == ["meta l4proto tcp th dport { 80 } return", "drop"]
+
+
+def test_a_tenants_reach_is_checked_apart_from_its_own_policies() -> None:
+    pods = [pod("web", "10.244.0.2"), pod("other", "10.244.0.3", namespace="e")]
+    selector = {"podSelector": REACH_SELECTOR, "policyTypes": ["Egress"]}
+    reach = policy(REACH_POLICY, **selector, egress=[{"to": [{"podSelector": {}}]}])
+    made = settled([reach, policy("imitation", **selector, egress=[{}]), policy(policyTypes=["Egress"])], pods)
+    allowed, otherwise = rules_of(made, "reach", "10.244.0.2")
+    assert (made.maps[allowed.split()[2].removeprefix("@")].keys(), otherwise) == ({"10.244.0.2"}, "drop")
+    assert rules_of(made, "egress", "10.244.0.2") == ["drop"]
+    assert made.maps["reach"].keys() == {"10.244.0.2"}

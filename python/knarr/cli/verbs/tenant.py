@@ -9,7 +9,7 @@ import click
 
 from knarr.cli.global_flags import connection_flags, open_connection
 from knarr.cluster.refusal import Refusal
-from knarr.cluster.tenants.settings import LEVELS, Tenant, check_namespace, parse_changes
+from knarr.cluster.tenants.settings import ALL_NAMESPACES, LEVELS, Tenant, check_namespace, parse_changes
 from knarr.kits.text.printing import echo, print_data
 
 _Function = Callable[..., Any]
@@ -33,6 +33,12 @@ def _quota_option(name: str, text: str) -> Callable[[_Function], _Function]:
 @click.option("--user", "users", metavar="NAME", multiple=True, help="A user who administers it; may be repeated.")
 @click.option("--group", "groups", metavar="NAME", multiple=True, help="A group of such users; may be repeated.")
 @click.option("--host", "hosts", metavar="NAME", multiple=True, help="A name or *.DOMAIN to serve; may be repeated.")
+@click.option(
+    "--reach",
+    metavar="NAMESPACE",
+    multiple=True,
+    help="Another namespace whose pods its pods may connect to, or '*' for all; may be repeated.",
+)
 @_quota_option("cpu", "The sum of its pods' requests of CPU.")
 @_quota_option("memory", "The sum of their limits of memory.")
 @_quota_option("ephemeral-storage", "The sum of their limits of ephemeral storage.")
@@ -50,8 +56,8 @@ def _quota_option(name: str, text: str) -> Callable[[_Function], _Function]:
 def command(namespace: str, output: str | None, **flags: Any) -> None:
     """Make a namespace safe for a colleague, and give access to it.
 
-    It creates the namespace if necessary, and sets its role, Pod Security, quotas and host names. Run it again to
-    change them. An option keeps its last value unless it is given; `none` empties --user, --group or --host."""
+    It creates the namespace if necessary, and sets its role, Pod Security, quotas, network policy and host names. Run
+    it again to change them. An option keeps its last value unless it is given; `none` empties a repeatable option."""
     from knarr.cluster.tenants.objects import all_objects
     from knarr.codec import yaml_dump
 
@@ -98,10 +104,12 @@ def _install(namespace: str, changes: Mapping[str, Any]) -> Tenant:
 def _summary(tenant: Tenant) -> str:
     people = [*tenant.users, *(f"the group {name}" for name in tenant.groups)]
     local = "local-path is allowed, and can fill a node's disk" if tenant.local_volumes else "none of local-path"
+    reach = "all namespaces" if ALL_NAMESPACES in tenant.reach else ", ".join(tenant.reach)
     rows = {
         "namespace": f"{tenant.namespace} (Pod Security {tenant.pod_security})",
         "access": ", ".join(people) or "nobody; add --user or --group",
         "hosts": ", ".join(tenant.hosts) or "none",
+        "network": "its pods reach " + (f"the pods of {reach}" if reach else "no other namespace's pods; see --reach"),
         "pods": f"{tenant.pods}, with {tenant.cpu} CPU, {tenant.memory} of memory"
         f" and {tenant.ephemeral_storage} of ephemeral storage",
         "claims": f"{tenant.storage}; {local}",

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from knarr.client.errors import AlreadyExists, Forbidden, Invalid
@@ -36,7 +36,7 @@ def enforces_hosts(client: HttpClient, namespace: str) -> bool:
     return _UNGRANTED_HOST in _refusal(client, INGRESSES, namespace, ingress)
 
 
-def pod_enforcement_problem(client: HttpClient, tenant: Tenant) -> str:
+def pod_enforcement_problem(client: HttpClient, tenant: Tenant, runtime_classes: Iterable[str]) -> str:
     """Test that the server enforces the restrictions on pods. Returns the first problem as a sentence, or "".
 
     A master's settings can switch off each restriction.
@@ -57,6 +57,9 @@ def pod_enforcement_problem(client: HttpClient, tenant: Tenant) -> str:
         return f"cannot test Pod Security: {reason}" if reason else "the server does not enforce Pod Security there"
     # Any refusal counts, because the administrator's own policies may refuse these pods first. But the server checks
     # the quota last, so a refusal by the quota means that every policy has admitted the pod.
+    for name in runtime_classes:
+        if not (reason := refusal(hostPID=True, runtimeClassName=name)) or _OVER_QUOTA in reason:
+            return f"its pods can use the RuntimeClass {name}, which is exempt from Pod Security"
     if not (reason := refusal(priorityClassName="system-node-critical")) or _OVER_QUOTA in reason:
         return "the server does not enforce the policy for pods"
     too_much = {"requests": {"cpu": f"{milli_value(quantity(tenant.cpu)) + 1}m"}}

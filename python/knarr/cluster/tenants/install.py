@@ -33,6 +33,7 @@ _RESOURCES: Final = {
         RESOURCE_QUOTAS,
         ROLE_BINDINGS,
         resources.LIMIT_RANGES,
+        resources.NETWORK_POLICIES,
         resources.ROLES,
         resources.VALIDATING_ADMISSION_POLICIES,
         resources.VALIDATING_ADMISSION_POLICY_BINDINGS,
@@ -135,12 +136,15 @@ def _apply_guards(client: HttpClient, tenant: Tenant) -> None:
         each["metadata"]["ownerReferences"] = [owner]
     classes = _list(client, resources.STORAGE_CLASSES)
     local = [each["metadata"]["name"] for each in classes if each["provisioner"] == PROVISIONED_BY[1]]
-    _apply(client, [*policies, *objects.quotas(tenant, local), objects.routes_role(tenant)])
+    _apply(
+        client, [*policies, objects.reach_policy(tenant), *objects.quotas(tenant, local), objects.routes_role(tenant)]
+    )
 
 
 def _remove_guards(client: HttpClient, tenant: Tenant, before: Object) -> None:
     """Remove a tenant's quotas, role and policies. before: the Namespace as it was without them."""
-    for each in (*objects.quotas(tenant), objects.routes_role(tenant), *reversed(objects.policies(tenant))):
+    guards = (*objects.quotas(tenant), objects.routes_role(tenant), objects.reach_policy(tenant))
+    for each in (*guards, *reversed(objects.policies(tenant))):
         metadata = each["metadata"]
         with suppress(NotFound):
             finish(client.delete(_RESOURCES[each["kind"]], metadata["name"], metadata.get("namespace", "")))
@@ -186,7 +190,8 @@ def _without_new_subjects(client: HttpClient, bindings: list[Object]) -> Iterato
 def _problems(client: HttpClient, tenant: Tenant, route_resources: list[Resource]) -> Iterator[str]:
     name = tenant.namespace
     wait_until("the namespace", lambda: _why_not_ready(client, name), Deadline(_WAIT_SECONDS), "see `knarr status`")
-    if missing := dry_runs.pod_enforcement_problem(client, tenant):
+    runtime_classes = [each["metadata"]["name"] for each in _list(client, resources.RUNTIME_CLASSES)]
+    if missing := dry_runs.pod_enforcement_problem(client, tenant, runtime_classes):
         yield missing
     yield from _host_conflicts(client, name, tenant.hosts, route_resources)
     bindings = _list(client, resources.CLUSTER_ROLE_BINDINGS) + _list(client, ROLE_BINDINGS)

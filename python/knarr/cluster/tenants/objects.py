@@ -12,6 +12,7 @@ from knarr.client.protocol import Resource
 from knarr.client.resources import (
     LIMIT_RANGES,
     NAMESPACES,
+    NETWORK_POLICIES,
     PERSISTENT_VOLUME_CLAIMS,
     PODS,
     RESOURCE_CLAIMS,
@@ -21,9 +22,11 @@ from knarr.client.resources import (
     VALIDATING_ADMISSION_POLICIES,
     VALIDATING_ADMISSION_POLICY_BINDINGS,
 )
+from knarr.cluster.ingress import settings as ingress
 from knarr.cluster.ingress.settings import GATEWAYS
-from knarr.cluster.tenants.settings import NAME, OPTIONS, POD_SECURITY, Tenant
+from knarr.cluster.tenants.settings import ALL_NAMESPACES, NAME, OPTIONS, POD_SECURITY, Tenant
 from knarr.conventions.resource_claims import FINALIZER
+from knarr.conventions.tenants import ISOLATED, LOCAL_VOLUMES, REACH_POLICY, REACH_SELECTOR
 from knarr.conventions.volume_backups import PROVISIONED_BY
 from knarr.kits.objects import Object
 from knarr.kits.text.quantity import quantity
@@ -37,6 +40,7 @@ If two listeners, or two routes of different kinds, conflict, Traefik switches o
 And one TLSRoute changes the handshakes of all hosts.
 """
 _VERBS: Final = ("create", "delete", "deletecollection", "get", "list", "patch", "update", "watch")
+_WRITES: Final = ("CREATE", "UPDATE")
 _MIB: Final = 1 << 20
 _CONTAINERS_MIN: Final = 8  # This many containers with the default limits fit into any quota.
 _OBJECTS_MIN, _OBJECTS_PER_POD, _REVISIONS_FACTOR = 100, 4, 3
@@ -81,11 +85,19 @@ _CLAIM_RULES: Final = {
         f" || '{FINALIZER}' in object.metadata.?finalizers.orValue([])"
     ),
 }
+_REACH_RULES: Final = {
+    f"only an administrator may change the NetworkPolicy {REACH_POLICY}, with `knarr tenant --reach`": (
+        f"(object == null ? oldObject : object).metadata.name != '{REACH_POLICY}'"
+        " || has(namespaceObject.metadata.deletionTimestamp)"
+        " || authorizer.group('').resource('namespaces').name(request.namespace).check('patch').allowed()"
+    ),
+}
 
 
 def all_objects(tenant: Tenant) -> list[Object]:
     """The manifests of a tenant. Objects that confine the tenant come before those that grant access."""
-    return [namespace(tenant), *policies(tenant), *quotas(tenant), routes_role(tenant), *role_bindings(tenant)]
+    guards = [reach_policy(tenant), *quotas(tenant)]
+    return [namespace(tenant), *policies(tenant), *guards, routes_role(tenant), *role_bindings(tenant)]
 
 
 def _object(resource: Resource, name: str, tenant: Tenant, **content: Any) -> Object:
@@ -98,6 +110,8 @@ def namespace(tenant: Tenant) -> Object:
     made["metadata"]["annotations"] = tenant.annotations()
     made["metadata"]["labels"] = {
         OPTIONS: tenant.namespace,
+        ISOLATED: "true",
+        LOCAL_VOLUMES: str(tenant.local_volumes).lower(),
         f"{POD_SECURITY}enforce": tenant.pod_security,
         f"{POD_SECURITY}enforce-version": "latest",
         f"{POD_SECURITY}warn": tenant.pod_security,
@@ -112,7 +126,31 @@ def policies(tenant: Tenant) -> list[Object]:
     of_pods["spec"]["paramKind"] = {"apiVersion": "scheduling.k8s.io/v1", "kind": "PriorityClass"}
     binding["spec"]["paramRef"] = {"selector": {}, "parameterNotFoundAction": "Deny"}
     of_claims = _policy(f"{name}.claims", tenant, RESOURCE_CLAIMS, _CLAIM_RULES)
-    return [*of_claims, *_volume_policy(f"{name}.volumes", tenant), of_pods, binding]
+    of_reach = _policy(f"{name}.network", tenant, NETWORK_POLICIES, _REACH_RULES, (*_WRITES, "DELETE"))
+    return [*of_claims, *of_reach, *_volume_policy(f"{name}.volumes", tenant), of_pods, binding]
+
+
+def reach_policy(tenant: Tenant) -> Object:
+    """The NetworkPolicy that lists the pods which the tenant's pods may connect to."""
+    rules: list[Object] = [
+        {"to": [{"podSelector": {}}, *map(_pods_in, tenant.reach)]},
+        {
+            "to": [_pods_in(ingress.NAMESPACE, {"app.kubernetes.io/name": ingress.NAME})],
+            "ports": [{"protocol": "TCP", "port": port} for port in (80, 443)],
+        },
+        {  # the pods of an add-on that replaces knarr's DNS server
+            "to": [_pods_in("kube-system", {"k8s-app": "kube-dns"})],
+            "ports": [{"protocol": protocol, "port": 53} for protocol in ("TCP", "UDP")],
+        },
+    ]
+    egress = [{}] if ALL_NAMESPACES in tenant.reach else rules
+    spec = {"podSelector": REACH_SELECTOR, "policyTypes": ["Egress"], "egress": egress}
+    return _object(NETWORK_POLICIES, REACH_POLICY, tenant, spec=spec)
+
+
+def _pods_in(name: str, labels: Mapping[str, str] | None = None) -> Object:
+    peer = {"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": name}}}
+    return peer | {"podSelector": {"matchLabels": labels}} if labels else peer
 
 
 def _volume_policy(name: str, tenant: Tenant) -> list[Object]:
@@ -140,12 +178,14 @@ def _storage_class(claim: str) -> str:
     return f"{annotation}.orValue({claim}.spec.?storageClassName.orValue(''))"
 
 
-def _policy(name: str, tenant: Tenant, resource: Resource, rules: Mapping[str, str]) -> list[Object]:
+def _policy(
+    name: str, tenant: Tenant, resource: Resource, rules: Mapping[str, str], operations: Iterable[str] = _WRITES
+) -> list[Object]:
     """An admission policy and its binding. rules: the expressions, by their messages."""
     matched = {
         "apiGroups": [resource.group],
         "apiVersions": [resource.version],
-        "operations": ["CREATE", "UPDATE"],
+        "operations": list(operations),
         "resources": [resource.plural],
     }
     policy = {

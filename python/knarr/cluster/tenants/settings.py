@@ -22,7 +22,8 @@ OPTIONS: Final = TENANT_OPTIONS  # the annotation with the other options
 POD_SECURITY: Final = "pod-security.kubernetes.io/"
 LEVELS: Final = ("baseline", "restricted")
 _QUANTITIES_MIN: Final = {"cpu": "100m", "memory": "128Mi", "ephemeral_storage": "128Mi", "storage": "0"}
-_LISTS: Final = {"users": "--user", "groups": "--group", "hosts": "--host"}
+_LISTS: Final = {"users": "--user", "groups": "--group", "hosts": "--host", "reach": "--reach"}
+ALL_NAMESPACES: Final = "*"
 _HOST_LENGTH_MAX, _LABEL_LENGTH_MAX = 253, 63
 
 
@@ -42,6 +43,7 @@ class Tenant:
     pods: int = 25
     ports: int = 0
     pod_security: str = "baseline"
+    reach: Sequence[str] = ()  # the other namespaces whose pods the tenant's pods may connect to
 
     @classmethod
     def of(cls, namespace: Object) -> Tenant:
@@ -80,9 +82,18 @@ def granted_hosts(namespace: Object) -> list[str]:
     return split_items((namespace["metadata"].get("annotations") or {}).get(HOSTS, "").lower())
 
 
-def check_namespace(name: str) -> None:
+def _check_name(name: str, prefix: str = "") -> None:
     if len(name) > _LABEL_LENGTH_MAX or "." in name or not DNS_1123_SUBDOMAIN.fullmatch(name):
-        raise Refusal(f"{name!r} is not the name of a namespace", "use up to 63 lowercase letters, digits and dashes")
+        hint = "use up to 63 lowercase letters, digits and dashes"
+        raise Refusal(f"{prefix}{name!r} is not the name of a namespace", hint)
+
+
+def check_namespace(name: str) -> None:
+    _check_name(name)
+    if name in ("svc", "pod"):
+        raise Refusal(
+            f"a tenant {name} could hide other namespaces' DNS names, which end in .{name}", "choose another name"
+        )
     if name.startswith("kube-") or name in ("default", INGRESS_NAMESPACE):
         raise Refusal(f"the namespace {name} holds objects of the cluster itself", "choose another name")
 
@@ -94,6 +105,9 @@ def parse_changes(flags: Mapping[str, Any]) -> dict[str, Any]:
         changes[name] = _parse_list(_LISTS[name], changes[name])
     if "hosts" in changes:
         changes["hosts"] = sorted({_parse_host(host) for each in changes["hosts"] for host in each.split(",")})
+    for name in changes.get("reach", ()):
+        if name != ALL_NAMESPACES:
+            _check_name(name, "--reach ")
     for name in changes.keys() & _QUANTITIES_MIN.keys():
         _check_quantity(name, changes[name])
     return changes

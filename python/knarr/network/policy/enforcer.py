@@ -98,7 +98,8 @@ class Enforcer:
         )
 
     def set_cluster_cidr(self, cluster_cidr: str) -> None:
-        self._tables[IPV4].cluster_cidr = cluster_cidr
+        for table in self._tables.values():
+            table.cluster_cidr = cluster_cidr
         self._changed.set()
 
     def _put_pod(self, pod: Object, warn: Warn) -> bool:

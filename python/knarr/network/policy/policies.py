@@ -12,6 +12,8 @@ Selected peers are a set of addresses, which is shared by all rules with the sam
 So a new pod changes elements only. Traffic between a pod and its own node is always allowed, as in Kubernetes: it is
 not forwarded. A Service's address is translated before these rules run, so they see only pods and their ports.
 
+The map `reach` is a second check of egress, which only a tenant's reach policy fills; see `conventions/tenants.py`.
+
 Each address family has a table with the same chains and sets, and with its own addresses and ipBlocks.
 """
 
@@ -26,6 +28,7 @@ from ipaddress import IPv4Address, IPv6Address
 from itertools import product
 from typing import NamedTuple
 
+from knarr.conventions.tenants import REACH_POLICY, REACH_SELECTOR
 from knarr.kits.objects import Object, has_ended
 from knarr.network.family import FAMILIES, IPV4, IPV6, Family, family_of
 from knarr.network.policy.label_selector import LabelSelector
@@ -42,7 +45,7 @@ from knarr.network.values import (
 
 PodKey = tuple[str, ...]
 """(namespace, name) for a local pod, (namespace, name, watch) for a peer, or ("", address) for a running sandbox."""
-INGRESS, EGRESS = "ingress", "egress"
+INGRESS, EGRESS, REACH = "ingress", "egress", "reach"
 ALL_ADDRESSES = ("0.0.0.0-255.255.255.255", "::-ffff:ffff:ffff:ffff:ffff:ffff:ffff:ffff")
 RANGES_PER_RULE, RULES_PER_LIST = 15, 10
 """The cost of an inline list, in rules.
@@ -159,9 +162,11 @@ def parse_policy(item: Object, warn: Warn = ignore_warning) -> Policy:
             except (ValueError, LookupError, TypeError) as error:
                 warn(f"this policy allows no {direction}: {error}")
                 rules[direction] = DirectionRules()
-    return Policy(
-        LabelSelector.of(spec.get("podSelector") or {}), rules, item["metadata"].get("creationTimestamp") or ""
-    )
+    selector = spec.get("podSelector") or {}
+    if item["metadata"]["name"] == REACH_POLICY and selector == REACH_SELECTOR:
+        # It counts as the oldest, so that the namespace's other policies cannot use up its room.
+        return Policy(LabelSelector.of({}), {REACH: rules.get(EGRESS, DirectionRules())}, created="")
+    return Policy(LabelSelector.of(selector), rules, item["metadata"].get("creationTimestamp") or "")
 
 
 def parse_rules(given: list[Object], peers: str, namespace: str) -> DirectionRules:

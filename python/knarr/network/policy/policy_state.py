@@ -18,6 +18,7 @@ from knarr.network.policy.peer_sets import PeerSets, discard_from_group
 from knarr.network.policy.policies import (
     EGRESS,
     INGRESS,
+    REACH,
     AllowRule,
     PeerSelector,
     Pod,
@@ -336,7 +337,7 @@ class PolicyState:
         self, rules: set[tuple[str, AllowRule]], sets: set[PeerSelector | Port]
     ) -> Generator[None, None, set[Scope]]:
         for direction, rule in rules:
-            has_names = direction == EGRESS and any(port.name for port in rule.ports or ())
+            has_names = direction != INGRESS and any(port.name for port in rule.ports or ())
             if has_names and (rule.peers is None or not all(isinstance(peer, PeerSelector) for peer in rule.peers)):
                 # Watch all pods: any pod may be the destination, and the named port's number depends on that pod.
                 return {Scope()}
@@ -353,7 +354,7 @@ class PolicyState:
 
 def _group_pods(pods: list[Pod], policies: dict[str, Policy]) -> Generator[None, None, PodGroups]:
     groups: PodGroups = {}
-    for direction in (INGRESS, EGRESS):
+    for direction in (INGRESS, EGRESS, REACH):
         selectors = {name: policy.pods for name, policy in policies.items() if direction in policy.rules}
         selected: dict[tuple[str, ...], list[str]] = {}
         for pod in pods if selectors else ():

@@ -12,8 +12,8 @@ from knarr.network.policy.policies import named_port_key
 class PolicyTable(FamilyTable):
     """The table that applies NetworkPolicies to packets forwarded to and from this node's pods.
 
-    A pod can always reach itself. The IPv6 table does not depend on the pod ranges, so it also covers pods that got
-    their addresses from another network.
+    A pod can always reach itself. The IPv6 table works without pod ranges, so it also covers pods that got their
+    addresses from another network.
     """
 
     name = "knarr-policies"
@@ -30,9 +30,11 @@ class PolicyTable(FamilyTable):
             # packet was not routed.
             first = f"icmpv6 type {{ {DISCOVERY} }} ip6 hoplimit 255 accept"
             to_node = ""
+        reach = f"{ip} daddr {{ {self.pod_ranges} }} {ip} saddr vmap @reach" if self.pod_ranges else ""
         return self.replacement(f"""
     map ingress {{ type {address} : verdict; }}
     map egress {{ type {address} : verdict; }}
+    map reach {{ type {address} : verdict; }}
     set itself {{ type {address} . {address}; }}
 
     {to_node}
@@ -41,6 +43,7 @@ class PolicyTable(FamilyTable):
         {first}
         ct state established,related accept
         {ip} saddr . {ip} daddr @itself accept
+        {reach}
         {ip} saddr vmap @egress
         {ip} daddr vmap @ingress
     }}
