@@ -20,7 +20,7 @@ from knarr.cluster.notifications.ledger import Ledger, Message
 from knarr.cluster.notifications.peers import Exchange, Peer
 from knarr.cluster.notifications.receivers import Receiver
 from knarr.cluster.notifications.state import State
-from knarr.cluster.notifications.transport import DeliveryError
+from knarr.cluster.notifications.transport import DeliveryError, ReceiverGone
 from knarr.cluster.status.delivery_status import HEARTBEAT, NOTIFICATIONS_FAILING, Failure
 from knarr.kits.text.timestamps import format_time
 
@@ -30,6 +30,7 @@ INTERVAL_SECONDS_MAX: Final = 600.0
 PAUSE_SECONDS_MIN: Final = 5.0
 # If a check uses more CPU time than this, the intervals grow, so that checks take about 3 % of a core.
 CPU_SECONDS_MAX: Final = 1.5
+GONE_PAUSE_SECONDS_MAX: Final = 6 * 3600.0
 HEARTBEAT_SECONDS_MIN: Final = 40.0  # healthchecks.io accepts five pings a minute, and masters may share a URL.
 MESSAGES_PER_CHECK_MAX: Final = 5  # per receiver, because services limit bursts
 DELIVERY_SECONDS_MAX: Final = 20.0  # After this time, a receiver gets no further message in this check.
@@ -169,11 +170,15 @@ class Check:
         """Try a receiver, and record whether it works. `elapsed` is the time since the last attempt."""
         failures = dict(self._state.report.failures)
         earlier = failures.pop(setting, None)
+        seconds = 0.0 if earlier is None else earlier.seconds + elapsed
         try:
+            if earlier is not None and self._host.now() < self._state.retry_at.get(setting, 0):
+                raise DeliveryError(earlier.error)
             action()
         except DeliveryError as error:
-            seconds = 0.0 if earlier is None else earlier.seconds + elapsed
             failures[setting] = Failure(str(error), seconds, has_rejected=is_message)
+            if isinstance(error, ReceiverGone):  # The pause doubles with each attempt.
+                self._state.retry_at[setting] = self._host.now() + min(seconds, GONE_PAUSE_SECONDS_MAX)
             if earlier is None or earlier.error != str(error):
                 log.warning("a receiver of notifications fails", extra={"setting": setting, "error": str(error)})
         self._state.report = replace(self._state.report, failures=failures)

@@ -9,13 +9,10 @@ from urllib.parse import urlsplit
 from knarr.cluster.config import Config
 from knarr.cluster.notifications import formats, transport
 from knarr.cluster.notifications.ledger import Message
-from knarr.cluster.notifications.transport import DeliveryError, Response
+from knarr.cluster.notifications.transport import DeliveryError, ReceiverGone, Response
 from knarr.cluster.settings import notify_settings
 from knarr.cluster.status.delivery_status import COMMAND, URL
 
-#: These responses to OPTIONS mean that a POST would fail too. Other codes do not: many servers return 404 for an
-#: unexpected method.
-_DEAD: Final = frozenset({301, 308, 407, 410, 502, 503, 504})
 #: healthchecks.io responds with 200 to pings that it ignores. Source: its "Pinging API".
 _IGNORED_PINGS: Final = {
     b"OK (not found)": "the service has no such check",
@@ -40,17 +37,21 @@ class UrlReceiver:
         if self._service == "discord":  # Without `wait`, Discord does not say that it has dropped a message.
             others = [each for each in url.query.split("&") if each and not each.startswith("wait=")]
             url = url._replace(query="&".join([*others, "wait=true"]))
-        _require_success(transport.request("POST", url, formats.encode(message, self._service)))
+        self._require_success(transport.request("POST", url, formats.encode(message, self._service)))
 
     def probe(self) -> None:
-        if self._service == "discord":  # A GET describes the webhook.
-            response = transport.request("GET", self._url)
-            is_dead = response.code != HTTPStatus.TOO_MANY_REQUESTS
-        else:
-            response = transport.request("OPTIONS", self._url)
-            is_dead = response.code in _DEAD
-        if is_dead:
-            _require_success(response)
+        if self._service != "discord":  # Many receivers act on a request of any method.
+            transport.connect(self._url)
+            return
+        response = transport.request("GET", self._url)  # Discord describes the webhook.
+        if response.code != HTTPStatus.TOO_MANY_REQUESTS:
+            self._require_success(response)
+
+    def _require_success(self, response: Response) -> None:
+        # Discord blocks clients that keep calling a webhook after such a response. Source: its page on rate limits.
+        if self._service == "discord" and response.code in (HTTPStatus.UNAUTHORIZED, HTTPStatus.NOT_FOUND):
+            raise ReceiverGone(_describe(response.code))
+        _require_success(response)
 
 
 class CommandReceiver:
@@ -85,10 +86,12 @@ def send_heartbeat(url: str) -> None:
 
 
 def _require_success(response: Response) -> None:
-    code = response.code
-    if code // 100 == 2:
-        return
+    if response.code // 100 != 2:
+        raise DeliveryError(_describe(response.code))
+
+
+def _describe(code: int) -> str:
     if code // 100 == 3:
-        raise DeliveryError(f"it redirects with {code}, and knarr needs the final URL")
+        return f"it redirects with {code}, and knarr needs the final URL"
     phrase = next((f" {each.phrase}" for each in HTTPStatus if each == code), "")
-    raise DeliveryError(f"it responds with {code}{phrase}")
+    return f"it responds with {code}{phrase}"

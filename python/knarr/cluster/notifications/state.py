@@ -28,6 +28,7 @@ class State:
     author: identifies this run of the supervisor in the ids of the ledger's entries.
     handicap: this master's penalty in the choice of the sender. The master with the lowest handicap sends the messages.
     None if this host has no receiver of messages.
+    retry_at: by setting, the time before which a receiver that is gone is not tried again.
     """
 
     host: str
@@ -35,6 +36,7 @@ class State:
     handicap: int | None = None
     checked_at: float | None = None
     heartbeat_at: float | None = None
+    retry_at: dict[str, float] = field(default_factory=dict)
     report: DeliveryReport = field(default_factory=DeliveryReport)
     watch: Watch = field(default_factory=Watch)
     ledger: Ledger = field(default_factory=Ledger)

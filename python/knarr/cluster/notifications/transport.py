@@ -10,14 +10,16 @@ import threading
 import urllib.request
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
-from contextlib import suppress
-from http.client import HTTPException
+from contextlib import closing, suppress
+from http.client import HTTPConnection, HTTPException, HTTPSConnection
 from typing import Final, NamedTuple
 from urllib.error import URLError
-from urllib.parse import SplitResult, unquote_to_bytes
+from urllib.parse import SplitResult, unquote_to_bytes, urlsplit
 
 from knarr.client.kubeconfig import proxy_of_environment
 from knarr.cluster.notifications.formats import Body
+from knarr.cluster.settings.notify_settings import service_of
+from knarr.kits.build_stamp import BUILD
 from knarr.kits.crypto.tls import client_context
 from knarr.logs.http import describe_failure
 
@@ -28,6 +30,10 @@ _RESPONSE_BYTES_MAX: Final = 1024
 
 class DeliveryError(Exception):
     """A failed delivery. The error's text may be shown and logged."""
+
+
+class ReceiverGone(DeliveryError):
+    """The service says that the receiver no longer exists, so further attempts should be rare."""
 
 
 class Response(NamedTuple):
@@ -57,8 +63,17 @@ def request(method: str, url: SplitResult, body: Body | None = None) -> Response
 
     A redirect is not followed: it would drop the body, or send it to another server. Raises DeliveryError.
     """
+    return _reach(url, lambda: _request(method, url, body))
+
+
+def connect(url: SplitResult) -> None:
+    """Connect and check the server's certificate, but send no request. Raises DeliveryError."""
+    _reach(url, lambda: _connect(url))
+
+
+def _reach[T](url: SplitResult, exchange: Callable[[], T]) -> T:
     try:
-        return within(REQUEST_SECONDS_MAX, lambda: _request(method, url, body))
+        return within(REQUEST_SECONDS_MAX, exchange)
     except (OSError, HTTPException, ValueError) as error:
         cause = error.reason if isinstance(error, URLError) and isinstance(error.reason, OSError) else error
         why = describe_failure(cause).replace(f"'{url.hostname}'", "its name")
@@ -69,12 +84,33 @@ def request(method: str, url: SplitResult, body: Body | None = None) -> Response
         raise DeliveryError(why) from None
 
 
+def _connect(url: SplitResult) -> None:
+    address = url.netloc.rpartition("@")[2]
+    proxy_login, _, proxy = urlsplit(proxy_of_environment(url.geturl())).netloc.rpartition("@")
+    if url.scheme == "https":
+        connection: HTTPConnection = HTTPSConnection(proxy or address, context=client_context())
+        if proxy:
+            connection.set_tunnel(address, headers={"Proxy-Authorization": _basic(proxy_login)} if proxy_login else {})
+    else:
+        connection = HTTPConnection(proxy or address)
+    connection.timeout = REQUEST_SECONDS_MAX
+    with closing(connection):
+        connection.connect()
+
+
+def _basic(login: str) -> str:
+    """The header's value for the `USER:PASSWORD` of a URL."""
+    pair = unquote_to_bytes(login if ":" in login else f"{login}:")
+    return f"Basic {base64.b64encode(pair).decode()}"
+
+
 def _request(method: str, url: SplitResult, body: Body | None) -> Response:
-    headers = {"User-Agent": "knarr", **({"Content-Type": body.content_type} if body else {})}
+    # Discord requires this form.
+    agent = f"DiscordBot (knarr, {BUILD.version})" if service_of(url) == "discord" else "knarr"
+    headers = {"User-Agent": agent, **({"Content-Type": body.content_type} if body else {})}
     login, _, address = url.netloc.rpartition("@")
     if login:
-        pair = unquote_to_bytes(login if ":" in login else f"{login}:")
-        headers["Authorization"] = f"Basic {base64.b64encode(pair).decode()}"
+        headers["Authorization"] = _basic(login)
     target = url._replace(netloc=address).geturl()
     proxy = proxy_of_environment(target)
     opener = urllib.request.OpenerDirector()  # This opener has no handlers for redirects and error codes.

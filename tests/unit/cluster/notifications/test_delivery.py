@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from knarr.cluster.notifications import incidents, ledger, state
 from knarr.cluster.notifications.ledger import Ledger, Message
+from knarr.cluster.notifications.transport import ReceiverGone
 from knarr.cluster.status.delivery_status import COMMAND, URL
 from knarr.conventions.faults import is_lasting
 
@@ -44,6 +45,23 @@ def test_a_dead_receiver_is_a_fault_and_stops_the_heartbeat_without_any_message(
         ["RESOLVED NotificationsFailing: Node m1, notify-url"],
     ]
     assert 60 < cluster.masters[0].heartbeats <= 90
+
+
+def test_a_receiver_that_is_gone_stays_a_fault_and_is_rarely_tried() -> None:
+    attempts = []
+
+    def fail(*_: object) -> None:
+        attempts.append(None)
+        raise ReceiverGone("it responds with 404 Not Found")
+
+    cluster = Simulation()
+    cluster.receiver.send = cluster.receiver.probe = fail
+    cluster.run(90)
+    assert lasting_reasons(cluster) == ["NotificationsFailing"]
+    cluster.run(12 * HOUR)
+    assert lasting_reasons(cluster) == ["NotificationsFailing"] and 5 < len(attempts) < 20
+    del cluster.receiver.send, cluster.receiver.probe
+    assert cluster.run(7 * HOUR)[-1] == ["RESOLVED NotificationsFailing: Node m1, notify-url"]
 
 
 def test_a_failing_heartbeat_is_reported_within_three_minutes() -> None:

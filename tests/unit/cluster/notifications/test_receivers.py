@@ -4,6 +4,7 @@ loopback, and real commands."""
 from __future__ import annotations
 
 import base64
+import re
 import socket
 import ssl
 import subprocess
@@ -60,13 +61,34 @@ def test_only_a_success_counts_as_delivered(receiver, code, error) -> None:
     assert len(receiver.requests) == 1
 
 
-def test_a_probe_posts_nothing_and_believes_only_what_holds_for_a_post(receiver) -> None:
-    probe = UrlReceiver(f"http://{receiver.address}/s3cret").probe
-    for receiver.code in (200, 404, 405, 501):
-        probe()
-    for receiver.code in (301, 410, 502):
-        assert str(receiver.code) in error_of(probe)
-    assert {each.method for each in receiver.requests} == {"OPTIONS"}
+def test_a_probe_sends_no_request(receiver) -> None:
+    url = UrlReceiver(f"http://user:s3cret@{receiver.address}/s3cret")
+    url.probe()
+    url.send(MESSAGE)
+    assert [each.method for each in receiver.requests] == ["POST"]
+
+
+def test_a_probe_finds_a_closed_port_and_a_server_without_tls(receiver) -> None:
+    with socket.socket() as listener:
+        listener.bind(("127.0.0.1", 0))
+        closed = UrlReceiver(f"http://127.0.0.1:{listener.getsockname()[1]}/s3cret")
+        assert error_of(closed.probe) == "connection refused"
+    assert error_of(UrlReceiver(f"https://{receiver.address}/s3cret").probe)
+
+
+def test_a_probe_goes_through_the_proxy(receiver, monkeypatch) -> None:
+    monkeypatch.setenv("HTTPS_PROXY", f"http://user:s3cret@{receiver.address}")
+    receiver.code = 403
+    assert error_of(UrlReceiver("https://receiver.invalid/s3cret").probe) == "the proxy refuses the connection"
+    [request] = receiver.requests
+    assert (request.method, request.path) == ("CONNECT", "receiver.invalid:443")
+    assert request.headers["proxy-authorization"] == f"Basic {base64.b64encode(b'user:s3cret').decode()}"
+
+
+def test_discord_gets_the_user_agent_that_it_requires(receiver, monkeypatch) -> None:
+    monkeypatch.setenv("HTTP_PROXY", f"http://{receiver.address}")
+    UrlReceiver("http://discord.com/api/webhooks/1/s3cret").send(MESSAGE)
+    assert re.fullmatch(r"DiscordBot \(\S+, [\d.]+\)", receiver.requests[0].headers["user-agent"])
 
 
 def test_discord_must_confirm_a_message_and_describe_its_webhook(monkeypatch) -> None:
@@ -75,6 +97,8 @@ def test_discord_must_confirm_a_message_and_describe_its_webhook(monkeypatch) ->
     discord = UrlReceiver("https://discord.com/api/webhooks/1/s3cret?thread_id=2&wait=false")
     assert error_of(discord.send, MESSAGE) == error_of(discord.probe) == "it responds with 404 Not Found"
     assert [method for method, _ in sent] == ["POST", "GET"]
+    with pytest.raises(transport.ReceiverGone):
+        discord.probe()
     assert sent[0][1].query == "thread_id=2&wait=true"
 
 
