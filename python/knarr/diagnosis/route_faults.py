@@ -24,7 +24,7 @@ FAULTS_MAX: Final = 8  # the maximum number of faults per object
 REPORTED: Final = {
     "CertificateFailed": (
         "a certificate cannot be issued or renewed",
-        "remove the cause; knarr tries again within an hour",
+        "remove the cause; knarr tries again by itself",
     ),
     "ExternalNameService": (
         "Traefik does not serve a Service of type ExternalName",

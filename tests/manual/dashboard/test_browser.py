@@ -200,7 +200,7 @@ def test_each_command_of_a_hint_can_be_copied(page, has_clipboard_api):
         "run knarr uncordon to-do, or add a node": ["knarr uncordon to-do"],
         "run knarr status on a master": ["knarr status"],
         f"keep it: {patch}": [patch],
-        "remove the cause; knarr tries again within an hour": [],
+        "remove the cause; knarr tries again by itself": [],
     }
     show_problems(page, [{"hint": hint} for hint in hints])
     if not has_clipboard_api:

@@ -120,3 +120,10 @@ def test_only_a_rejected_nonce_is_retried(monkeypatch: pytest.MonkeyPatch) -> No
         with pytest.raises(messages.Error):
             network.post("url", None)
         assert post.call_count == count
+
+
+def test_a_year_of_failures_does_not_get_a_name_paused() -> None:
+    certificate, delays = issuer._Certificate({"shop.example"}), []
+    while sum(delays) < 365 * 24 * issuer.HOUR:
+        delays.append(certificate.delay_after_failure())
+    assert len(delays) < 1152 and max(delays[:100]) <= issuer.HOUR

@@ -45,6 +45,9 @@ ORDERS_AT_ONCE: Final = 4
 ORDERS_PER_HOUR: Final = 20  # the most orders per namespace
 ORDER_SECONDS_MAX: Final = 180
 RETRY_SECONDS_FIRST: Final = 120.0  # The delay doubles each time, which gives five attempts in the first hour.
+#: After a week of hourly failures, a certificate is ordered once a day. Let's Encrypt pauses a name after 1,152
+#: failures in a row, and forgives one each day.
+HOURLY_FAILURES_MAX: Final = 7 * 24
 LOCAL_RETRY_SECONDS: Final = 30.0  # after a failure that has cost the ACME server nothing
 PAUSE_SECONDS: Final = 2.0  # between two rounds of a worker
 MESSAGE_CHARACTERS_MAX: Final = 800
@@ -60,6 +63,11 @@ class _Certificate:
     unsaved: dict[str, str] | None = None  # a certificate that was issued, but whose Secret has not been written yet
     error: str = ""
     is_retried_early: bool = False  # whether `hasten` cut the last back-off short
+    failure_count: int = 0  # orders that have failed in a row
+
+    def delay_after_failure(self) -> float:
+        self.failure_count += 1
+        return self.backoff.next() if self.failure_count <= HOURLY_FAILURES_MAX else 24 * HOUR
 
     def hasten(self, now: float) -> None:
         """Retry sooner, because Traefik is ready again.
@@ -280,9 +288,10 @@ class Issuer:
             self._require_traefik(needed)
             if certificate.order_at:  # This order was not an early retry.
                 certificate.is_retried_early = False
-            certificate.order_at = time.monotonic() + certificate.backoff.next()
+            certificate.order_at = time.monotonic() + certificate.delay_after_failure()
             raise
         certificate.backoff.reset()
+        certificate.failure_count = 0
         certificate.order_at = 0
         certificate.is_retried_early = False
         return data

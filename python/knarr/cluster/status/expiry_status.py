@@ -194,7 +194,7 @@ def _acme_certificates(config: Config, failed_secrets: Sequence[str]) -> Iterato
     for key in failed_secrets:
         namespace, _, name = key.partition("/")
         secret = find(config, f"/api/v1/namespaces/{namespace}/secrets/{name}")
-        hint = f"remove the cause that `knarr get events -n {namespace}` gives; knarr tries again within an hour"
+        hint = f"remove the cause that `knarr get events -n {namespace}` gives; knarr tries again by itself"
         for certificate in parse_certificates(rotation_state.secret_value(secret, "tls.crt").encode())[:1]:
             yield _expiry_of_foreign_certificate(
                 f"the certificate in the Secret {key} cannot be renewed, and", certificate, hint
