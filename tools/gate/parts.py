@@ -96,7 +96,7 @@ PARTS: Final = (
     Part(
         "build",
         # The guest is prepared here, because two parts cannot install system packages at once.
-        f"rm -rf {DIST} && sh deploy/package.sh --out {DIST} && sh tests/manual.sh vm --prepare",
+        f"rm -rf {DIST} && sh deploy/package.sh --optimize --out {DIST} && sh tests/manual.sh vm --prepare",
         ("==> the packages are in ",),
     ),
     Part(
