@@ -1,7 +1,6 @@
-"""How long a good release takes, beside knarr 0.5. One node runs the application of the test `releases`.
+"""How long a good release takes, beside the last release. One node runs the application of the test `releases`.
 
-Each release changes one image. The default watching time is subtracted. Where 0.5 has no `apply --atomic`, it runs
-`apply` and `rollout status`. Each figure is a median.
+Each release changes one image. The default watching time is subtracted. Each figure is a median.
 """
 
 from __future__ import annotations
@@ -35,20 +34,12 @@ CASES = {
 
 
 def time_release(side: Knarr, shop: Shop, version: Version) -> list[float]:
-    """Seconds, and the CPU seconds of the commands. It returns when the old pods have gone, which is not counted."""
+    """Seconds, and the CPU seconds of the command. It returns when the old pods have gone, which is not counted."""
     words = release_command(shop, version, side.folder.with_name(shop.name))
-    if side.name == KNARR or shop.way == COMPOSE:
-        commands = [words]
-    else:
-        commands = [
-            [each for each in words if each != "--atomic"],
-            ["rollout", "status", "deploy/web", f"-n{shop.name}"],
-        ]
-    usages = [time_command(side.command, "--kubeconfig", side.kubeconfig, *each)[1] for each in commands]
+    seconds, cpu_seconds = time_command(side.command, "--kubeconfig", side.kubeconfig, *words)[1][:2]
     with Client.sync(side.kubeconfig, namespace=shop.name) as client:
         eventually(lambda: len(client.list("pods")) == len(version.services), step=0.5)
-    seconds, cpu_seconds = (sum(each[index] for each in usages) for index in range(2))
-    return [seconds - (WATCH_SECONDS if side.name == KNARR else 0), cpu_seconds]
+    return [seconds - WATCH_SECONDS, cpu_seconds]
 
 
 def measure_side(side: Knarr, images: Path) -> dict[str, list[list[float]]]:

@@ -18,7 +18,7 @@ from tests.support.programs import Unavailable as Unavailable
 
 FILE = Path(__file__).parents[1] / "results.json"
 KUBECTL, VICTORIALOGS, KOPF, RESTIC = "kubectl", "VictoriaLogs", "kopf", "restic"
-RELEASES = ("0.1", "0.2", "0.3", "0.4", "0.5")
+RELEASES = ("0.1", "0.2", "0.3", "0.4", "0.5", "0.6")
 RELEASE = RELEASES[-1]
 LIGHTKUBE = "lightkube"
 QUIET_NODE = "quiet node"

@@ -1,5 +1,5 @@
 """Goal: a rolling upgrade from an earlier release loses no write and restarts no pod. One from 0.2 also migrates to
-the Raft CA. After one from 0.5, one master and three can go back with every write and its history.
+the Raft CA. After one from 0.6, one master and three can go back with every write and its history.
 
 Method: three masters and a node in network namespaces run real containers, while clients write to every master. On
 the way, masters crash, go back, join and leave. Start it with `sh tests/manual.sh upgrade`.
@@ -345,6 +345,15 @@ def finish_from_level_6(masters: list[Machine], node: Machine, guest: Machine, o
     reject_old_release(masters, guest, old, writers)
 
 
+def finish_at_same_level(masters: list[Machine], node: Machine, guest: Machine, old: Path, writers: Writers) -> None:
+    upgrade_last_master(masters, writers)
+    step("upgrading n1")
+    node.stop()
+    node.start(KNARR)
+    writers.wait_for_writes(*masters)
+    assert "nothing is held back" in masters[0].knarr("upgrade", "finish")
+
+
 def upgrade_with_volumes(
     finish: Callable[..., None], machines: list[Machine], old: Path, images: Path, directory: Path
 ) -> None:
@@ -434,7 +443,8 @@ UPGRADES: dict[str, list[Scenario]] = {
     "0.2": [upgrade_from_0_2],
     "0.3": [partial(upgrade_with_volumes, finish_from_0_3)],
     "0.4": [partial(upgrade_with_volumes, finish_from_level_6)],
-    "0.5": [partial(go_back, 1), partial(go_back, 3), partial(upgrade_with_volumes, finish_from_level_6)],
+    "0.5": [partial(upgrade_with_volumes, finish_from_level_6)],
+    "0.6": [partial(go_back, 1), partial(go_back, 3), partial(upgrade_with_volumes, finish_at_same_level)],
 }
 
 

@@ -1,4 +1,4 @@
-"""Upgrades all hosts, uses them, and goes back to a release with a history, before the feature level has risen."""
+"""Upgrades all hosts, uses them, and goes back to the last release, which has the same feature level."""
 
 from __future__ import annotations
 
@@ -110,14 +110,10 @@ def start_cluster(masters: list[Machine], nodes: list[Machine], images: Path, ba
 def use_new_release(masters: list[Machine], snapshot: Path) -> str:
     """Leaves a trace in everything that knarr stores. Returns the id of the deletion of the namespace blog."""
     first, last = masters[0], masters[-1]
-    eventually(lambda: "or on `knarr upgrade finish`" in last.knarr("status"), WAIT_SECONDS, 1)
     first.stop()
     (manifests := snapshot.with_name("manifests")).mkdir(0o755)
     (manifests / "a.yaml").write_text("{apiVersion: v1, kind: Namespace, metadata: {name: from-a-file}}")
-    unknown_to_old = ("--notify-command=/bin/true", "--volume-backup-interval-min=60m", "--node-lease-interval=60")
-    first.start(KNARR, f"--manifests-dir={manifests}", *unknown_to_old)
-    leases = first.api("GET", "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases")["items"]
-    assert {each["spec"]["leaseDurationSeconds"] for each in leases} == {40}, "the old release may still lead"
+    first.start(KNARR, f"--manifests-dir={manifests}")
     first.knarr("volume", "password", "--saved", stdin=first.knarr("volume", "password"))
     first.client("annotate", "-n", "shop", "pvc/data-db-0", "knarr.dev/backup-every=60m")
     eventually(lambda: "every 60m" in first.client("why", "-n", "shop", "pvc/data-db-0"), WAIT_SECONDS, 1)
@@ -140,17 +136,6 @@ def use_new_release(masters: list[Machine], snapshot: Path) -> str:
     first.knarr("snapshot", "save")
     first.knarr("snapshot", "save", snapshot)
     return deletion_of(last, "blog")
-
-
-def give_password(master: Machine, password: Path) -> None:
-    """The old release says that it lacks a saved password, and how to give it. It deletes no backup meanwhile."""
-    hint = "--volume-backup-password-file"
-    assert hint in master.attempt("volume", "backup", CLAIM).err
-    status = master.attempt("status")
-    assert status.code == 1 and hint in status.err, status
-    master.stop()
-    master.knarr("up", "--detach", f"{hint}={password}")
-    assert len(json.loads(master.knarr("volume", "list", "--backups", CLAIM, "-o", "json"))) == 2
 
 
 def use_old_release(masters: list[Machine], snapshot: Path, deletion: str) -> None:
@@ -202,7 +187,6 @@ def go_there_and_back(masters: list[Machine], nodes: list[Machine], images: Path
         switch_all(machines, KNARR, writers, step)
     step("using the new release")
     deletion = use_new_release(masters, snapshot)
-    (password := directory / "password").write_text(first.knarr("volume", "password"))
     check_history(masters, writers, before)
     before = edits(first)
 
@@ -212,7 +196,6 @@ def go_there_and_back(masters: list[Machine], nodes: list[Machine], images: Path
     writers.check()
     check_history(masters, writers, before)
     step("the old release undoes, and restores from the bin and the backups")
-    give_password(first, password)
     use_old_release(masters, snapshot, deletion)
     before = edits(first)
 
