@@ -35,7 +35,7 @@ def program() -> Path:
 def certificates(folder: Path, names: Sequence[str]) -> None:
     """A CA (ca.crt), and a certificate (etcd.crt, etcd.key) for servers with these names and for clients."""
     authority, key = make_key(), make_key()
-    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "etcd")])
+    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "etcd-ca")])
     now = datetime.datetime.now(datetime.UTC)
     ca = (
         x509.CertificateBuilder()

@@ -19,6 +19,7 @@ from tests.support.polling import eventually
 ADDRESS, BUCKET = "127.77.33.3", "backups"
 PARTS = ("master", "volume", "filer", "s3")
 KEY_ID, SECRET = "KNARRTESTKEY", "secret/of+the%test"
+SIGNED = ("--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:s3", "--user", f"{KEY_ID}:{SECRET}")
 
 
 def credentials(file: Path, secret: str = SECRET) -> str:
@@ -33,6 +34,13 @@ class S3Server:
     settings: dict[str, str]
     plain_endpoint: str
     store: S3Store
+
+    def request(self, method: str, path: str, *options: str) -> str:
+        """A request that obstore cannot send. options: curl's."""
+        options += ("-H", "x-amz-content-sha256: UNSIGNED-PAYLOAD", "-H", "Content-Type: application/xml")
+        done = run("curl", "-fsS", *SIGNED, "-X", method, *options, f"{self.plain_endpoint}/{path}")
+        assert done.code == 0, done.err
+        return done.out
 
     def keys(self, prefix: str) -> list[str]:
         return sorted(each["path"] for each in self.store.list(prefix).collect())
@@ -69,11 +77,10 @@ def s3_server(folder: Path, address: str = ADDRESS) -> Iterator[S3Server]:
         process = subprocess.Popen(command, cwd=folder, env={"HOME": str(folder)}, stdout=log, stderr=log)
     try:
         plain = f"http://{address}:{ports['s3.port']}"
-        signed = ("--noproxy", "*", "--aws-sigv4", "aws:amz:us-east-1:s3", "--user", f"{KEY_ID}:{SECRET}")
 
         def create_bucket() -> bool:
             assert process.poll() is None, (folder / "log").read_text()[-2000:]
-            return run("curl", "-fsS", *signed, "-X", "PUT", f"{plain}/{BUCKET}").code == 0
+            return run("curl", "-fsS", *SIGNED, "-X", "PUT", f"{plain}/{BUCKET}").code == 0
 
         eventually(create_bucket)
         settings = {

@@ -176,6 +176,7 @@ def test_only_named_modules_use_the_standard_librarys_http_clients() -> None:
     users = {str(path.relative_to(package)) for path in package.rglob("*.py") if imports.search(path.read_text())}
     assert users == {
         "apiserver/usage.py",  # the servers of nodes
+        "cluster/backup/s3_versions.py",  # the requests to S3 that obstore lacks
         "cluster/ingress/gateway_crds.py",  # a proxy of Go modules
         "cluster/notifications/transport.py",  # the receivers of messages and heartbeats
         "kubectl/resource/builder.py",  # -f URL: any web server

@@ -49,6 +49,7 @@ class Paths:
     backup_state = _Entry("backups.json")
     fallback_state = _Entry("backups-fallback.json")  # The backups that were made while snapshot-dir was unusable.
     volume_backup_target = _Entry("volume-backup-target")  # The id and the location of `volume-backup-dir`.
+    unsaved_password = _Entry("volume-backup-password")  # The password for a new bucket, until it is confirmed.
     volume_backup_cache = _Entry("run/restic-cache")
     built_images = _Entry("built-images.json")  # The copies that `knarr image build` has left with the builder.
     compose_builds = _Entry("compose-builds.json")  # The resulting image of each build by `compose up`.

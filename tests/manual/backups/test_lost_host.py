@@ -123,15 +123,15 @@ def save_password(master: HostCluster) -> None:
     assert done.code == 0, done.err
 
 
-@pytest.mark.parametrize("password", ["beside the backups", "saved", "in a file"])
+@pytest.mark.parametrize("password", ["saved", "in a file"])
 def test_one_command_brings_the_site_back_and_the_lost_rows_can_be_had(site: Site, password: str) -> None:
     lost, survivor, other, flags = site
     command = ("host", "remove", lost.node, "--restore")
     old = directory_of(survivor, DATA) / "rows"
     eventually(lambda: visit(other))
-    assert "frozen" in volume_command(lost, "backup", DATA)
     if password == "saved":
         save_password(lost)
+    assert "frozen" in volume_command(lost, "backup", DATA)
     assert "its agent answers" in survivor.knarr(*command, *flags).err
     servers = [each.pid("server") for each in (survivor, other)]
     backed_up = len(visit(other))

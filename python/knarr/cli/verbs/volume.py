@@ -14,6 +14,7 @@ from knarr.cli import options
 from knarr.cli.confirmation import confirm_on_terminal
 from knarr.cli.global_flags import connection_flags, given_flags, open_session
 from knarr.cluster.refusal import Refusal
+from knarr.kits.system.bounded_read import read_stdin
 from knarr.kits.system.terminal import is_interactive
 from knarr.kits.text.printing import echo, print_data
 
@@ -165,8 +166,8 @@ def backup(claims: tuple[str, ...], namespace: str, data_dir: str | None) -> Non
 def password(saved: bool, data_dir: str | None) -> None:
     """Print the password of the backups, on the master that makes them. Save it away from the cluster.
 
-    It stays beside the backups until you have entered your copy with --saved. Then only the cluster has it.
-    --saved also gives the password to a new cluster.
+    Then enter your copy with --saved. Until you have, a bucket gets no backups, and a directory has the password
+    beside them. --saved also gives the password to a new cluster.
     """
     from knarr.cluster.api.admin_client import require_master
     from knarr.cluster.config import load
@@ -180,10 +181,9 @@ def password(saved: bool, data_dir: str | None) -> None:
     if not saved:
         print_data(password_command.show(config))
         return
-    stdin = sys.stdin.buffer
-    text = click.prompt("Your copy of the password", hide_input=True, err=True).encode() if stdin.isatty() else None
+    text = click.prompt("Your copy of the password", hide_input=True, err=True).encode() if sys.stdin.isatty() else None
     try:
-        echo(password_command.confirm(config, parse_password(text or stdin.read(), "the input")))
+        echo(password_command.confirm(config, parse_password(text or read_stdin(), "the input")))
     except ResticError as error:
         raise Refusal(str(error), error.hint) from None
 

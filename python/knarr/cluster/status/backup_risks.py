@@ -143,10 +143,7 @@ def _password_findings(config: Config, location: str) -> Iterator[Finding]:
     note, own = password.read_note(storage), identity.cluster_id(config)
     if own.startswith(identity.COPY_PREFIX) and note.cluster != own:
         return  # This cluster is a copy. Only the original can move the password, so only the original warns.
-    hint = (
-        f"on {config.node_name}, print it with `knarr volume password`, save it away from the cluster, and then enter"
-        " your copy with `knarr volume password --saved`"
-    )
+    hint = password.save_hint(config)
     if not note.created:
         yield PASSWORD_BESIDE_BACKUPS.finding(host, message, hint)
     elif time.time() - note.created < SAVE_SECONDS_MAX:

@@ -1,8 +1,12 @@
 """Creates, stores and finds the password of the volume backups.
 
-A generated password stays beside the backups until the owner confirms having saved a copy. Any other place could be
-lost with the cluster, which would make every backup unreadable. After the confirmation, the password moves into a
-Secret that all masters read. Two files in the target tell where the password is:
+A password that only the cluster knows could be lost with the cluster, which would make every backup unreadable. So it
+moves into a Secret only when the owner confirms having saved a copy. Until then:
+
+- A bucket gets neither the password nor a backup, because it may be impossible to erase the password there.
+- A directory has the password beside the backups. So has a bucket that release 0.6 began to use.
+
+Two files in the target tell where the password is:
 
     restic.password     the password, until it has moved
     password.json       a `Note`. A target of release 0.5 has none
@@ -28,11 +32,14 @@ from knarr.client.resources import SECRETS
 from knarr.cluster import identity
 from knarr.cluster.api.admin_client import SECONDS_MAX, call, translate_api_errors
 from knarr.cluster.config import Config
+from knarr.cluster.paths import write_private
 from knarr.cluster.refusal import Refusal
+from knarr.cluster.settings.backup_s3_settings import is_url
 from knarr.cluster.settings.volume_backup_settings import parse_password, read_password_file
 from knarr.cluster.volumes.storage import Storage, read_or_none
 from knarr.conventions.volume_backups import PASSWORD_SECRET_PREFIX
 from knarr.kits.objects import name_of
+from knarr.kits.system.paths import read_if_present
 
 PASSWORD_FILE: Final = "restic.password"
 NOTE_FILE: Final = "password.json"
@@ -45,17 +52,22 @@ class PasswordUnknown(Refusal):
     """The password is missing from its place, although that place can be read."""
 
 
+class PasswordNotSaved(Refusal):
+    """A new bucket cannot be used until the owner has confirmed a copy of the password."""
+
+
 class Note(NamedTuple):
     created: int = 0
     cluster: str = ""  # the id of the cluster that created the password
     secret: str = ""  # the name of the password's Secret, once the password has moved
+    is_erased: bool = False  # whether the target is known to keep no version of the password
 
 
 def read_note(storage: Storage) -> Note:
     with suppress(ValueError, TypeError, KeyError, OverflowError):
         saved = json.loads(read_or_none(storage, NOTE_FILE) or b"")
         secret = saved["secret"] if _is_password_secret(saved["secret"]) else ""
-        return Note(int(saved["created"]), str(saved["cluster"]), secret)
+        return Note(int(saved["created"]), str(saved["cluster"]), secret, saved.get("is_erased") is True)
     return Note()
 
 
@@ -70,9 +82,32 @@ def create_password(config: Config, storage: Storage) -> None:
     """
     if read_note(storage).secret:  # The password may have moved to a Secret before the first backup.
         return
-    if not (secret := _newest_secret(config)):
-        storage.create(PASSWORD_FILE, f"{secrets.token_urlsafe(32)}\n".encode())
-    _write_note(storage, Note(int(time.time()), identity.cluster_id(config), secret))
+    if not (secret := _newest_secret(config)) and read_or_none(storage, PASSWORD_FILE) is None:
+        if is_url(config.volume_backup_dir):
+            message = f"no backup goes to {config.volume_backup_dir} until you have saved the password of the backups"
+            raise PasswordNotSaved(message, save_hint(config))
+        storage.create(PASSWORD_FILE, _generate())
+    is_erased = read_or_none(storage, PASSWORD_FILE) is None
+    _write_note(storage, Note(int(time.time()), identity.cluster_id(config), secret, is_erased))
+
+
+def save_hint(config: Config) -> str:
+    return (
+        f"on {config.node_name}, print it with `knarr volume password`, save it away from the cluster, and then enter"
+        " your copy with `knarr volume password --saved`"
+    )
+
+
+def unsaved_password(config: Config) -> str:
+    """The password that a new bucket will get. No backup depends on it yet, so only this master keeps it."""
+    path = config.paths.unsaved_password
+    if not read_if_present(path):
+        write_private(path, _generate())
+    return parse_password(path.read_bytes(), str(path))
+
+
+def _generate() -> bytes:
+    return f"{secrets.token_urlsafe(32)}\n".encode()
 
 
 def _newest_secret(config: Config) -> str:
@@ -126,7 +161,7 @@ def is_file_beside_backups(config: Config) -> bool:
 def move_to_secret(config: Config, storage: Storage, password: str) -> None:
     """Move the password into a Secret.
 
-    The caller has checked the password. The password's file is deleted last, so an interruption loses nothing.
+    The caller has checked the password. The password's file stays until `erase`, so an interruption loses nothing.
     """
     note = read_note(storage)
     name = note.secret or PASSWORD_SECRET_PREFIX + secrets.token_hex(4)
@@ -142,6 +177,19 @@ def move_to_secret(config: Config, storage: Storage, password: str) -> None:
                 call(config, "DELETE", SECRETS.path(NAMESPACE, name), seconds=SECONDS_MAX)
                 call(config, "POST", SECRETS.path(NAMESPACE), secret, seconds=SECONDS_MAX)
     if not note.secret:
-        _write_note(storage, note._replace(secret=name))
-    if read_or_none(storage, PASSWORD_FILE) is not None:
-        storage.remove(PASSWORD_FILE)
+        is_erased = read_or_none(storage, PASSWORD_FILE) is None
+        _write_note(storage, note._replace(secret=name, is_erased=is_erased))
+    config.paths.unsaved_password.unlink(missing_ok=True)
+
+
+def erase(storage: Storage) -> None:
+    """Erase the password from the target, once it has moved. The Refusal says what stays."""
+    note = read_note(storage)
+    if note.is_erased and read_or_none(storage, PASSWORD_FILE) is None:
+        return
+    try:
+        storage.erase(PASSWORD_FILE)
+    except Refusal as refusal:
+        message = f"the cluster has the password, but it is not erased from the backups' place: {refusal.message}"
+        raise Refusal(message, refusal.hint) from None
+    _write_note(storage, note._replace(is_erased=True))

@@ -24,7 +24,10 @@ from knarr.kits.text.wording import format_names
 def show(config: Config) -> str:
     """The password. A new target gets one now, so that the owner can save it before the first backup."""
     _require_location(config)
-    target = open_target(config, True)
+    try:
+        target = open_target(config, True)
+    except password.PasswordNotSaved:
+        return password.unsaved_password(config)
     assert target is not None
     return target.password
 
@@ -53,8 +56,11 @@ def confirm(config: Config, copy: str) -> str:
         _require_equal(copy, parse_password(beside, f"{location}/{PASSWORD_FILE}"))
         _require_no_other_reader(config, note)
     elif config.volume_backup_password_file:
+        if note.created or note.secret:  # The password was once here, so versions of it may be.
+            password.erase(storage)
         return f"Your copy is right. The password is not in {location}."
     password.move_to_secret(config, storage, copy)
+    password.erase(storage)
     return f"The password is now in this cluster, and not in {location}. If the cluster is lost, you need your copy."
 
 

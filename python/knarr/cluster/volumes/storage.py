@@ -14,6 +14,7 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import Final, Protocol
 
+from knarr.cluster.backup import s3_versions
 from knarr.cluster.backup.backup_s3 import Bucket, ObjectExists
 from knarr.cluster.config import Config
 from knarr.cluster.refusal import Refusal, os_error_refusal
@@ -47,6 +48,9 @@ class Storage(Protocol):
     def remove(self, key: str) -> None: ...
     def create(self, key: str, data: bytes) -> None:
         """Write a file, unless it exists. Of two writers at the same time, only one succeeds."""
+
+    def erase(self, key: str) -> None:
+        """Remove a file, if it exists, and the earlier versions that the storage keeps of it."""
 
 
 def open_storage(config: Config, location: str, seconds_max: float | None = None) -> Storage:
@@ -123,6 +127,10 @@ class DirectoryStorage:
         with self._translate_errors():
             (self._root / key).unlink()
 
+    def erase(self, key: str) -> None:
+        with suppress(FileNotFoundError):
+            self.remove(key)
+
     @contextmanager
     def _translate_errors(self) -> Iterator[None]:
         try:
@@ -173,6 +181,9 @@ class BucketStorage(Bucket):
 
     def remove(self, key: str) -> None:
         self.delete(self._url(key))
+
+    def erase(self, key: str) -> None:
+        s3_versions.erase(self._access, self._url(key))
 
     def _url(self, key: str) -> Url:
         return Url(self._prefix.bucket, f"{self._prefix.key}/{key}".strip("/"))

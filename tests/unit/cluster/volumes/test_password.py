@@ -15,6 +15,7 @@ from knarr.cluster.volumes import password, password_command, storage, target
 from knarr.cluster.volumes.password_command import confirm, show
 
 from tests.support.jumping_clock import on_jumping_clock
+from tests.unit.cluster.memory_bucket import MemoryBucket
 from tests.unit.cluster.volumes.world import CLAIM
 
 
@@ -46,6 +47,20 @@ def test_the_password_of_a_released_target_is_only_a_warning_and_can_move(world)
     assert faults(world.config) == [("warning", "PasswordBesideBackups")]
     confirm(world.config, copy)
     assert (is_in_target(world, copy), show(world.config)) == (False, copy)
+
+
+def test_a_new_bucket_gets_backups_only_once_the_password_is_saved_and_never_the_password(world, monkeypatch):
+    bucket = MemoryBucket(monkeypatch)
+    config = replace(world.config, volume_backup_dir="s3://bucket")
+    copy = show(config)
+    with pytest.raises(Refusal, match="not the password"):
+        confirm(config, copy[1:])
+    with pytest.raises(Refusal, match="until you have saved the password"):
+        target.open_target(config, True)
+    assert (bucket.names(), show(config)) == ([], copy)
+    confirm(config, copy)
+    assert target.open_target(config, True).password == copy
+    assert bucket.names() == [target.ID_FILE, password.NOTE_FILE] and not config.paths.unsaved_password.exists()
 
 
 def test_a_new_cluster_gets_the_password_only_if_it_opens_the_backups(world, password_api):

@@ -131,7 +131,8 @@ def test_a_bucket_without_conditional_writes_gets_its_password_once(config, monk
 
 def test_a_missing_bucket_is_no_empty_target_and_an_emptied_one_is_no_missing_disk(config, monkeypatch):
     bucket = MemoryBucket(monkeypatch)
-    config = replace(config, volume_backup_dir="s3://bucket")
+    (file := config.paths.data_dir / "password").write_text("the owner's")
+    config = replace(config, volume_backup_dir="s3://bucket", volume_backup_password_file=str(file))
     first = open_target(config, True)
     bucket.errors["list_with_delimiter"] = ["status code: 404 Not Found <Code>NoSuchBucket</Code>"]
     with pytest.raises(Refusal, match="NoSuchBucket"):
