@@ -30,6 +30,7 @@ from knarr.cluster.config import (
 from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import (
     audit,
+    backup_settings,
     config_file,
     declarations,
     dual_stack,
@@ -174,6 +175,7 @@ def configure(request: RequestedSettings, say: Say) -> Config:
             from knarr.cluster.settings.authentication import check_issuers_differ  # loads the core
 
             check_issuers_differ(config, security.saved_file_contents(config))
+        backup_settings.require_encryption_for_new_bucket(config, saved_settings(request.data_dir), request.values)
         config = synced.mark_changed(config, request.values.keys() & declarations.SYNCED)
         if not saved_settings(request.data_dir):
             if "server" in request.values:

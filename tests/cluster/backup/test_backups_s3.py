@@ -23,12 +23,14 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings.backup_s3_settings import parse
 from knarr.cluster.settings.setting import flag_of
 from knarr.cluster.status import backup_status
+from knarr.cluster.volumes import password, password_command
 from knarr.cluster.volumes.storage import BucketStorage
 from knarr.conventions.faults import host_ref
 
 from tests.support import doc_examples as manual
 from tests.support.clusters import KNARR, Cluster, cluster, eventually, free_port, run
 from tests.support.local_volumes import contents, directory_of, fill, start, stateful_set
+from tests.support.memory_api import MemoryApi
 from tests.support.s3_server import ADDRESS, BUCKET, KEY_ID, SECRET, S3Server, credentials, s3_server
 from tests.support.status import first_finding
 from tests.unit.cluster import kills
@@ -213,6 +215,50 @@ def test_a_bucket_with_object_lock_takes_every_kind_of_upload(server: S3Server, 
     assert len(refused) == 4, "only the first upload of each client lacks the checksum"
 
 
+@pytest.fixture
+def released_bucket(server: S3Server, config: Config, monkeypatch: pytest.MonkeyPatch):
+    """Creates a bucket with the password beside the backups, as release 0.6 leaves it."""
+    api = MemoryApi()
+    monkeypatch.setattr(password, "call", api.admin_call)
+    monkeypatch.setattr(password_command, "call", api.admin_call)
+
+    def create(name: str, kind: str) -> tuple[Config, BucketStorage]:
+        server.request("PUT", name, *(["-H", "x-amz-bucket-object-lock-enabled: true"] if kind == "locked" else []))
+        if kind == "versioned":
+            versioning = "<VersioningConfiguration><Status>Enabled</Status></VersioningConfiguration>"
+            server.request("PUT", f"{name}?versioning=", "--data-binary", versioning)
+        own = dataclasses.replace(config, volume_backup_dir=f"s3://{name}/a b+ü")
+        storage = BucketStorage(parse(own.volume_backup_dir), own)
+        for key in (password.PASSWORD_FILE, password.PASSWORD_FILE, f"{password.PASSWORD_FILE}.other"):
+            storage.write(key, b"open sesame")
+        return own, storage
+
+    return create
+
+
+@pytest.mark.parametrize(("kind", "is_hidden"), [("plain", False), ("versioned", False), ("versioned", True)])
+def test_a_saved_password_leaves_no_version_in_the_bucket(server: S3Server, released_bucket, kind, is_hidden) -> None:
+    name = f"{kind}-{int(is_hidden)}"
+    config, storage = released_bucket(name, kind)
+    if is_hidden:  # This is what the command did in release 0.6.
+        password.move_to_secret(config, storage, "open sesame")
+        storage.remove(password.PASSWORD_FILE)
+    assert "and not in s3://" in password_command.confirm(config, "open sesame")
+    versions = server.request("GET", f"{name}?versions=")
+    assert "restic.password<" not in versions and "restic.password.other<" in versions
+    assert password_command.show(config) == "open sesame"
+
+
+def test_a_locked_version_of_the_password_is_named(server: S3Server, released_bucket) -> None:
+    config, _ = released_bucket("locked", "locked")
+    hold = ("PUT", "locked/a%20b%2B%C3%BC/restic.password?legal-hold=", "--data-binary")
+    server.request(*hold, "<LegalHold><Status>ON</Status></LegalHold>")
+    for _ in range(2):
+        with pytest.raises(Refusal, match=r"the version \S+ of s3://locked/.*/restic.password stays"):
+            password_command.confirm(config, "open sesame")
+    assert password_command.show(config) == "open sesame"
+
+
 def test_the_status_does_not_wait_for_a_silent_server(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(backup_status, "BUCKET_SECONDS_MAX", 0.2)
     with socket.create_server((ADDRESS, 0)) as silent:
@@ -298,10 +344,12 @@ def test_a_master_backs_up_to_s3_and_a_new_host_restores_it(server: S3Server, tm
     [restore] = [each for each in manual.blocks("backups.md", "sh") if "snapshot list" in each]
     (tmp_path / "s3-credentials").write_text(keys.replace("KEY-ID", KEY_ID).replace("SECRET", SECRET))
     config = example.replace("https://s3.example.com", server.plain_endpoint).replace("/etc/knarr", str(tmp_path))
+    config = config.replace("snapshot-recipients:", "# snapshot-recipients:")
     config += f"runtime: hollow\nnode-ip: {made.address}\nport: {made.port}\n"
     (tmp_path / "config.yaml").write_text(f"{config}data-dir: data\nsnapshot-schedule-cron: '@every 5s'\n")
     try:
-        shell("knarr up --detach")
+        assert "would control the cluster" in manual.shell("knarr up --detach", tmp_path).err
+        shell("knarr up --detach --snapshot-recipients none")
         assert made.http("POST", CONFIG_MAPS, {"metadata": {"name": "kept"}})[0] == 201
         eventually(lambda: backup_state.read(load(str(made.data_dir))).backups)
         assert "knarr_backup_failing 0" in made.http("GET", "/metrics")[1]

@@ -19,6 +19,7 @@ from knarr.conventions.faults import host_ref
 
 from tests.support.clusters import ROOT
 from tests.support.status import first_finding
+from tests.unit.cluster.test_config_file import machine  # noqa: F401
 
 KEYS = "aws_access_key_id = id\naws_secret_access_key = hunter2\n"
 
@@ -119,3 +120,14 @@ def test_the_newest_backup_is_found_without_its_record(tmp_path: Path, given: di
     assert backup_state.newest_path(config) == str(new)
     backup_state.write(config, BackupState((Backup("s3://bucket/a", 1, 1), Backup(f"{new}.deleted", 1, 2))))
     assert backup_state.newest_path(config) == "s3://bucket/a"
+
+
+def test_snapshots_go_to_a_new_bucket_unencrypted_only_on_request(machine, monkeypatch) -> None:  # noqa: F811
+    monkeypatch.setenv("AWS_ACCESS_KEY_ID", "id")
+    monkeypatch.setenv("AWS_SECRET_ACCESS_KEY", "secret")
+    with pytest.raises(Refusal, match="would control the cluster"):
+        machine.start("snapshot-dir: s3://bucket")
+    machine.start("snapshot-dir: s3://bucket\nsnapshot-recipients: none")
+    assert machine.start("snapshot-dir: s3://bucket").snapshot_dir == "s3://bucket"
+    with pytest.raises(Refusal, match="would control the cluster"):
+        machine.start("snapshot-dir: s3://other")

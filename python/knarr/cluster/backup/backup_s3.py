@@ -21,7 +21,7 @@ if TYPE_CHECKING:
 
 CONNECT_SECONDS_MAX: Final = 10
 READ_SECONDS_MAX: Final = 120  # This timeout also covers the upload of one part.
-TRANSFER_SECONDS_MAX: Final = 3 * 3600
+TRANSFER_SECONDS_MAX: Final = 365 * 86400  # No limit in effect: a transfer that stalls runs into the read timeout.
 RETRIES_MAX: Final = 3  # S3 expects clients to repeat a request after a 500 or 503
 PART_BYTES: Final = 5 << 20  # The smallest part size that S3 accepts.
 PARALLEL_PARTS: Final = 2

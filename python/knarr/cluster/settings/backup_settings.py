@@ -12,6 +12,7 @@ from knarr.cluster.refusal import Refusal
 from knarr.cluster.settings import backup_s3_settings
 from knarr.cluster.settings.declarations import Config
 from knarr.cluster.settings.parsing import NEVER
+from knarr.cluster.settings.setting import OFF
 from knarr.cluster.settings.unchecked import as_config
 
 STORE_RESERVE_BYTES: Final = 64 << 20
@@ -38,6 +39,20 @@ def check_changes(config: Config, saved: Mapping[str, Any]) -> None:
     ):
         backup_s3_settings.require_library()
         backup_s3_settings.load_access(backup_s3_settings.from_config(config))
+
+
+def require_encryption_for_new_bucket(config: Config, saved: Mapping[str, Any], given: Mapping[str, Any]) -> None:
+    """Raises Refusal if snapshots are about to go to another bucket unencrypted, unless the user asks for that.
+
+    A bucket that is in use passes, because an upgrade or a restore must not end a cluster's backups.
+    """
+    is_new = config.master and bucket_prefix(config) and config.snapshot_dir != saved.get("snapshot_dir")
+    if is_new and not config.snapshot_recipients and given.get("snapshot_recipients") not in (OFF, (OFF,)):
+        hint = (
+            "create a key with `knarr snapshot keygen backup.key`, keep that file away from the cluster, and set"
+            f" snapshot-recipients to the key that it prints. To upload them unencrypted, set it to {OFF}"
+        )
+        raise Refusal(f"whoever can read the snapshots in {config.snapshot_dir} would control the cluster", hint)
 
 
 def is_scheduled(config: Config) -> bool:
