@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
+import shlex
+import sys
+
 from knarr.client.drain import DrainOptions, check_pod, is_overdue, remove
 from knarr.client.errors import ApiError
+from knarr.client.stranded_pods import find_stranded
 from knarr.kits.objects import namespaced_name
+from knarr.kits.system.terminal import is_interactive
+from knarr.kits.text.printing import echo
 from knarr.kubectl.command import Command
 from knarr.kubectl.drain.nodes import print_result, select_nodes, set_schedulability
 from knarr.kubectl.errors import AggregateError, CommandError, join_messages
@@ -26,7 +32,7 @@ def _drain(session: Session, line: Line) -> None:
     failed: list[str] = []
     errors: list[Exception] = []
     for place, node, _ in found:
-        if problems := _drain_node(session, place.name, flags):
+        if problems := _drain_node(session, place.name, flags, {each.place.name for each in found}):
             why = f"due to error: {_join_errors(problems)}, continuing command..."
             session.warn(f'error: unable to drain node "{place.name}" {why}')
             failed.append(place.name)
@@ -38,8 +44,8 @@ def _drain(session: Session, line: Line) -> None:
         raise AggregateError(errors)
 
 
-def _drain_node(session: Session, node: str, flags: Flags) -> list[Exception]:
-    """Remove the pods of a node. Returns the errors."""
+def _drain_node(session: Session, node: str, flags: Flags, drained: set[str]) -> list[Exception]:
+    """Remove the pods of a node. Returns the errors. drained: all nodes of the command."""
     try:
         pods, warnings, errors = _select_pods(session, node, flags)
     except ApiError as error:
@@ -48,6 +54,10 @@ def _drain_node(session: Session, node: str, flags: Flags) -> list[Exception]:
         return [CommandError(f"cannot delete {each}") for each in errors]
     if warnings:
         session.warn(f"Warning: {'; '.join(warnings)}")
+    if _warn_of_stranded_pods(session, pods, drained) and dry_run_mode(flags) == "none" and is_interactive():
+        echo("Evict them anyway? [y/N]: ", nl=False, err=True)
+        if sys.stdin.readline().strip().lower() not in ("y", "yes"):
+            return [CommandError(f"cancelled. The node stays cordoned until `knarr uncordon {shlex.quote(node)}`")]
     if dry_run_mode(flags) == "client":
         for pod in pods:
             session.say(f"evicting pod {namespaced_name(pod)} (dry run)")
@@ -64,6 +74,19 @@ def _drain_node(session: Session, node: str, flags: Flags) -> list[Exception]:
             session.warn(f'There are pending pods in node "{node}" when an error occurred: {_join_errors(failures)}')
             session.warn("\n".join(f"pod/{pod['metadata']['name']}" for pod in pending))
     return failures
+
+
+def _warn_of_stranded_pods(session: Session, pods: list[Object], drained: set[str]) -> bool:
+    """Name the pods whose successors would stay Pending. Returns whether there are any."""
+    if session.is_kubectl or session.is_rehearsal:
+        return False
+    stranded = session.finish(find_stranded(session.http, pods, drained))
+    for obstacle, names in stranded.items():
+        what = "cannot run elsewhere" if obstacle.is_certain else "may be unable to run elsewhere, which is not checked"
+        session.warn(f"warning: {', '.join(names)} {what}: {obstacle.reason}")
+        if obstacle.cure:
+            session.warn(f"hint: move the data with `{obstacle.cure}`")
+    return bool(stranded)
 
 
 def _select_pods(session: Session, node: str, flags: Flags) -> tuple[list[Object], list[str], list[str]]:
