@@ -44,7 +44,7 @@ async def look_up_claims(context: Context) -> None:
 async def look_up(context: Context, name: str) -> None:
     """Find the newest backup of the data that a volume was restored from, and annotate the volume. Raises ApiError.
 
-    The recorded result has no target id, so the volume's next backup is scheduled as if the volume were new.
+    The recorded result has no target id, so the volume's next backup is due no later than a new volume's.
     """
     volume = await objects.find(context.client, PERSISTENT_VOLUMES, name)
     if volume is None or LOOKUP_ANNOTATION not in annotations_of(volume):

@@ -56,6 +56,8 @@ def due_annotation(volume: Object, claim: Object | None, after: After | None, ta
     else:  # There is no backup in this target, or the clock was wrong.
         created = min(seconds_or_zero(volume["metadata"].get("creationTimestamp")), now)
         due = min(created + FIRST_BACKUP_SECONDS, after(created))
+        # A move or a restore creates a new PersistentVolume. It inherits the due time, or knows its data's last backup.
+        due = min(due, stamped or math.inf, after(made) if made else math.inf)
     # Do not backdate the due time: a backup counts as late only from the moment when it was first requested.
     if due < now:
         due = stamped if due <= stamped <= now else now

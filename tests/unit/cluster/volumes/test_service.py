@@ -279,6 +279,36 @@ def test_a_volume_is_due_only_while_it_is_bound_and_used_and_damage_is_not_retri
     assert (start(EPOCH + 3400, error="ab", consistency="live"), start(EPOCH + 9999, error="full")) == (3600, 1000)
 
 
+@pytest.mark.parametrize("operation", ["move", "restore"])
+@pytest.mark.parametrize("due_in", [-7200, 120])
+@on_jumping_clock
+async def test_a_new_persistent_volume_keeps_the_due_time_of_a_first_backup(world, operation, due_in):
+    world.add_claim()
+    entry = world.delete_claim()
+    world.add_claim(name="pvc-again")
+    due = format_time(EPOCH + due_in)
+    world.api.change(PERSISTENT_VOLUMES, "pvc-again", {"metadata": {"annotations": {DUE_ANNOTATION: due}}})
+    await (world.run("move", node="b") if operation == "move" else world.restore(source=entry, node="b"))
+    assert objects.host_of(world.volume()) == "b"
+    assert schedule.due_annotation(world.volume(), {"metadata": {"name": "data"}}, daily, "", EPOCH + 60) == due
+
+
+@on_jumping_clock
+async def test_a_claim_that_returns_from_the_bin_is_due_as_after_its_last_backup(world):
+    world.add_claim()
+    await world.back_up()
+    world.delete_claim()
+    await asyncio.sleep(86400)
+    await world.restore()
+    now = EPOCH + elapsed()
+    due = schedule.due_annotation(world.volume(), {"metadata": {"name": "data"}}, daily, "target", now)
+    assert due == format_time(now)
+
+
+def daily(instant):
+    return instant + 86400
+
+
 def test_scheduled_backups_take_turns_by_node(monkeypatch):
     hosts = {"a/1": "x", "a/2": "x", "b/1": "y", "c/1": "z"}
 
